@@ -13,8 +13,14 @@ use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 async fn main() -> anyhow::Result<()> {
     let name = env::args().nth(1).context("give your name")?;
     let settings = env::var("HOPMESH_SETTINGS").unwrap_or_default();
-    let node = Node::builder().name(name).settings(settings).join(env::var("HOPMESH_INVITE")?).await?;
-    let socket = node.publish_udp(Service::new("chat").shared(), 7000).await?;
+    let node = Node::builder()
+        .name(name)
+        .settings(settings)
+        .join(env::var("HOPMESH_INVITE")?)
+        .await?;
+    let socket = node
+        .publish_udp(Service::new("chat").shared(), 7000)
+        .await?;
     let mut room = node.watch("chat").await?;
 
     let mut others = vec![];

@@ -12,13 +12,19 @@ use hopmesh::{Identity, Node, TcpStream};
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let settings = env::var("HOPMESH_SETTINGS").unwrap_or_default();
-    let node = Node::builder().settings(settings).join(env::var("HOPMESH_INVITE")?).await?;
+    let node = Node::builder()
+        .settings(settings)
+        .join(env::var("HOPMESH_INVITE")?)
+        .await?;
     let listener = Mesh(node.publish("hello", 80).await?);
     println!("serving http://hello");
 
     let app = axum::Router::new().route("/", get(greet));
     // With `tap_io`, axum passes a listener's kind of address to handlers.
-    let server = axum::serve(listener.tap_io(|_| {}), app.into_make_service_with_connect_info::<Identity>());
+    let server = axum::serve(
+        listener.tap_io(|_| {}),
+        app.into_make_service_with_connect_info::<Identity>(),
+    );
     tokio::select! {
         served = server => served?,
         stopped = node.stopped() => stopped?,

@@ -42,19 +42,30 @@ pub struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(network: Network, resolver: Resolver) -> Self {
-        Self { network, resolver, short_names: ShortNames::Always, uses_system: true }
+        Self {
+            network,
+            resolver,
+            short_names: ShortNames::Always,
+            uses_system: true,
+        }
     }
 
     /// A dialer for programs that may mean the local network when they say `router`. It finds short names in the mesh
     /// only if `dns.short_names` is set and the network is private: in an open one, strangers choose the names.
     #[must_use]
     pub fn for_any_program(self) -> Self {
-        Self { short_names: ShortNames::AsConfigured, ..self }
+        Self {
+            short_names: ShortNames::AsConfigured,
+            ..self
+        }
     }
 
     /// A dialer that finds only the names that the network defines, and connects only through the stack.
     pub(crate) fn within_mesh(self) -> Self {
-        Self { uses_system: false, ..self }
+        Self {
+            uses_system: false,
+            ..self
+        }
     }
 
     /// The network through which this dialer connects.
@@ -68,7 +79,10 @@ impl Dialer {
     /// # Errors
     /// `NotFound` if the name has no address, `TimedOut` if the servers that know it do not answer.
     pub async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+        let bare = host
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+            .unwrap_or(host);
         if let Ok(address) = bare.parse::<IpAddr>() {
             return Ok(vec![address.to_canonical()]);
         }
@@ -79,13 +93,15 @@ impl Dialer {
         match timeout(RESOLVE_TIMEOUT, self.look_up(host)).await {
             Ok(Some(addresses)) if !addresses.is_empty() => Ok(addresses),
             Ok(Some(_)) => {
-                let message =
-                    format!("{host} has no known address: the name is wrong, or its service is down");
+                let message = format!(
+                    "{host} has no known address: the name is wrong, or its service is down"
+                );
                 Err(io::Error::new(ErrorKind::NotFound, message))
             }
-            Ok(None) | Err(_) => {
-                Err(io::Error::new(ErrorKind::TimedOut, format!("no name server answers for {host}")))
-            }
+            Ok(None) | Err(_) => Err(io::Error::new(
+                ErrorKind::TimedOut,
+                format!("no name server answers for {host}"),
+            )),
         }
     }
 
@@ -119,7 +135,10 @@ impl Dialer {
     /// # Errors
     /// That of the attempt that failed first, or `TimedOut` after 30 seconds.
     pub async fn connect_any(&self, addresses: &[IpAddr], port: u16) -> io::Result<Connection> {
-        let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, port)).collect();
+        let addresses: Vec<_> = addresses
+            .iter()
+            .map(|ip| SocketAddr::new(*ip, port))
+            .collect();
         self.connect_first(&addresses).await
     }
 

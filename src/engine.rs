@@ -51,11 +51,13 @@ pub use start::{Member, Mode, Opened, can_create_tun};
 pub use crate::dial::Dialer;
 pub use crate::dns::{Counters as DnsCounters, DnsView, ViewData, is_answerable};
 pub use crate::driver::{
-    Closed, Driver, Event, FirewallView, GuestState, Launch, Lookups, Pings, Pong, Progress, Reachability,
-    Report, Rotated, Services, Shutdown, Snapshots, StartParams, Withdrawn, ZONES_MAX, ZoneWatch,
-    is_read_by_node, speedtest, vwire_devices,
+    Closed, Driver, Event, FirewallView, GuestState, Launch, Lookups, Pings, Pong, Progress,
+    Reachability, Report, Rotated, Services, Shutdown, Snapshots, StartParams, Withdrawn,
+    ZONES_MAX, ZoneWatch, is_read_by_node, speedtest, vwire_devices,
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
 pub use crate::host::{DnsEntryView, HostManager, NameServiceView, Offers, RequestError};
 pub use crate::net::{Connection, Datagrams, Network};
-pub use crate::proxy::{Callers, Counters as ProxyCounters, ProxiedServiceView, ServiceProxy, relay};
+pub use crate::proxy::{
+    Callers, Counters as ProxyCounters, ProxiedServiceView, ServiceProxy, relay,
+};

@@ -50,19 +50,34 @@ pub enum CallErrorKind {
 impl CallError {
     /// An error without a remedy.
     pub fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), remedy: None }
+        Self {
+            kind,
+            message: message.into(),
+            remedy: None,
+        }
     }
 
     /// An error that the current state causes.
     pub(crate) fn precondition(message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { kind: CallErrorKind::Precondition, message: message.into(), remedy: Some(remedy.into()) }
+        Self {
+            kind: CallErrorKind::Precondition,
+            message: message.into(),
+            remedy: Some(remedy.into()),
+        }
     }
 
     /// The text of an error, and its remedy if one is known.
     pub(crate) fn of(kind: CallErrorKind, error: &(dyn Error + 'static)) -> Self {
         match error.downcast_ref::<Self>() {
-            Some(error) => Self { kind, ..error.clone() },
-            None => Self { kind, message: error.to_string(), remedy: remedy::find(error) },
+            Some(error) => Self {
+                kind,
+                ..error.clone()
+            },
+            None => Self {
+                kind,
+                message: error.to_string(),
+                remedy: remedy::find(error),
+            },
         }
     }
 }
@@ -85,7 +100,11 @@ impl From<anyhow::Error> for CallError {
         let causes = error.chain().map(|cause| Self::of(kind, cause));
         let (messages, remedies): (Vec<_>, Vec<_>) =
             causes.map(|cause| (cause.message, cause.remedy)).unzip();
-        Self { kind, message: messages.join(": "), remedy: remedies.into_iter().flatten().next() }
+        Self {
+            kind,
+            message: messages.join(": "),
+            remedy: remedies.into_iter().flatten().next(),
+        }
     }
 }
 

@@ -21,13 +21,24 @@ pub fn stun(bytes: &[u8]) -> bool {
     let mut is_answered = false;
     for (from, headers) in [("192.0.2.1:9", 28), ("[2001:db8::1]:9", 48)] {
         let from: SocketAddr = from.parse().expect("the literal is valid");
-        let Some(answer) = stun::answer(bytes, from, &mut stun::budget(), Instant::now()) else { continue };
-        assert!(2 * (answer.len() + headers) <= bytes.len() + headers, "the answer amplifies the request");
+        let Some(answer) = stun::answer(bytes, from, &mut stun::budget(), Instant::now()) else {
+            continue;
+        };
+        assert!(
+            2 * (answer.len() + headers) <= bytes.len() + headers,
+            "the answer amplifies the request"
+        );
         let id = stun::response_transaction(&answer).expect("the answer is a response");
         assert_eq!(id, bytes[8..20]);
         let is_error = answer[..2] == [1, 0x11];
-        assert_eq!(stun::parse_response(&answer, id), (!is_error).then_some(from));
-        assert!(stun::response_transaction(bytes).is_none(), "a response must not get a response");
+        assert_eq!(
+            stun::parse_response(&answer, id),
+            (!is_error).then_some(from)
+        );
+        assert!(
+            stun::response_transaction(bytes).is_none(),
+            "a response must not get a response"
+        );
         is_answered = true;
     }
     is_answered || reported.is_some()
@@ -41,7 +52,8 @@ pub fn with_dns_server(zone: overlay::Zone, measure: impl FnOnce(u16)) -> crate:
 
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (lookups, _) = tokio::sync::mpsc::channel(1);
-    let mut dns = Dns::start(zone, domain, lookups, Forwarding::default()).expect("the server must start");
+    let mut dns =
+        Dns::start(zone, domain, lookups, Forwarding::default()).expect("the server must start");
     dns.rebind([SocketAddr::from(([127, 0, 0, 1], 0))], false);
 
     measure(dns.addresses()[0].port());

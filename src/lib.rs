@@ -57,7 +57,7 @@ mod sync;
 mod worker;
 
 pub use node::{
-    Builder, Error, Identity, Instance, InviteTerms, Listener, Node, Result, Service, TcpStream, UdpSocket,
-    Watch,
+    Builder, Error, Identity, Instance, InviteTerms, Listener, Node, Result, Service, TcpStream,
+    UdpSocket, Watch,
 };
 pub use problem::{Description, Problem, Severity};

@@ -33,7 +33,9 @@ impl Network {
     pub async fn connect(&self, remote: SocketAddr) -> io::Result<Connection> {
         match self.stack_for(remote.ip())? {
             Some(stack) => stack.connect(remote).await.map(Connection::Stack),
-            None => tokio::net::TcpStream::connect(remote).await.map(Connection::System),
+            None => tokio::net::TcpStream::connect(remote)
+                .await
+                .map(Connection::System),
         }
     }
 
@@ -63,13 +65,16 @@ impl Network {
 
     /// The stack, if traffic to `destination` must take it.
     fn stack_for(&self, destination: IpAddr) -> io::Result<Option<&Stack>> {
-        let Self::Stack(stack) = self else { return Ok(None) };
+        let Self::Stack(stack) = self else {
+            return Ok(None);
+        };
         match stack.route(destination) {
             Route::Mesh => Ok(Some(stack)),
             Route::Outside => Ok(None),
             Route::Blocked => {
-                let message =
-                    format!("{destination} may be reached only through the mesh, which has no route to it");
+                let message = format!(
+                    "{destination} may be reached only through the mesh, which has no route to it"
+                );
                 Err(io::Error::new(ErrorKind::NetworkUnreachable, message))
             }
         }
@@ -138,7 +143,11 @@ impl AsyncRead for Connection {
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.get_mut().writer().poll_write(context, data)
     }
 

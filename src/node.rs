@@ -119,6 +119,8 @@ impl Drop for StopOnDrop<'_> {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("addresses", &self.addresses()).finish_non_exhaustive()
+        f.debug_struct("Node")
+            .field("addresses", &self.addresses())
+            .finish_non_exhaustive()
     }
 }

@@ -37,5 +37,9 @@ pub(crate) async fn connect_udp(remote: SocketAddr) -> io::Result<UdpSocket> {
 
 /// The local address for a socket that sends to `remote`.
 pub(crate) fn unspecified(remote: SocketAddr) -> IpAddr {
-    if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+    if remote.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    }
 }

@@ -159,11 +159,16 @@ const AUTHORITY: &str = "http://hopmesh";
 ///
 /// See [`ConnectError`].
 pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
-    let stream = Connection::open(path).await.map_err(refused)?.into_stream(0);
+    let stream = Connection::open(path)
+        .await
+        .map_err(refused)?
+        .into_stream(0);
     let descriptors = stream.descriptors();
     let mut once = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
-        let stream = once.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
+        let stream = once
+            .take()
+            .ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
         async move { stream }
     });
     let channel = Endpoint::from_static(AUTHORITY)
@@ -189,7 +194,9 @@ mod tests {
     use super::*;
 
     async fn failure(path: &Path) -> ConnectError {
-        connect(path).await.expect_err("connecting must fail without a listener")
+        connect(path)
+            .await
+            .expect_err("connecting must fail without a listener")
     }
 
     #[tokio::test]

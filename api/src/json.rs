@@ -17,21 +17,30 @@ pub trait Named: Default + TryFrom<i32> {
 }
 
 /// Writes an enum as its name. Values of later versions are `unknown`.
-pub(crate) fn name<E: Named, S: Serializer>(number: &i32, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn name<E: Named, S: Serializer>(
+    number: &i32,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(E::try_from(*number).unwrap_or_default().name())
 }
 
 /// Reads an enum from its name. The values of each enum are numbered from 0 without gaps.
-pub(crate) fn number<'de, E: Named, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
+pub(crate) fn number<'de, E: Named, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<i32, D::Error> {
     let name = String::deserialize(deserializer)?;
     let mut values = (0..).map_while(|number| Some((number, E::try_from(number).ok()?.name())));
     let found = values.find(|(_, known)| *known == name);
-    found.map(|(number, _)| number).ok_or_else(|| de::Error::custom(format!("unknown value {name:?}")))
+    found
+        .map(|(number, _)| number)
+        .ok_or_else(|| de::Error::custom(format!("unknown value {name:?}")))
 }
 
 /// Writes an empty string as `null`: it stands for an absent value in fields that are not `optional`.
 pub(crate) fn text<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    Some(text).filter(|text| !text.is_empty()).serialize(serializer)
+    Some(text)
+        .filter(|text| !text.is_empty())
+        .serialize(serializer)
 }
 
 /// Rounds a measured time to three decimals. More digits are noise.
@@ -39,7 +48,10 @@ pub(crate) fn rounded<S: Serializer>(
     time: &(impl Copy + Into<Option<f64>>),
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    (*time).into().map(|time| (time * 1000.0).round() / 1000.0).serialize(serializer)
+    (*time)
+        .into()
+        .map(|time| (time * 1000.0).round() / 1000.0)
+        .serialize(serializer)
 }
 
 /// Writes bytes in base64.
@@ -63,8 +75,17 @@ mod tests {
 
     #[test]
     fn enums_are_names_and_unknown_values_are_tolerated() {
-        let state = |state| json!(Route { state, ..Route::default() })["state"].take();
-        assert_eq!(state(RouteState::PendingApproval.into()), "pending-approval");
+        let state = |state| {
+            json!(Route {
+                state,
+                ..Route::default()
+            })["state"]
+                .take()
+        };
+        assert_eq!(
+            state(RouteState::PendingApproval.into()),
+            "pending-approval"
+        );
         assert_eq!(state(RouteState::Unspecified.into()), "unknown");
         assert_eq!(state(999), "unknown");
     }

@@ -6,7 +6,11 @@ use crate::{Problem, Severity};
 
 impl From<&problem::Problem> for Problem {
     fn from(problem: &problem::Problem) -> Self {
-        let Description { severity, summary, remedy } = problem.describe();
+        let Description {
+            severity,
+            summary,
+            remedy,
+        } = problem.describe();
         let severity = match severity {
             problem::Severity::Warning => Severity::Warning,
             problem::Severity::Error => Severity::Error,

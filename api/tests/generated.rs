@@ -17,8 +17,9 @@ const RECORD_VALUE: &str = ".hopmesh.v1.Record.value";
 /// Generates the code from all files in `proto`, without the protoc program.
 fn generate(root: &Path) -> Result<String, Box<dyn Error>> {
     let folder = root.join("proto/hopmesh/v1").read_dir()?;
-    let mut files =
-        folder.map(|entry| Ok(entry?.path())).collect::<Result<Vec<PathBuf>, std::io::Error>>()?;
+    let mut files = folder
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<PathBuf>, std::io::Error>>()?;
     files.sort();
     let descriptors = protox::compile(files, [root.join("proto")])?;
     let target = tempfile::tempdir()?;
@@ -30,7 +31,8 @@ fn generate(root: &Path) -> Result<String, Box<dyn Error>> {
     for message in descriptors.file.iter().flat_map(|file| &file.message_type) {
         if is_plain_request(message) {
             let attribute = "#[derive(serde::Deserialize)] #[serde(default, deny_unknown_fields)]";
-            builder = builder.message_attribute(format!(".hopmesh.v1.{}", message.name()), attribute);
+            builder =
+                builder.message_attribute(format!(".hopmesh.v1.{}", message.name()), attribute);
         }
         for field in &message.field {
             let path = format!(".hopmesh.v1.{}.{}", message.name(), field.name());
@@ -39,22 +41,40 @@ fn generate(root: &Path) -> Result<String, Box<dyn Error>> {
             }
         }
     }
-    let names: String = descriptors.file.iter().flat_map(|file| &file.enum_type).map(impl_named).collect();
+    let names: String = descriptors
+        .file
+        .iter()
+        .flat_map(|file| &file.enum_type)
+        .map(impl_named)
+        .collect();
     builder.compile_fds(descriptors)?;
     Ok(fs::read_to_string(target.path().join("hopmesh.v1.rs"))? + &names)
 }
 
 /// Whether a message is a request that can be read from JSON: it contains no bytes, and no messages except maps.
 fn is_plain_request(message: &DescriptorProto) -> bool {
-    let count = |kind| message.field.iter().filter(|field| field.r#type() == kind).count();
+    let count = |kind| {
+        message
+            .field
+            .iter()
+            .filter(|field| field.r#type() == kind)
+            .count()
+    };
     let maps = message.nested_type.len();
     message.name().ends_with("Request") && count(Type::Bytes) == 0 && count(Type::Message) == maps
 }
 
 /// The attribute that writes a field with a function of `src/json.rs`; `None` if serde's default is right.
-#[expect(clippy::wildcard_enum_match_arm, reason = "protobuf has 18 types, and most need no attribute")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "protobuf has 18 types, and most need no attribute"
+)]
 fn serde_attribute(path: &str, field: &FieldDescriptorProto) -> Option<String> {
-    let with = |function: &str| Some(format!("#[serde(serialize_with = \"crate::json::{function}\")]"));
+    let with = |function: &str| {
+        Some(format!(
+            "#[serde(serialize_with = \"crate::json::{function}\")]"
+        ))
+    };
     let is_plain = field.label() != Label::Repeated && !field.proto3_optional();
     match field.r#type() {
         Type::Enum => {
@@ -64,7 +84,9 @@ fn serde_attribute(path: &str, field: &FieldDescriptorProto) -> Option<String> {
         }
         Type::String if is_plain => with("text"),
         Type::Double => with("rounded"),
-        Type::Bytes if path == RECORD_VALUE => Some(format!("#[serde(flatten)] {}", with("record_value")?)),
+        Type::Bytes if path == RECORD_VALUE => {
+            Some(format!("#[serde(flatten)] {}", with("record_value")?))
+        }
         Type::Bytes => with("base64"),
         _ => None,
     }
@@ -78,9 +100,15 @@ fn impl_named(descriptor: &EnumDescriptorProto) -> String {
     code += "    fn name(self) -> &'static str {\n        match self {\n";
     for value in &descriptor.value {
         let words: Vec<&str> = value.name().split('_').skip(prefix_words).collect();
-        let variant: String =
-            words.iter().map(|word| word[..1].to_owned() + &word[1..].to_lowercase()).collect();
-        let name = if value.number() == 0 { "unknown".to_owned() } else { words.join("-").to_lowercase() };
+        let variant: String = words
+            .iter()
+            .map(|word| word[..1].to_owned() + &word[1..].to_lowercase())
+            .collect();
+        let name = if value.number() == 0 {
+            "unknown".to_owned()
+        } else {
+            words.join("-").to_lowercase()
+        };
         code += &format!("            Self::{variant} => \"{name}\",\n");
     }
     code + "        }\n    }\n}\n"

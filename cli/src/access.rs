@@ -24,9 +24,11 @@ pub(super) enum Command {
         clear: bool,
     },
     /// Show whether the access policy lets one machine reach another, and why
-    #[command(after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
+    #[command(
+        after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
         hopmesh can ana exit:gateway\n  hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
-        The exit status is 0 for yes and 1 for no.")]
+        The exit status is 0 for yes and 1 for no."
+    )]
     Can {
         /// A node, a guest, an address or tag:NAME
         from: String,
@@ -41,7 +43,8 @@ impl Command {
         match self {
             Self::Tag { machine, tags, .. } => {
                 let request = api::TagRequest { machine, tags };
-                let reply = client::call(context, async |client| client.policy().tag(request).await)?;
+                let reply =
+                    client::call(context, async |client| client.policy().tag(request).await)?;
                 let line = match &reply.tags[..] {
                     [] => format!("{} now has no tags", reply.machine),
                     tags => format!("{} is now tagged {}", reply.machine, tags.join(", ")),
@@ -52,7 +55,11 @@ impl Command {
                 let (destination, port) = split_port(&to);
                 let reply = allowed(&Daemon::reach(context)?, &from, destination, port)?;
                 context.print(&reply, decision_lines(&reply))?;
-                if reply.is_allowed { Ok(()) } else { Err(Failure::AlreadyReported) }
+                if reply.is_allowed {
+                    Ok(())
+                } else {
+                    Err(Failure::AlreadyReported)
+                }
             }
         }
     }
@@ -61,18 +68,37 @@ impl Command {
 /// The decisions from this node to another and back. Empty if the daemon has no policy.
 pub(super) fn both_directions(daemon: &Daemon, node: &str) -> Vec<api::AllowedReply> {
     let replies = [("", node), (node, "")].map(|(from, to)| allowed(daemon, from, to, ""));
-    replies.into_iter().flatten().filter(|reply| !reply.document.is_empty()).collect()
+    replies
+        .into_iter()
+        .flatten()
+        .filter(|reply| !reply.document.is_empty())
+        .collect()
 }
 
-fn allowed(daemon: &Daemon, from: &str, to: &str, port: &str) -> Result<api::AllowedReply, Failure> {
-    let request =
-        api::AllowedRequest { source: from.to_owned(), destination: to.to_owned(), port: port.to_owned() };
+fn allowed(
+    daemon: &Daemon,
+    from: &str,
+    to: &str,
+    port: &str,
+) -> Result<api::AllowedReply, Failure> {
+    let request = api::AllowedRequest {
+        source: from.to_owned(),
+        destination: to.to_owned(),
+        port: port.to_owned(),
+    };
     Ok(daemon.call(async |client| client.policy().allowed(request).await)?)
 }
 
 pub(super) fn decision_lines(reply: &api::AllowedReply) -> Vec<String> {
-    let first = format!("{}  {}", if reply.is_allowed { "yes" } else { "no " }, reply.reason);
-    [first].into_iter().chain(reply.details.iter().map(|detail| format!("     {detail}"))).collect()
+    let first = format!(
+        "{}  {}",
+        if reply.is_allowed { "yes" } else { "no " },
+        reply.reason
+    );
+    [first]
+        .into_iter()
+        .chain(reply.details.iter().map(|detail| format!("     {detail}")))
+        .collect()
 }
 
 /// Splits `TO[:PORT]`. The colons of an IPv6 address, of `tag:NAME` and of a resource do not start a port.
@@ -81,7 +107,10 @@ fn split_port(text: &str) -> (&str, &str) {
     if policy::Resource::has_kind(text) {
         return (text, "");
     }
-    let bare = text.strip_prefix("net:").unwrap_or(text).trim_matches(['[', ']']);
+    let bare = text
+        .strip_prefix("net:")
+        .unwrap_or(text)
+        .trim_matches(['[', ']']);
     let is_address = bare.parse::<IpAddr>().is_ok() || bare.parse::<ipnet::IpNet>().is_ok();
     let split = text
         .rsplit_once(':')

@@ -28,17 +28,33 @@ pub(super) struct Summary {
 impl Summary {
     /// Its problems, each after the name of the program.
     pub(super) fn named_problems(&self) -> impl Iterator<Item = String> {
-        self.problems.iter().map(|problem| format!("{}: {problem}", self.name))
+        self.problems
+            .iter()
+            .map(|problem| format!("{}: {problem}", self.name))
     }
 }
 
 impl AddOns {
     pub(super) fn ask(context: &Context<'_>) -> Self {
         let gather = Self::gather(context.network(), context.state_dir());
-        let run = || Some(Builder::new_current_thread().enable_all().build().ok()?.block_on(gather));
+        let run = || {
+            Some(
+                Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                    .ok()?
+                    .block_on(gather),
+            )
+        };
         // `status --watch` calls this inside a runtime, where no other one can start.
-        thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, run).ok()?.join().ok()?)
-            .unwrap_or_default()
+        thread::scope(|scope| {
+            thread::Builder::new()
+                .spawn_scoped(scope, run)
+                .ok()?
+                .join()
+                .ok()?
+        })
+        .unwrap_or_default()
     }
 
     /// Like [`Self::ask`], without blocking the thread.
@@ -70,7 +86,10 @@ impl AddOns {
             let outcome = match health {
                 Health::Up(report) if report.problems.is_empty() => Outcome::ok(&report.summary),
                 Health::Up(report) => {
-                    let problems = report.problems.iter().map(|problem| hint::adapt(problem, program));
+                    let problems = report
+                        .problems
+                        .iter()
+                        .map(|problem| hint::adapt(problem, program));
                     repeat_problems("service", &problems.collect::<Vec<_>>(), program)
                 }
                 Health::Down(trouble) => {

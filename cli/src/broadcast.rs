@@ -20,14 +20,23 @@ pub(super) struct Broadcast {
 
 impl Broadcast {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::BroadcastRequest { is_on: self.setting.map(|setting| setting == Setting::On) };
-        let reply = client::call(context, async |client| client.membership().broadcast(request).await)?;
-        let state = if reply.is_on { describe(reply.takes_part) } else { "off" };
+        let request = api::BroadcastRequest {
+            is_on: self.setting.map(|setting| setting == Setting::On),
+        };
+        let reply = client::call(context, async |client| {
+            client.membership().broadcast(request).await
+        })?;
+        let state = if reply.is_on {
+            describe(reply.takes_part)
+        } else {
+            "off"
+        };
         let mut lines: Vec<Line> = vec![format!("broadcast and multicast are {state}").into()];
         if !reply.older_machines.is_empty() {
             let machines = reply.older_machines.join(", ");
-            let problem =
-                format!("The older Hopmesh on {machines} neither sends nor receives them: upgrade it.");
+            let problem = format!(
+                "The older Hopmesh on {machines} neither sends nor receives them: upgrade it."
+            );
             lines.extend(text::problem(&problem, context.screen));
         }
         if reply.is_partial {
@@ -40,5 +49,9 @@ impl Broadcast {
 
 /// The state of this machine in a network whose setting is on.
 pub(super) fn describe(takes_part: bool) -> &'static str {
-    if takes_part { "on" } else { "on, but this machine does not take part" }
+    if takes_part {
+        "on"
+    } else {
+        "on, but this machine does not take part"
+    }
 }

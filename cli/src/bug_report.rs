@@ -43,15 +43,20 @@ impl BugReport {
         let path = self.output.clone().unwrap_or_else(usual);
         // Read the configuration only once, so that the masks are based on the printed text.
         let configuration = ConfigFile::of(context).read();
-        let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
+        let settings = configuration
+            .as_ref()
+            .map(|read| read.settings.clone())
+            .map_err(Clone::clone);
         let mut inputs = doctor::inputs(context, settings)?;
         let findings = doctor::examine(context, &mut inputs);
         let sections = sections(&inputs, findings, &configuration);
         let redactor = redactor(&inputs, &sections);
         let text = report(sections, &redactor);
         // Create the file last, so that an interrupted command leaves nothing behind.
-        let written = create_private(&path)
-            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
+        let written = create_private(&path).and_then(|mut file| {
+            file.write_all(text.as_bytes())
+                .and_then(|()| file.sync_all())
+        });
         if let Err(error) = written {
             let exists = error.kind() == io::ErrorKind::AlreadyExists;
             let why = if exists {
@@ -59,7 +64,10 @@ impl BugReport {
             } else {
                 &error.to_string()
             };
-            return Err(Failure::Failed(format!("cannot write {}: {why}", path.display())));
+            return Err(Failure::Failed(format!(
+                "cannot write {}: {why}",
+                path.display()
+            )));
         }
         let path = path.display().to_string();
         context.print(
@@ -95,11 +103,28 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
         .chain(&settings.addresses.advertise)
         .chain(bootstrap)
         .map(|host| host.host.clone());
-    let stun = settings.stun.servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
-    let network = inputs.answers().ok().and_then(|answers| answers.status.network.as_ref());
-    let mesh = network.into_iter().flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
-    let own_url = settings.stream.url.iter().map(|url| url.server().host.clone());
-    let proxy = settings.stream.proxy.iter().map(|proxy| proxy.server.host.clone());
+    let stun = settings
+        .stun
+        .servers
+        .iter()
+        .filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
+    let network = inputs
+        .answers()
+        .ok()
+        .and_then(|answers| answers.status.network.as_ref());
+    let mesh = network
+        .into_iter()
+        .flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
+    let own_url = settings
+        .stream
+        .url
+        .iter()
+        .map(|url| url.server().host.clone());
+    let proxy = settings
+        .stream
+        .proxy
+        .iter()
+        .map(|proxy| proxy.server.host.clone());
     let urls = sections.iter().flat_map(|(_, body)| hosts_of_urls(body));
     let hosts = hosts.chain(stun).chain(own_url).chain(proxy).chain(urls);
     Redactor::new(hosts, mesh.filter_map(|prefix| prefix.parse().ok()))
@@ -108,14 +133,25 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
 /// The hosts in the URLs of streams, which paths and problems mention.
 fn hosts_of_urls(text: &str) -> impl Iterator<Item = String> {
     let is_in_name = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-    text.split("wss://").skip(1).map(move |rest| rest.chars().take_while(is_in_name).collect())
+    text.split("wss://")
+        .skip(1)
+        .map(move |rest| rest.chars().take_while(is_in_name).collect())
 }
 
 /// Leaves out the lines that may have the password of a proxy, including comments.
 fn without_passwords(configuration: &str) -> String {
-    let kept =
-        |line| if str::contains(line, '@') { "# left out, because it may contain a password" } else { line };
-    configuration.lines().map(kept).collect::<Vec<_>>().join("\n")
+    let kept = |line| {
+        if str::contains(line, '@') {
+            "# left out, because it may contain a password"
+        } else {
+            line
+        }
+    };
+    configuration
+        .lines()
+        .map(kept)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn sections(
@@ -134,7 +170,11 @@ fn sections(
         Reached::Silent(why) => format!("the daemon does not answer: {why}"),
     };
     sections.push(("status and peers", status));
-    sections.extend(inputs.answers().map(|answers| ("netcheck", pretty(&answers.netcheck))));
+    sections.extend(
+        inputs
+            .answers()
+            .map(|answers| ("netcheck", pretty(&answers.netcheck))),
+    );
     sections.push(("configuration", written(configuration)));
     sections.extend(platform::doctor::describe_system(&inputs.network));
     sections
@@ -160,20 +200,37 @@ mod tests {
 
     #[test]
     fn passwords_are_left_out_and_the_hosts_of_urls_are_found() {
-        let text = "[stream]\nproxy = 'http://ann:sesame@proxy'\n#proxy = 'ann:sesame@old'\n".to_owned();
-        let written = written(&Ok(Configuration { text, ..Configuration::default() }));
-        assert!(written.starts_with("[stream]\n# left out") && !written.contains("sesame"), "{written}");
+        let text =
+            "[stream]\nproxy = 'http://ann:sesame@proxy'\n#proxy = 'ann:sesame@old'\n".to_owned();
+        let written = written(&Ok(Configuration {
+            text,
+            ..Configuration::default()
+        }));
         assert!(
-            hosts_of_urls("wss://a.example/x and wss://b-1.example:8443").eq(["a.example", "b-1.example"])
+            written.starts_with("[stream]\n# left out") && !written.contains("sesame"),
+            "{written}"
+        );
+        assert!(
+            hosts_of_urls("wss://a.example/x and wss://b-1.example:8443")
+                .eq(["a.example", "b-1.example"])
         );
     }
 
     #[test]
     fn the_report_has_sections_and_is_masked_as_a_whole() {
-        let redactor = Redactor::new(["seed.example.org".to_owned()], ["10.77.0.0/16".parse().unwrap()]);
+        let redactor = Redactor::new(
+            ["seed.example.org".to_owned()],
+            ["10.77.0.0/16".parse().unwrap()],
+        );
         let sections = vec![
-            ("status", "remote 203.0.113.5:41641 of 10.77.0.2\nlink 52:54:00:12:34:56\x1b[2J".to_owned()),
-            ("configuration", "seeds = [\"seed.example.org:41820\", \"203.0.113.5:1\"]".to_owned()),
+            (
+                "status",
+                "remote 203.0.113.5:41641 of 10.77.0.2\nlink 52:54:00:12:34:56\x1b[2J".to_owned(),
+            ),
+            (
+                "configuration",
+                "seeds = [\"seed.example.org:41820\", \"203.0.113.5:1\"]".to_owned(),
+            ),
         ];
         assert_eq!(
             report(sections, &redactor),

@@ -16,10 +16,12 @@ const DAY_S: u64 = 86_400;
 
 /// Write an HTTPS certificate for your own server
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh cert\n  hopmesh cert web --dir /etc/nginx/tls\n\n\
+#[command(
+    after_help = "Example:\n  hopmesh cert\n  hopmesh cert web --dir /etc/nginx/tls\n\n\
     It writes a .crt file with the chain, and a .key file. The node renews the certificate every month, but not these files: \
     run the command again every week, for example from /etc/cron.weekly, and then reload your server. \
-    `hopmesh publish --https` needs no files.")]
+    `hopmesh publish --https` needs no files."
+)]
 pub(super) struct Cert {
     /// Name of a service that this machine publishes (default: the name of this machine)
     #[arg(value_name = "SERVICE")]
@@ -41,10 +43,18 @@ struct Written {
 
 impl Cert {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::GetCertificateRequest { name: self.name.unwrap_or_default() };
-        let reply =
-            client::call(context, async |client| client.certificates().get_certificate(request).await)?;
-        let api::GetCertificateReply { dns_name, chain, key, expires_s } = reply;
+        let request = api::GetCertificateRequest {
+            name: self.name.unwrap_or_default(),
+        };
+        let reply = client::call(context, async |client| {
+            client.certificates().get_certificate(request).await
+        })?;
+        let api::GetCertificateReply {
+            dns_name,
+            chain,
+            key,
+            expires_s,
+        } = reply;
         let key = Zeroizing::new(key);
         let certificate_file = self.dir.join(format!("{dns_name}.crt"));
         let key_file = self.dir.join(format!("{dns_name}.key"));
@@ -67,8 +77,13 @@ impl Cert {
         };
         let state = if is_changed { "Wrote" } else { "Kept" };
         let lines = [
-            format!("{state} {} and {}.", written.certificate_file, written.key_file),
-            format!("They are valid for {days} days. Run this command every week to keep them renewed."),
+            format!(
+                "{state} {} and {}.",
+                written.certificate_file, written.key_file
+            ),
+            format!(
+                "They are valid for {days} days. Run this command every week to keep them renewed."
+            ),
         ];
         context.print(&written, lines)
     }

@@ -37,7 +37,12 @@ pub(super) fn call<R>(
 /// The message for an error that the daemon has returned.
 pub(super) fn describe(error: &Status) -> String {
     let is_outdated = error.code() == Code::Unimplemented;
-    if is_outdated { cmdline::failure::OUTDATED_DAEMON } else { error.message() }.to_owned()
+    if is_outdated {
+        cmdline::failure::OUTDATED_DAEMON
+    } else {
+        error.message()
+    }
+    .to_owned()
 }
 
 /// A connection to the daemon.
@@ -54,7 +59,8 @@ impl Daemon {
                 && platform::process::effective_uid() != 0
                 && !platform::user_dirs::is_own(&context.paths.state_dir);
             let sudo = if needs_sudo { SUDO } else { "" };
-            let [up, join] = ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
+            let [up, join] =
+                ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
             // On a machine that should join a network, `up` would create another one.
             let mut advice = if context.lacks_membership() {
                 format!("enter an existing network with `{join}`, or start your own with `{up}`")
@@ -73,7 +79,10 @@ impl Daemon {
             if !others.is_empty() {
                 advice += &format!(", or choose another with --network ({})", others.join(", "));
             }
-            Failure::Failed(format!("no daemon is running for network {}: {advice}", context.network()))
+            Failure::Failed(format!(
+                "no daemon is running for network {}: {advice}",
+                context.network()
+            ))
         })
     }
 
@@ -83,7 +92,9 @@ impl Daemon {
         match Self::connect(context)? {
             Ok(daemon) => Ok(Some(daemon)),
             Err(ConnectError::NoDaemon) => Ok(None),
-            Err(ConnectError::NotPermitted) => Err(Failure::Failed(not_permitted(context.network()))),
+            Err(ConnectError::NotPermitted) => {
+                Err(Failure::Failed(not_permitted(context.network())))
+            }
             Err(error @ ConnectError::Os(_)) => Err(Failure::Failed(error.to_string())),
         }
     }
@@ -112,13 +123,21 @@ impl Daemon {
         timeout: Duration,
         request: impl AsyncFnOnce(&Client) -> Result<Response<R>, Status>,
     ) -> Result<R, Status> {
-        let answer =
-            self.runtime.block_on(async { tokio::time::timeout(timeout, request(&self.client)).await });
-        answer.map_err(|_| Status::unavailable(NO_ANSWER))?.map(Response::into_inner)
+        let answer = self
+            .runtime
+            .block_on(async { tokio::time::timeout(timeout, request(&self.client)).await });
+        answer
+            .map_err(|_| Status::unavailable(NO_ANSWER))?
+            .map(Response::into_inner)
     }
 
     pub(super) fn status(&self) -> Result<StatusReply, Status> {
-        self.call(async |client| client.diagnosis().status(api::StatusRequest::default()).await)
+        self.call(async |client| {
+            client
+                .diagnosis()
+                .status(api::StatusRequest::default())
+                .await
+        })
     }
 
     /// Prints each message of a stream, until the daemon ends it.
@@ -141,7 +160,8 @@ impl Daemon {
 
     /// Waits while keeping the connection alive.
     pub(super) fn pause(&self, duration: Duration) {
-        self.runtime.block_on(async { tokio::time::sleep(duration).await });
+        self.runtime
+            .block_on(async { tokio::time::sleep(duration).await });
     }
 
     /// Converts this connection to one for repeated requests, which reconnects. Also returns its runtime.
@@ -181,12 +201,22 @@ impl Reconnecting {
     }
 
     pub(super) async fn status(&mut self) -> Result<StatusReply, String> {
-        self.call(async |client| client.diagnosis().status(api::StatusRequest::default()).await).await
+        self.call(async |client| {
+            client
+                .diagnosis()
+                .status(api::StatusRequest::default())
+                .await
+        })
+        .await
     }
 
     /// Another connection to the same daemon. It connects when it is first used.
     pub(super) fn another(&self) -> Self {
-        Self { socket: self.socket.clone(), network: self.network.clone(), client: None }
+        Self {
+            socket: self.socket.clone(),
+            network: self.network.clone(),
+            client: None,
+        }
     }
 
     /// Connects if necessary. The error is a message for the user.
@@ -203,6 +233,9 @@ impl Reconnecting {
     }
 
     fn gone(&self) -> String {
-        format!("the daemon of network {} is not running: waiting for it", self.network)
+        format!(
+            "the daemon of network {} is not running: waiting for it",
+            self.network
+        )
     }
 }

@@ -41,7 +41,10 @@ pub(super) enum Command {
         words: Vec<String>,
     },
     /// Write the manual pages to a directory, for packages
-    #[command(hide = true, after_help = "Example:\n  hopmesh man /usr/local/share/man/man1")]
+    #[command(
+        hide = true,
+        after_help = "Example:\n  hopmesh man /usr/local/share/man/man1"
+    )]
     Man {
         /// Existing directory
         #[arg(value_name = "DIR")]
@@ -54,13 +57,17 @@ impl Command {
         match self {
             Self::Version => {
                 let version = env!("CARGO_PKG_VERSION");
-                context.print(&json!({ "version": version }), [format!("hopmesh {version}")])
+                context.print(
+                    &json!({ "version": version }),
+                    [format!("hopmesh {version}")],
+                )
             }
             Self::Completions { shell } => {
                 let script = script(shell);
                 if context.json() {
                     let script = String::from_utf8_lossy(&script);
-                    return context.print_json(&json!({ "shell": shell.to_string(), "script": script }));
+                    return context
+                        .print_json(&json!({ "shell": shell.to_string(), "script": script }));
                 }
                 context.write_raw(&script)
             }
@@ -68,13 +75,20 @@ impl Command {
             Self::Man { directory } => {
                 let written = clap_mangen::generate_to(help::ordered(), &directory);
                 written.with_context(|| format!("cannot write to {}", directory.display()))?;
-                if context.json() { context.print_json(&json!({ "directory": directory })) } else { Ok(()) }
+                if context.json() {
+                    context.print_json(&json!({ "directory": directory }))
+                } else {
+                    Ok(())
+                }
             }
         }
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "all other shells get a static script")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "all other shells get a static script"
+)]
 fn script(shell: Shell) -> Vec<u8> {
     match shell {
         Shell::Bash => include_bytes!("completions/hopmesh.bash").into(),
@@ -89,26 +103,34 @@ fn script(shell: Shell) -> Vec<u8> {
 }
 
 fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> {
-    let Some((current, before)) = words.split_last() else { return Ok(()) };
+    let Some((current, before)) = words.split_last() else {
+        return Ok(());
+    };
     let mut program = help::ordered();
     program.build();
     let position = Position::after(&program, before);
     let mut completion = match position.external {
         Some(index) => ask_add_on(&words[index], &words[index + 1..]).unwrap_or(Completion::Files),
-        None => position.complete(current, |kind| names(kind, &position.globals).unwrap_or_default()),
+        None => position.complete(current, |kind| {
+            names(kind, &position.globals).unwrap_or_default()
+        }),
     };
     if let Completion::Words(words) = &mut completion
         && position.expects_top_level_command()
     {
         let installed = external::installed(&external::folders());
-        words.extend(installed.into_iter().filter(|name| name.starts_with(current)));
+        words.extend(
+            installed
+                .into_iter()
+                .filter(|name| name.starts_with(current)),
+        );
     }
     match completion {
         Completion::Files => Err(Failure::AlreadyReported),
         // The descriptions follow a tab, which `print_line` would remove.
-        Completion::Words(words) => {
-            words.iter().try_for_each(|word| context.write_raw(format!("{word}\n").as_bytes()))
-        }
+        Completion::Words(words) => words
+            .iter()
+            .try_for_each(|word| context.write_raw(format!("{word}\n").as_bytes())),
     }
 }
 
@@ -116,14 +138,24 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
 fn ask_add_on(name: &str, words: &[String]) -> Option<Completion> {
     external::package_of(name)?;
     let program = external::find(name, &external::folders())?;
-    let arguments: Vec<OsString> =
-        [COMPLETE.into()].into_iter().chain(words.iter().map(Into::into)).collect();
-    Some(Completion::Words(run_path(&program, &arguments).ok()?.lines().map(str::to_owned).collect()))
+    let arguments: Vec<OsString> = [COMPLETE.into()]
+        .into_iter()
+        .chain(words.iter().map(Into::into))
+        .collect();
+    Some(Completion::Words(
+        run_path(&program, &arguments)
+            .ok()?
+            .lines()
+            .map(str::to_owned)
+            .collect(),
+    ))
 }
 
 /// Asks the daemon that `globals` select. An error would only disturb the user's typing, so it gives `None`.
 fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
-    let arguments = ["hopmesh", "version"].into_iter().chain(globals.iter().map(String::as_str));
+    let arguments = ["hopmesh", "version"]
+        .into_iter()
+        .chain(globals.iter().map(String::as_str));
     let global = Cli::try_parse_from(arguments).ok()?.global;
     let mut out = std::io::sink();
     let mut context = Context::new(global, &mut out);
@@ -132,16 +164,30 @@ fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
     let mut names: Vec<String> = match kind {
         Kind::Node | Kind::Guest => {
             let request = api::ListMachinesRequest::default();
-            let reply =
-                daemon.call_within(NAMES_TIMEOUT, async |client| client.machines().list(request).await);
-            let is_wanted = |machine: &api::Machine| machine.host.is_empty() == (kind == Kind::Node);
-            reply.ok()?.machines.into_iter().filter(is_wanted).map(|machine| machine.name).collect()
+            let reply = daemon.call_within(NAMES_TIMEOUT, async |client| {
+                client.machines().list(request).await
+            });
+            let is_wanted =
+                |machine: &api::Machine| machine.host.is_empty() == (kind == Kind::Node);
+            reply
+                .ok()?
+                .machines
+                .into_iter()
+                .filter(is_wanted)
+                .map(|machine| machine.name)
+                .collect()
         }
         Kind::Service => {
             let request = api::ListServicesRequest {};
-            let reply =
-                daemon.call_within(NAMES_TIMEOUT, async |client| client.services().list(request).await);
-            reply.ok()?.services.into_iter().map(|service| service.name).collect()
+            let reply = daemon.call_within(NAMES_TIMEOUT, async |client| {
+                client.services().list(request).await
+            });
+            reply
+                .ok()?
+                .services
+                .into_iter()
+                .map(|service| service.name)
+                .collect()
         }
     };
     // The shell inserts a name into a command line, so it must contain nothing that a shell interprets.

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use api::{Named, NatProfile, NetcheckReply, PathChoice, PathKind, PortAllocation, ShapingState, WhyReply};
+use api::{
+    Named, NatProfile, NetcheckReply, PathChoice, PathKind, PortAllocation, ShapingState, WhyReply,
+};
 use clap::Subcommand;
 use cmdline::{Context, Failure};
 use serde::Serialize;
@@ -21,11 +23,15 @@ const ATTEMPTS_SHOWN_MAX: usize = 10;
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Show this machine's connectivity: NAT, addresses, anchors
-    #[command(after_help = "Example:\n  hopmesh netcheck\n  hopmesh netcheck --json | jq .nat\n\n\
-        The information comes from other nodes of the network. The command contacts no other servers.")]
+    #[command(
+        after_help = "Example:\n  hopmesh netcheck\n  hopmesh netcheck --json | jq .nat\n\n\
+        The information comes from other nodes of the network. The command contacts no other servers."
+    )]
     Netcheck,
     /// Explain the path to a node, and how to make it direct
-    #[command(after_help = "Example:\n  hopmesh why laptop\n  hopmesh why 10.7.0.2 --json | jq .advice")]
+    #[command(
+        after_help = "Example:\n  hopmesh why laptop\n  hopmesh why 10.7.0.2 --json | jq .advice"
+    )]
     Why {
         /// Name, mesh address or ID prefix of a node
         #[arg(value_name = "NODE", value_parser = value::node)]
@@ -38,7 +44,9 @@ impl Command {
         match self {
             Self::Netcheck => {
                 let request = api::NetcheckRequest {};
-                let reply = client::call(context, async |client| client.diagnosis().netcheck(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.diagnosis().netcheck(request).await
+                })?;
                 context.print(&reply, netcheck_lines(&reply, context.screen))
             }
             Self::Why { node } => {
@@ -50,8 +58,19 @@ impl Command {
                 if !decisions.is_empty() {
                     lines.extend(["", "Access policy:"].map(Line::from));
                 }
-                lines.extend(decisions.iter().flat_map(access::decision_lines).map(Line::from));
-                context.print(&WhyWithAccess { why: &reply, access: &decisions }, lines)
+                lines.extend(
+                    decisions
+                        .iter()
+                        .flat_map(access::decision_lines)
+                        .map(Line::from),
+                );
+                context.print(
+                    &WhyWithAccess {
+                        why: &reply,
+                        access: &decisions,
+                    },
+                    lines,
+                )
             }
         }
     }
@@ -67,8 +86,11 @@ struct WhyWithAccess<'a> {
 }
 
 fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
-    let mut lines: Vec<Line> =
-        reply.problems.iter().flat_map(|problem| text::problem(problem, screen)).collect();
+    let mut lines: Vec<Line> = reply
+        .problems
+        .iter()
+        .flat_map(|problem| text::problem(problem, screen))
+        .collect();
     if lines.is_empty() {
         lines.push(screen.line(Tone::Good, "No problems found."));
     }
@@ -86,8 +108,14 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
         row("IPv4", format!("through NAT64 ({prefix})"));
     }
     row("seen as", or(seen(reply), "not known yet"));
-    row("candidates", or(listed(reply.candidates.clone(), "  "), "none"));
-    let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.summary.clone());
+    row(
+        "candidates",
+        or(listed(reply.candidates.clone(), "  "), "none"),
+    );
+    let mapping = reply
+        .port_mapping
+        .as_ref()
+        .map(|mapping| mapping.summary.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
     row("anchors", anchors(reply));
     if let Some(access) = &reply.web_access {
@@ -96,14 +124,20 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
     row("LAN", lan(reply.lan));
     row("DHT", dht(reply.dht.as_ref()));
     let keepalive = reply.keepalive_s.and_then(text::seconds);
-    row("keepalive", keepalive.map_or("not known yet".to_owned(), |s| format!("every {s}")));
+    row(
+        "keepalive",
+        keepalive.map_or("not known yet".to_owned(), |s| format!("every {s}")),
+    );
     lines.extend(table.render(screen));
     lines
 }
 
 /// Describes the NAT in words.
 fn nat(nat: Option<&NatProfile>) -> String {
-    or(nat.map_or(String::new(), |nat| nat.summary.clone()), "not known yet")
+    or(
+        nat.map_or(String::new(), |nat| nat.summary.clone()),
+        "not known yet",
+    )
 }
 
 /// The measured properties of the NAT, if there are any.
@@ -117,7 +151,11 @@ fn nat_detail(nat: &NatProfile) -> Option<String> {
         | PortAllocation::Fixed
         | PortAllocation::Random => String::new(),
     };
-    let [mapping, filtering, allocation] = [nat.mapping().name(), nat.filtering().name(), nat.ports().name()];
+    let [mapping, filtering, allocation] = [
+        nat.mapping().name(),
+        nat.filtering().name(),
+        nat.ports().name(),
+    ];
     is_known.then(|| format!("mapping {mapping}, filtering {filtering}, ports {allocation}{ports}"))
 }
 
@@ -127,7 +165,10 @@ fn web_access(access: &api::WebAccess) -> String {
             connect; set `stream.url` on a member that is reachable from outside"
             .to_owned();
     }
-    format!("TLS on port 443 at {}", listed(access.members.clone(), ", "))
+    format!(
+        "TLS on port 443 at {}",
+        listed(access.members.clone(), ", ")
+    )
 }
 
 fn ipv6(reply: &NetcheckReply) -> String {
@@ -135,26 +176,44 @@ fn ipv6(reply: &NetcheckReply) -> String {
     if !ipv6.has_address {
         return "no global address".to_owned();
     }
-    format!("global address, connectivity {}", ipv6.reachability().name())
+    format!(
+        "global address, connectivity {}",
+        ipv6.reachability().name()
+    )
 }
 
 /// Lists each address once, with the nodes that observed it: `203.0.113.5:41641 by b, c`.
 fn seen(reply: &NetcheckReply) -> String {
     let mut by: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for observed in &reply.observed {
-        by.entry(&observed.address).or_default().push(observed.observer.clone());
+        by.entry(&observed.address)
+            .or_default()
+            .push(observed.observer.clone());
     }
-    let lines = by.into_iter().map(|(address, by)| format!("{address} by {}", listed(by, ", ")));
+    let lines = by
+        .into_iter()
+        .map(|(address, by)| format!("{address} by {}", listed(by, ", ")));
     listed(lines.collect(), "; ")
 }
 
 fn anchors(reply: &NetcheckReply) -> String {
     let anchor = |anchor: &api::Anchor| {
-        let rtt = anchor.path.as_ref().and_then(|path| path.rtt_ms).map(text::milliseconds);
+        let rtt = anchor
+            .path
+            .as_ref()
+            .and_then(|path| path.rtt_ms)
+            .map(text::milliseconds);
         rtt.map_or(anchor.name.clone(), |rtt| format!("{} {rtt}", anchor.name))
     };
-    let known = or(listed(reply.anchors.iter().map(anchor).collect(), ", "), "none known");
-    if reply.is_anchor { format!("this node is one; others: {known}") } else { known }
+    let known = or(
+        listed(reply.anchors.iter().map(anchor).collect(), ", "),
+        "none known",
+    );
+    if reply.is_anchor {
+        format!("this node is one; others: {known}")
+    } else {
+        known
+    }
 }
 
 fn lan(lan: Option<api::Lan>) -> String {
@@ -167,7 +226,9 @@ fn lan(lan: Option<api::Lan>) -> String {
 }
 
 fn dht(dht: Option<&api::Dht>) -> String {
-    let Some(dht) = dht else { return "not known".to_owned() };
+    let Some(dht) = dht else {
+        return "not known".to_owned();
+    };
     if !dht.enabled {
         return "off".to_owned();
     }
@@ -175,7 +236,9 @@ fn dht(dht: Option<&api::Dht>) -> String {
         return "does not answer yet".to_owned();
     }
     let published = dht.last_published_s.and_then(text::seconds);
-    let published = published.map_or("not published yet".to_owned(), |ago| format!("published {ago} ago"));
+    let published = published.map_or("not published yet".to_owned(), |ago| {
+        format!("published {ago} ago")
+    });
     format!("{} nodes known, {published}", dht.nodes)
 }
 
@@ -183,8 +246,15 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     let mut lines = vec![headline(reply).into(), Line::default()];
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
-    let is_chosen = reply.shaping.is_some_and(|shaping| shaping.choice() != PathChoice::Usual);
-    if is_chosen || reply.path.as_ref().is_none_or(|path| path.kind() != PathKind::Direct) {
+    let is_chosen = reply
+        .shaping
+        .is_some_and(|shaping| shaping.choice() != PathChoice::Usual);
+    if is_chosen
+        || reply
+            .path
+            .as_ref()
+            .is_none_or(|path| path.kind() != PathKind::Direct)
+    {
         row("reason", reply.reason.clone());
     }
     for (at, advice) in reply.advice.iter().enumerate() {
@@ -217,16 +287,27 @@ fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
         ShapingState::Unspecified => "not known".to_owned(),
     };
     let figures = [
-        shaping.rate_bytes_per_s.map(|rate| format!("sending {}", text::mbit(rate as f64 * 8e-6))),
         shaping
-            .loss_ppm
-            .map(|ppm| format!("one-way loss {}", text::per_mille(ppm.saturating_add(500) / 1000))),
-        shaping.queue_ms.map(|queue| format!("queue {}", text::milliseconds(queue))),
+            .rate_bytes_per_s
+            .map(|rate| format!("sending {}", text::mbit(rate as f64 * 8e-6))),
+        shaping.loss_ppm.map(|ppm| {
+            format!(
+                "one-way loss {}",
+                text::per_mille(ppm.saturating_add(500) / 1000)
+            )
+        }),
+        shaping
+            .queue_ms
+            .map(|queue| format!("queue {}", text::milliseconds(queue))),
         (shaping.repairs > 0).then(|| format!("{} repairs so far", shaping.repairs)),
     ];
     let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
     let is_on = shaping.state() == ShapingState::On;
-    if figures.is_empty() || !is_on { state } else { format!("{state}: {figures}") }
+    if figures.is_empty() || !is_on {
+        state
+    } else {
+        format!("{state}: {figures}")
+    }
 }
 
 /// Example: `b: via c (RTT 12.4 ms, loss 0 %)`.
@@ -236,17 +317,26 @@ fn headline(reply: &WhyReply) -> String {
         return format!("{node}: no path");
     };
     let figures = [
-        found.rtt_ms.map(|rtt| format!("RTT {}", text::milliseconds(rtt))),
-        found.loss_per_mille.map(|loss| format!("loss {}", text::per_mille(loss))),
+        found
+            .rtt_ms
+            .map(|rtt| format!("RTT {}", text::milliseconds(rtt))),
+        found
+            .loss_per_mille
+            .map(|loss| format!("loss {}", text::per_mille(loss))),
         found.mtu.map(|mtu| format!("MTU {mtu}")),
     ];
     let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
-    let figures = if figures.is_empty() { figures } else { format!(" ({figures})") };
+    let figures = if figures.is_empty() {
+        figures
+    } else {
+        format!(" ({figures})")
+    };
     format!("{node}: {}{figures}", path(Some(found)))
 }
 
 fn attempts(reply: &WhyReply, screen: Screen) -> Vec<Line> {
-    let mut table = Table::with_headings(["STRATEGY", "DATAGRAMS", "DURATION", "RESULT", "STARTED"]);
+    let mut table =
+        Table::with_headings(["STRATEGY", "DATAGRAMS", "DURATION", "RESULT", "STARTED"]);
     for attempt in reply.attempts.iter().take(ATTEMPTS_SHOWN_MAX) {
         table.row([
             attempt.strategy.clone(),
@@ -277,9 +367,17 @@ fn listed(mut items: Vec<String>, between: &str) -> String {
     let more = items.len().saturating_sub(SHOWN_MAX);
     items.truncate(SHOWN_MAX);
     let shown = items.join(between);
-    if more == 0 { shown } else { format!("{shown}{between}and {more} more") }
+    if more == 0 {
+        shown
+    } else {
+        format!("{shown}{between}and {more} more")
+    }
 }
 
 fn or(text: String, instead: &str) -> String {
-    if text.is_empty() { instead.to_owned() } else { text }
+    if text.is_empty() {
+        instead.to_owned()
+    } else {
+        text
+    }
 }

@@ -74,36 +74,64 @@ impl Dns {
             Command::Remove { name, .. } => format!("{name} no longer has records"),
             Command::Unforward { domain } => format!("{domain} is no longer forwarded"),
             Command::List | Command::Add { .. } | Command::Forward { .. } => {
-                format!("no entries yet: see `{}`", context.command_line("dns --help"))
+                format!(
+                    "no entries yet: see `{}`",
+                    context.command_line("dns --help")
+                )
             }
         };
         let reply = client::call(context, async |client| match command {
             Command::List => client.dns().list(api::ListDnsRequest {}).await,
             Command::Add { name, kind, value } => {
-                client.dns().add(api::AddDnsRecordRequest { name, kind, value }).await
+                client
+                    .dns()
+                    .add(api::AddDnsRecordRequest { name, kind, value })
+                    .await
             }
             Command::Remove { name, kind, value } => {
-                client.dns().remove(api::RemoveDnsRecordsRequest { name, kind, value }).await
+                client
+                    .dns()
+                    .remove(api::RemoveDnsRecordsRequest { name, kind, value })
+                    .await
             }
             Command::Forward { domain, servers } => {
-                client.dns().forward(api::ForwardDnsRequest { domain, servers }).await
+                client
+                    .dns()
+                    .forward(api::ForwardDnsRequest { domain, servers })
+                    .await
             }
             Command::Unforward { domain } => {
-                client.dns().forward(api::ForwardDnsRequest { domain, servers: vec![] }).await
+                client
+                    .dns()
+                    .forward(api::ForwardDnsRequest {
+                        domain,
+                        servers: vec![],
+                    })
+                    .await
             }
         })?;
         if reply.entries.is_empty() {
             return context.print(&reply, [if_empty]);
         }
         let mut lines = table(&reply.entries).render(context.screen);
-        lines.extend(problems(&reply).iter().flat_map(|problem| text::problem(problem, context.screen)));
+        lines.extend(
+            problems(&reply)
+                .iter()
+                .flat_map(|problem| text::problem(problem, context.screen)),
+        );
         context.print(&reply, lines)
     }
 }
 
 fn table(entries: &[api::DnsEntry]) -> Table<4> {
     let mut table = Table::with_headings(["NAME", "TYPE", "APPLIES HERE", "VALUE"]);
-    for api::DnsEntry { name, kind, value, obstacle } in entries {
+    for api::DnsEntry {
+        name,
+        kind,
+        value,
+        obstacle,
+    } in entries
+    {
         let here = if obstacle.is_empty() { "yes" } else { "no" };
         table.row([name.clone(), kind.clone(), here.to_owned(), value.clone()]);
     }
@@ -113,16 +141,28 @@ fn table(entries: &[api::DnsEntry]) -> Table<4> {
 /// Why entries do not apply here or on other machines.
 fn problems(reply: &api::DnsEntries) -> Vec<String> {
     let mut names = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for entry in reply.entries.iter().filter(|entry| !entry.obstacle.is_empty()) {
-        names.entry(&entry.obstacle).or_default().insert(&entry.name);
+    for entry in reply
+        .entries
+        .iter()
+        .filter(|entry| !entry.obstacle.is_empty())
+    {
+        names
+            .entry(&entry.obstacle)
+            .or_default()
+            .insert(&entry.name);
     }
     let sentence = |(obstacle, names): (&str, BTreeSet<&str>)| {
-        format!("Not applied here, because {obstacle}: {}.", Vec::from_iter(names).join(", "))
+        format!(
+            "Not applied here, because {obstacle}: {}.",
+            Vec::from_iter(names).join(", ")
+        )
     };
     let mut problems: Vec<String> = names.into_iter().map(sentence).collect();
     if !reply.ignored_by.is_empty() {
         let machines = reply.ignored_by.join(", ");
-        problems.push(format!("The older Hopmesh on {machines} ignores these entries: upgrade it."));
+        problems.push(format!(
+            "The older Hopmesh on {machines} ignores these entries: upgrade it."
+        ));
     }
     problems
 }

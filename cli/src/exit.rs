@@ -27,7 +27,9 @@ pub(super) enum Exit {
     #[command(after_help = "Example:\n  hopmesh exit withdraw")]
     Withdraw,
     /// Route all traffic of this machine through an exit, or through none
-    #[command(after_help = "Example:\n  hopmesh exit use home-server --allow-lan\n  hopmesh exit use none")]
+    #[command(
+        after_help = "Example:\n  hopmesh exit use home-server --allow-lan\n  hopmesh exit use none"
+    )]
     Use {
         /// Name, mesh address or ID prefix of a node, or `none`
         #[arg(value_name = "NODE|none", value_parser = value::node)]
@@ -49,20 +51,38 @@ impl Exit {
         match self {
             Self::Offer => offer(context, false),
             Self::Withdraw => offer(context, true),
-            Self::Use { node, allow_lan: true, .. } if node == NONE => {
-                Err(Failure::Usage("--allow-lan has no effect without an exit: leave it out".to_owned()))
-            }
+            Self::Use {
+                node,
+                allow_lan: true,
+                ..
+            } if node == NONE => Err(Failure::Usage(
+                "--allow-lan has no effect without an exit: leave it out".to_owned(),
+            )),
             Self::Use { node, .. } if node == NONE => use_none(context),
-            Self::Use { node, allow_lan, force } => {
-                use_node(context, api::SelectExitRequest { node: Some(node), allow_lan, force })
-            }
+            Self::Use {
+                node,
+                allow_lan,
+                force,
+            } => use_node(
+                context,
+                api::SelectExitRequest {
+                    node: Some(node),
+                    allow_lan,
+                    force,
+                },
+            ),
             Self::List => list(context),
         }
     }
 }
 
 fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
-    client::call(context, async |client| client.exits().offer(api::OfferExitRequest { withdraw }).await)?;
+    client::call(context, async |client| {
+        client
+            .exits()
+            .offer(api::OfferExitRequest { withdraw })
+            .await
+    })?;
     let line = if withdraw {
         "this machine is no longer an exit".to_owned()
     } else {
@@ -76,11 +96,21 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
 
 fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
-    let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
-    let result = Line::from(if reply.is_userspace {
-        format!("only the connections of the proxy, forward and nc now go through {}{besides}", reply.node)
+    let besides = if reply.allow_lan {
+        "; local networks remain reachable"
     } else {
-        format!("all traffic of this machine now goes through {}{besides}", reply.node)
+        ""
+    };
+    let result = Line::from(if reply.is_userspace {
+        format!(
+            "only the connections of the proxy, forward and nc now go through {}{besides}",
+            reply.node
+        )
+    } else {
+        format!(
+            "all traffic of this machine now goes through {}{besides}",
+            reply.node
+        )
     });
     let problems = text::problems([&reply.problem], context);
     context.print(&reply, [result].into_iter().chain(problems))
@@ -101,16 +131,23 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
-    let reply = client::call(context, async |client| client.exits().list(api::ListExitsRequest {}).await)?;
+    let reply = client::call(context, async |client| {
+        client.exits().list(api::ListExitsRequest {}).await
+    })?;
     let mut lines = Vec::from_iter(reply.is_exit.then(|| Line::from("this machine is an exit")));
     if !reply.exits.is_empty() {
         lines.extend(table(&reply).render(context.screen));
-        lines.extend(text::problems(reply.exits.iter().map(|exit| &exit.problem), context));
+        lines.extend(text::problems(
+            reply.exits.iter().map(|exit| &exit.problem),
+            context,
+        ));
     } else if reply.is_exit {
         lines.push("there are no other exits".into());
     } else {
         let command = context.command_line("exit offer");
-        lines.push(format!("no exits yet: run `{command}` on the machine that should become one").into());
+        lines.push(
+            format!("no exits yet: run `{command}` on the machine that should become one").into(),
+        );
     }
     context.print(&reply, lines)
 }
@@ -143,7 +180,9 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
 /// The state in words, also used by `status`.
 pub(super) fn describe_state(exit: &api::Exit) -> &'static str {
     match exit.state() {
-        api::ExitState::Reachable | api::ExitState::Idle if !exit.problem.is_empty() => "cannot forward",
+        api::ExitState::Reachable | api::ExitState::Idle if !exit.problem.is_empty() => {
+            "cannot forward"
+        }
         api::ExitState::Reachable => "reachable",
         api::ExitState::Idle => "idle",
         api::ExitState::Unreachable => "does not answer",

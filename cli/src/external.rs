@@ -47,7 +47,10 @@ pub(super) struct AddOn {
 
 /// The package of ours that provides a command.
 pub(super) fn package_of(command: &str) -> Option<&'static str> {
-    ADD_ONS.iter().find(|add_on| add_on.commands.contains(&command)).map(|add_on| add_on.package)
+    ADD_ONS
+        .iter()
+        .find(|add_on| add_on.commands.contains(&command))
+        .map(|add_on| add_on.package)
 }
 
 /// The error for a command of one of our add-ons that is not installed.
@@ -68,26 +71,45 @@ pub(super) fn missing(command: &str) -> Option<Failure> {
 pub(super) fn folders() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     // In a checkout, cargo builds all programs into one directory.
-    let beside = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
-    std::env::split_paths(&path).chain([LIBEXEC.into()]).chain(beside).collect()
+    let beside = std::env::current_exe()
+        .ok()
+        .and_then(|own| own.parent().map(Path::to_owned));
+    std::env::split_paths(&path)
+        .chain([LIBEXEC.into()])
+        .chain(beside)
+        .collect()
 }
 
 /// The program that provides the command `name`, if it is installed.
 pub(super) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
     // A name with a slash could refer to a file outside these directories.
-    let file = (!name.contains(std::path::is_separator)).then(|| format!("{PREFIX}{name}{EXE_SUFFIX}"))?;
-    folders.iter().map(|folder| folder.join(&file)).find(|path| is_executable(path))
+    let file =
+        (!name.contains(std::path::is_separator)).then(|| format!("{PREFIX}{name}{EXE_SUFFIX}"))?;
+    folders
+        .iter()
+        .map(|folder| folder.join(&file))
+        .find(|path| is_executable(path))
 }
 
 /// The names of all commands that installed programs provide, without the helpers that only systemd starts.
 pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
-    let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
+    let entries = folders
+        .iter()
+        .filter_map(|folder| folder.read_dir().ok())
+        .flatten()
+        .flatten();
     let name = |path: &Path| {
-        path.file_name()?.to_str()?.strip_prefix(PREFIX)?.strip_suffix(EXE_SUFFIX).map(str::to_owned)
+        path.file_name()?
+            .to_str()?
+            .strip_prefix(PREFIX)?
+            .strip_suffix(EXE_SUFFIX)
+            .map(str::to_owned)
     };
     let paths = entries.map(|entry| entry.path());
     let names = paths.filter_map(|path| name(&path).filter(|_| is_executable(&path)));
-    names.filter(|name| !HELPERS.contains(&name.as_str())).collect()
+    names
+        .filter(|name| !HELPERS.contains(&name.as_str()))
+        .collect()
 }
 
 /// Runs `hopmesh NAME ARGUMENTS --json` for a network, and returns its output. The error is a message for the user.
@@ -97,7 +119,8 @@ pub(super) fn ask(
     network: &str,
     state_dir: Option<&Path>,
 ) -> Result<String, String> {
-    let program = find(name, &folders()).ok_or_else(|| format!("{PREFIX}{name} is not installed"))?;
+    let program =
+        find(name, &folders()).ok_or_else(|| format!("{PREFIX}{name} is not installed"))?;
     let mut words = Vec::from(["--json", "--network", network].map(OsString::from));
     if let Some(directory) = state_dir {
         words.extend(["--state-dir".into(), directory.into()]);
@@ -139,9 +162,19 @@ mod tests {
             fs::write(&path, "").unwrap();
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
         }
-        let folders = [first.path().into(), "/nonexistent".into(), second.path().into()];
-        assert_eq!(find("notes", &folders), Some(second.path().join("hopmesh-notes")));
-        assert_eq!(installed(&folders).into_iter().collect::<Vec<_>>(), ["notes", "work"]);
+        let folders = [
+            first.path().into(),
+            "/nonexistent".into(),
+            second.path().into(),
+        ];
+        assert_eq!(
+            find("notes", &folders),
+            Some(second.path().join("hopmesh-notes"))
+        );
+        assert_eq!(
+            installed(&folders).into_iter().collect::<Vec<_>>(),
+            ["notes", "work"]
+        );
         assert_eq!(find("nothing", &folders), None);
         assert_eq!(find("x/../hopmesh-notes", &folders), None);
     }

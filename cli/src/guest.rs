@@ -68,8 +68,11 @@ impl Guest {
             Self::List => list(context),
             Self::Remove { name } => {
                 let request = api::RemoveGuestRequest { name };
-                let reply = client::call(context, async |client| client.guests().remove(request).await)?;
-                let lines = text::with_warnings(format!("removed guest {}", reply.name), &reply.warnings);
+                let reply = client::call(context, async |client| {
+                    client.guests().remove(request).await
+                })?;
+                let lines =
+                    text::with_warnings(format!("removed guest {}", reply.name), &reply.warnings);
                 context.print_ok(&reply, &lines)
             }
         }
@@ -91,13 +94,21 @@ impl Add {
             address: self.address.map(|address| address.to_string()),
             full_tunnel: self.full_tunnel,
         };
-        let mut reply = Daemon::reach(context)?
-            .call_within(ADD_TIMEOUT, async |client| client.guests().add(request).await)?;
+        let mut reply = Daemon::reach(context)?.call_within(ADD_TIMEOUT, async |client| {
+            client.guests().add(request).await
+        })?;
         if let Some(endpoint) = self.endpoint {
             // The warning is about the addresses that the daemon has detected.
-            reply = api::AddGuestReply { endpoints: vec![endpoint.to_string()], warning: None, ..reply };
+            reply = api::AddGuestReply {
+                endpoints: vec![endpoint.to_string()],
+                warning: None,
+                ..reply
+            };
         }
-        let configuration = Configuration { reply: &reply, secret: secret.as_deref() };
+        let configuration = Configuration {
+            reply: &reply,
+            secret: secret.as_deref(),
+        };
         if context.json() {
             return context.print_json(&json!({
                 "guest": reply.guest,
@@ -108,13 +119,18 @@ impl Add {
         }
         let text = configuration.text();
         for remark in configuration.remarks() {
-            let lines = text::wrap(remark.trim_start_matches("# "), context.screen.columns.saturating_sub(2));
+            let lines = text::wrap(
+                remark.trim_start_matches("# "),
+                context.screen.columns.saturating_sub(2),
+            );
             context.print_lines(lines.iter().map(|line| format!("# {line}")))?;
         }
         context.print_lines(text.lines())?;
         if configuration.is_complete() {
             // The QR code is commented out, so that the complete output is a valid file for wg-quick.
-            let code = qr::exact_lines(&text).into_iter().map(|line| format!("# {line}"));
+            let code = qr::exact_lines(&text)
+                .into_iter()
+                .map(|line| format!("# {line}"));
             context.print_lines(std::iter::once(String::new()).chain(code))?;
         }
         Ok(())
@@ -124,27 +140,50 @@ impl Add {
 /// Creates the secret and the public key of a guest. The daemon never sees the secret key: it exists only in the output.
 pub(super) fn create_keys() -> (Zeroizing<[u8; 32]>, [u8; 32]) {
     let secret = StaticSecret::from(entropy::seed());
-    (Zeroizing::new(secret.to_bytes()), PublicKey::from(&secret).to_bytes())
+    (
+        Zeroizing::new(secret.to_bytes()),
+        PublicKey::from(&secret).to_bytes(),
+    )
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
-    let reply = client::call(context, async |client| client.guests().list(api::ListGuestsRequest {}).await)?;
+    let reply = client::call(context, async |client| {
+        client.guests().list(api::ListGuestsRequest {}).await
+    })?;
     if reply.guests.is_empty() {
         let add = context.command_line("guest add phone");
-        return context
-            .print(&reply, [format!("no guests yet: `{add}` prints a configuration for the WireGuard app")]);
+        return context.print(
+            &reply,
+            [format!(
+                "no guests yet: `{add}` prints a configuration for the WireGuard app"
+            )],
+        );
     }
     context.print(&reply, table(&reply.guests, context.screen))
 }
 
 /// A table with one row per guest.
 pub(super) fn table(guests: &[api::Guest], screen: Screen) -> Vec<Line> {
-    let headings =
-        ["GUEST", "ADDRESS", "HOST", "LAST HANDSHAKE", "FROM", "RECEIVED", "SENT", "OTHER ADDRESSES"];
+    let headings = [
+        "GUEST",
+        "ADDRESS",
+        "HOST",
+        "LAST HANDSHAKE",
+        "FROM",
+        "RECEIVED",
+        "SENT",
+        "OTHER ADDRESSES",
+    ];
     let mut table =
         Table::with_headings(headings).wide_only(&["FROM", "RECEIVED", "SENT", "OTHER ADDRESSES"]);
     for guest in guests {
-        let figure = |count| if guest.is_local { text::bytes(count) } else { "-".to_owned() };
+        let figure = |count| {
+            if guest.is_local {
+                text::bytes(count)
+            } else {
+                "-".to_owned()
+            }
+        };
         table.row([
             guest.name.clone(),
             text::cell(guest.addresses.first()),

@@ -9,22 +9,42 @@ use super::{Cli, external};
 
 /// The commands that most users need, each shown with its description.
 const DAILY: [Group; 2] = [
-    ("Every day", &["status", "machines", "services", "ip", "ping", "publish"]),
+    (
+        "Every day",
+        &["status", "machines", "services", "ip", "ping", "publish"],
+    ),
     ("Add a machine", &["up", "invite", "join"]),
 ];
 
 /// All other commands. Only `--wide` shows their descriptions.
 const OTHERS: [Group; 10] = [
     ("Stop", &["unpublish", "down", "leave"]),
-    ("Manage machines", &["rename", "assign", "tag", "promote", "demote", "revoke", "log"]),
+    (
+        "Manage machines",
+        &[
+            "rename", "assign", "tag", "promote", "demote", "revoke", "log",
+        ],
+    ),
     ("Names and HTTPS", &["dns", "cert", "trust", "delegate"]),
-    ("Phones, subnets, internet", &["guest", "route", "exit", "broadcast"]),
+    (
+        "Phones, subnets, internet",
+        &["guest", "route", "exit", "broadcast"],
+    ),
     ("Control access", &["policy", "can", "network"]),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
-    ("Find faults", &["doctor", "netcheck", "why", "speedtest", "bug-report"]),
+    (
+        "Find faults",
+        &["doctor", "netcheck", "why", "speedtest", "bug-report"],
+    ),
     ("Back up and replace keys", &["recovery", "rotate-key"]),
-    ("For your own programs", &["forward", "nc", "whois", "record", "dht-node"]),
-    ("Set up this machine", &["install", "uninstall", "reload", "completions", "version"]),
+    (
+        "For your own programs",
+        &["forward", "nc", "whois", "record", "dht-node"],
+    ),
+    (
+        "Set up this machine",
+        &["install", "uninstall", "reload", "completions", "version"],
+    ),
 ];
 
 /// A task and the names of its commands.
@@ -32,7 +52,10 @@ type Group = (&'static str, &'static [&'static str]);
 
 /// The names of all commands in the order of the help.
 pub(super) fn listed() -> impl Iterator<Item = &'static str> {
-    DAILY.iter().chain(&OTHERS).flat_map(|(_, names)| names.iter().copied())
+    DAILY
+        .iter()
+        .chain(&OTHERS)
+        .flat_map(|(_, names)| names.iter().copied())
 }
 
 /// The parser, with its commands in the order of the help, for manual pages and completions.
@@ -49,25 +72,49 @@ pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
     let mut parts = vec!["{about}\n\n{usage-heading} {usage}\n".to_owned()];
     parts.extend(DAILY.iter().map(|group| described(group, &program, screen)));
     if screen.is_wide {
-        parts.extend(OTHERS.iter().map(|group| described(group, &program, screen)));
-        parts.push(format!("Add-ons, in separate packages:\n{}", add_ons(screen)));
+        parts.extend(
+            OTHERS
+                .iter()
+                .map(|group| described(group, &program, screen)),
+        );
+        parts.push(format!(
+            "Add-ons, in separate packages:\n{}",
+            add_ons(screen)
+        ));
     } else {
         parts.push(format!("More:\n{}", named(screen)));
     }
     let is_unknown = |name: &&String| external::package_of(name).is_none();
-    let unknown: Vec<&str> = installed.iter().filter(is_unknown).map(String::as_str).collect();
+    let unknown: Vec<&str> = installed
+        .iter()
+        .filter(is_unknown)
+        .map(String::as_str)
+        .collect();
     if !unknown.is_empty() {
-        parts.push(format!("Other installed commands: {}\n", unknown.join(", ")));
+        parts.push(format!(
+            "Other installed commands: {}\n",
+            unknown.join(", ")
+        ));
     }
-    parts.push(if screen.is_wide { "Options:\n{options}".to_owned() } else { footer(&program) });
+    parts.push(if screen.is_wide {
+        "Options:\n{options}".to_owned()
+    } else {
+        footer(&program)
+    });
     program.help_template(parts.join("\n"))
 }
 
 /// A heading, and a line for each command.
 fn described((task, names): &Group, program: &Command, screen: Screen) -> String {
     let mut table = Table::new();
-    for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    for command in names
+        .iter()
+        .filter_map(|name| program.find_subcommand(name))
+    {
+        let about = command
+            .get_about()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         table.row([format!("  {:8}", command.get_name()), about]);
     }
     format!("{task}:\n{}", text(&table, screen))
@@ -79,7 +126,11 @@ fn named(screen: Screen) -> String {
     for (task, names) in OTHERS {
         table.row([format!("  {task}"), names.join(", ")]);
     }
-    let add_ons: Vec<&str> = external::ADD_ONS.iter().flat_map(|add_on| add_on.commands).copied().collect();
+    let add_ons: Vec<&str> = external::ADD_ONS
+        .iter()
+        .flat_map(|add_on| add_on.commands)
+        .copied()
+        .collect();
     table.row(["  Add-ons".to_owned(), add_ons.join(", ")]);
     text(&table, screen)
 }
@@ -96,7 +147,9 @@ fn add_ons(screen: Screen) -> String {
 }
 
 fn footer(program: &Command) -> String {
-    let options = program.get_arguments().filter_map(|option| Some(format!("--{}", option.get_long()?)));
+    let options = program
+        .get_arguments()
+        .filter_map(|option| Some(format!("--{}", option.get_long()?)));
     format!(
         "Options of every command: {}\n\
         `hopmesh COMMAND --help` has examples. `hopmesh --help --wide` describes all.",
@@ -106,5 +159,12 @@ fn footer(program: &Command) -> String {
 
 /// Descriptions wrap even with `--wide`, because no program reads them.
 fn text(table: &Table<2>, screen: Screen) -> String {
-    table.render(Screen { is_wide: false, ..screen }).iter().map(|line| format!("{line}\n")).collect()
+    table
+        .render(Screen {
+            is_wide: false,
+            ..screen
+        })
+        .iter()
+        .map(|line| format!("{line}\n"))
+        .collect()
 }

@@ -23,7 +23,9 @@ pub(super) fn find() -> Result<PathBuf, String> {
 /// Replaces this process with `hopmeshd`, so that signals, input and the service manager reach the daemon. Returns only
 /// if it cannot be run.
 pub(super) fn replace_process(arguments: &[OsString]) -> Failure {
-    find().map_or_else(Failure::Failed, |daemon| super::external::run(&daemon, arguments))
+    find().map_or_else(Failure::Failed, |daemon| {
+        super::external::run(&daemon, arguments)
+    })
 }
 
 /// Runs a command of `hopmeshd` with our global options. Prints its errors, but not its result.
@@ -34,17 +36,28 @@ pub(super) fn run(context: &mut Context<'_>, command: &[&str]) -> Result<(), Fai
 }
 
 /// Runs `hopmeshd` and returns its standard output. If it fails, its messages and its exit status become ours.
-pub(super) fn output(context: &mut Context<'_>, arguments: &[OsString]) -> Result<Vec<u8>, Failure> {
+pub(super) fn output(
+    context: &mut Context<'_>,
+    arguments: &[OsString],
+) -> Result<Vec<u8>, Failure> {
     let daemon = find().map_err(Failure::Failed)?;
     let output = process::delegate(&daemon, arguments)
         .map_err(|error| Failure::Failed(format!("{} cannot be run: {error}", daemon.display())))?;
-    match output.status.code().and_then(|code| u8::try_from(code).ok()) {
+    match output
+        .status
+        .code()
+        .and_then(|code| u8::try_from(code).ok())
+    {
         Some(0) => Ok(output.stdout),
         Some(status) => {
             // As for our own errors, the exit status counts even if the message cannot be written.
             let _lost = context.write_raw(&output.stdout);
             Err(Failure::Exited(status))
         }
-        None => Err(Failure::Failed(format!("{} ended with {}", daemon.display(), output.status))),
+        None => Err(Failure::Failed(format!(
+            "{} ended with {}",
+            daemon.display(),
+            output.status
+        ))),
     }
 }

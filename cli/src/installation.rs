@@ -35,8 +35,14 @@ impl Command {
             Self::Install(place) => ("installed", install(&place.root)?),
             Self::Uninstall(place) => ("removed", service::uninstall(&place.root)?),
         };
-        let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-        context.print(&json!({ word: paths }), paths.iter().map(|path| format!("{word} {path}")))
+        let paths: Vec<String> = paths
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect();
+        context.print(
+            &json!({ word: paths }),
+            paths.iter().map(|path| format!("{word} {path}")),
+        )
     }
 }
 

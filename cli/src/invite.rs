@@ -20,10 +20,12 @@ const MACHINES_SHOWN_MAX: usize = 5;
 /// Print an invite that adds machines; list or cancel invites
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-#[command(after_help = "Example:\n  hopmesh invite --node-name laptop --expires 10m\n  \
+#[command(
+    after_help = "Example:\n  hopmesh invite --node-name laptop --expires 10m\n  \
     hopmesh invite --uses 5 --tag server\n  hopmesh invite --reusable --ephemeral --expires 30d\n  \
     hopmesh invite cancel k3vq7dma\n\n\
-    Keep the invite secret: the machines that use it first become members. It also works while this machine is off.")]
+    Keep the invite secret: the machines that use it first become members. It also works while this machine is off."
+)]
 pub(super) struct Invite {
     #[command(subcommand)]
     command: Option<Command>,
@@ -126,7 +128,9 @@ impl Invite {
             uses: self.uses,
             is_reusable: self.reusable,
         };
-        let reply = client::call(context, async |client| client.membership().invite(request).await)?;
+        let reply = client::call(context, async |client| {
+            client.membership().invite(request).await
+        })?;
         if !reply.older_machines.is_empty() {
             let names = sdk::clean(&reply.older_machines.join(", "));
             let _closed = writeln!(
@@ -142,30 +146,60 @@ impl Invite {
             None | Some(1) => "one machine".to_owned(),
             Some(uses) => format!("{uses} machines"),
         };
-        let terms = format!("This invite is secret. It adds {uses} within {}:", text::duration(self.expires));
+        let terms = format!(
+            "This invite is secret. It adds {uses} within {}:",
+            text::duration(self.expires)
+        );
         let cancel = context.command_line(&format!("invite cancel {}", short_id(&reply.id)));
-        let join = &format!("On the new machine, run {} and paste it.", privileged("hopmesh join"));
-        context.print(&reply, [&terms, "", &reply.invite, "", join, &format!("To cancel it: `{cancel}`")])
+        let join = &format!(
+            "On the new machine, run {} and paste it.",
+            privileged("hopmesh join")
+        );
+        context.print(
+            &reply,
+            [
+                &terms,
+                "",
+                &reply.invite,
+                "",
+                join,
+                &format!("To cancel it: `{cancel}`"),
+            ],
+        )
     }
 }
 
 fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::ListInvitesRequest { all };
-    let reply = client::call(context, async |client| client.membership().list_invites(request).await)?;
+    let reply = client::call(context, async |client| {
+        client.membership().list_invites(request).await
+    })?;
     if reply.invites.is_empty() {
         let kind = if all { "invites" } else { "open invites" };
         let command = context.command_line("invite");
         return context.print(&reply, [format!("no {kind}: `{command}` prints one")]);
     }
-    let headings = ["ID", "STATE", "USED", "EXPIRES IN", "BY", "TERMS", "MACHINES"];
-    let mut table = Table::with_headings(headings).abbreviating(&["TERMS"]).wide_only(&["MACHINES"]);
+    let headings = [
+        "ID",
+        "STATE",
+        "USED",
+        "EXPIRES IN",
+        "BY",
+        "TERMS",
+        "MACHINES",
+    ];
+    let mut table = Table::with_headings(headings)
+        .abbreviating(&["TERMS"])
+        .wide_only(&["MACHINES"]);
     for invite in &reply.invites {
         let is_open = invite.state() == InviteState::Open;
         let used = invite.used;
         table.row([
             short_id(&invite.id),
             invite.state().name().to_owned(),
-            invite.uses.map_or_else(|| used.to_string(), |uses| format!("{used} of {uses}")),
+            invite
+                .uses
+                .map_or_else(|| used.to_string(), |uses| format!("{used} of {uses}")),
             text::cell(is_open.then(|| text::duration(Duration::from_secs(invite.left_s)))),
             invite.created_by.clone(),
             terms(invite),
@@ -182,11 +216,22 @@ fn short_id(id: &str) -> String {
 
 /// The terms of an invite, the most important first.
 fn terms(invite: &InviteSummary) -> String {
-    let flags =
-        [(invite.is_admin, "admin"), (invite.uses.is_none(), "reusable"), (invite.is_ephemeral, "ephemeral")];
-    let mut words: Vec<String> =
-        flags.iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word.to_string()).collect();
-    words.extend(invite.replaces.iter().map(|node| format!("replaces:{node}")));
+    let flags = [
+        (invite.is_admin, "admin"),
+        (invite.uses.is_none(), "reusable"),
+        (invite.is_ephemeral, "ephemeral"),
+    ];
+    let mut words: Vec<String> = flags
+        .iter()
+        .filter(|(is_set, _)| *is_set)
+        .map(|(_, word)| word.to_string())
+        .collect();
+    words.extend(
+        invite
+            .replaces
+            .iter()
+            .map(|node| format!("replaces:{node}")),
+    );
     words.extend(invite.node_name.iter().map(|name| format!("node:{name}")));
     words.extend(invite.address.clone());
     words.extend(invite.tags.iter().map(|tag| format!("tag:{tag}")));
@@ -196,7 +241,9 @@ fn terms(invite: &InviteSummary) -> String {
 
 fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::CancelInviteRequest { invite };
-    let reply = client::call(context, async |client| client.membership().cancel_invite(request).await)?;
+    let reply = client::call(context, async |client| {
+        client.membership().cancel_invite(request).await
+    })?;
     let invite = reply.invite.clone().unwrap_or_default();
     let id = short_id(&invite.id);
     let mut lines = vec![match invite.state() {
@@ -214,17 +261,20 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
     }
     if reply.is_only_here {
         lines.push(
-            "no other machine is connected: the others accept it until this one reaches them".to_owned(),
+            "no other machine is connected: the others accept it until this one reaches them"
+                .to_owned(),
         );
     }
     context.print_ok(&reply, &lines)
 }
 
 fn provisional(setting: Option<Setting>, context: &mut Context<'_>) -> Result<(), Failure> {
-    let request =
-        api::ProvisionalAdmissionRequest { is_allowed: setting.map(|setting| setting == Setting::On) };
-    let reply =
-        client::call(context, async |client| client.membership().provisional_admission(request).await)?;
+    let request = api::ProvisionalAdmissionRequest {
+        is_allowed: setting.map(|setting| setting == Setting::On),
+    };
+    let reply = client::call(context, async |client| {
+        client.membership().provisional_admission(request).await
+    })?;
     let line = if reply.is_allowed {
         "provisional admission is on: members admit machines while no admin is online"
     } else {

@@ -13,9 +13,11 @@ use super::value;
 
 /// Print the address of this machine, of another, or of a service
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh ip\n  hopmesh ip -6 nas\n  ssh \"$(hopmesh ip nas)\"\n\n\
+#[command(
+    after_help = "Example:\n  hopmesh ip\n  hopmesh ip -6 nas\n  ssh \"$(hopmesh ip nas)\"\n\n\
     Prints exactly one address: IPv4 if there is one. For a service, it is that of the best healthy instance. With \
-    --json, the output has all addresses.")]
+    --json, the output has all addresses."
+)]
 pub(super) struct Ip {
     /// Name of a node, a guest or a service (default: this machine)
     #[arg(value_name = "MACHINE|SERVICE", value_parser = value::node)]
@@ -36,11 +38,18 @@ impl Ip {
             let family = if self.ipv6 { "IPv6" } else { "IPv4" };
             return Err(Failure::Failed(format!("{name} has no {family} address")));
         };
-        context.print(&json!({ "name": name, "address": first, "addresses": addresses }), [first])
+        context.print(
+            &json!({ "name": name, "address": first, "addresses": addresses }),
+            [first],
+        )
     }
 
     fn wants(&self, address: IpAddr) -> bool {
-        if address.is_ipv4() { !self.ipv6 } else { !self.ipv4 }
+        if address.is_ipv4() {
+            !self.ipv6
+        } else {
+            !self.ipv4
+        }
     }
 }
 
@@ -65,13 +74,18 @@ pub(super) fn find(
 /// `nas` for `NAS` and for `nas.home.internal`.
 fn short_name(name: &str, status: &StatusReply) -> String {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
-    let short = status.dns.as_ref().and_then(|dns| name.strip_suffix(&format!(".{}", dns.domain)));
+    let short = status
+        .dns
+        .as_ref()
+        .and_then(|dns| name.strip_suffix(&format!(".{}", dns.domain)));
     short.unwrap_or(&name).to_owned()
 }
 
 /// The node or guest with this current or former name, or the guest `NAME.HOST`.
 fn machine(name: &str, daemon: &Daemon) -> Result<Option<api::Machine>, Failure> {
-    let request = api::ListMachinesRequest { machine: Some(name.to_owned()) };
+    let request = api::ListMachinesRequest {
+        machine: Some(name.to_owned()),
+    };
     // The daemon also accepts the beginning of an ID, which a member could choose to look like the name of a service.
     let is_named = |machine: &api::Machine| {
         machine.name == name
@@ -85,12 +99,25 @@ fn machine(name: &str, daemon: &Daemon) -> Result<Option<api::Machine>, Failure>
     }
 }
 
-fn service_addresses(name: &str, daemon: &Daemon, context: &Context<'_>) -> Result<Vec<String>, Failure> {
-    let request = api::ResolveRequest { name: name.to_owned(), ..api::ResolveRequest::default() };
+fn service_addresses(
+    name: &str,
+    daemon: &Daemon,
+    context: &Context<'_>,
+) -> Result<Vec<String>, Failure> {
+    let request = api::ResolveRequest {
+        name: name.to_owned(),
+        ..api::ResolveRequest::default()
+    };
     match daemon.call(async |client| client.services().resolve(request).await) {
-        Ok(reply) => Ok(reply.instances.into_iter().next().unwrap_or_default().addresses),
+        Ok(reply) => Ok(reply
+            .instances
+            .into_iter()
+            .next()
+            .unwrap_or_default()
+            .addresses),
         Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
-            let [machines, services] = ["machines", "services"].map(|command| context.command_line(command));
+            let [machines, services] =
+                ["machines", "services"].map(|command| context.command_line(command));
             Err(Failure::Failed(format!(
                 "no machine and no healthy service is called {name}: see `{machines}` and `{services}`"
             )))

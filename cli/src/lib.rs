@@ -65,9 +65,16 @@ use sdk::Screen;
 
 /// A peer-to-peer mesh VPN without a central server.
 #[derive(Debug, Parser)]
-#[command(name = "hopmesh", version, arg_required_else_help = true, max_term_width = 100)]
-#[command(after_help = "Example, on the first machine and then on the second:\n  \
-    hopmesh up\n  hopmesh join")]
+#[command(
+    name = "hopmesh",
+    version,
+    arg_required_else_help = true,
+    max_term_width = 100
+)]
+#[command(
+    after_help = "Example, on the first machine and then on the second:\n  \
+    hopmesh up\n  hopmesh join"
+)]
 struct Cli {
     #[command(flatten)]
     global: Global,
@@ -150,10 +157,13 @@ pub fn run(
     let result = match Cli::try_parse_from(&arguments) {
         Ok(Cli { global, command }) => {
             let mut context = Context::new(global, out).on(screen);
-            dispatch(command, &arguments, &mut context, err).map_err(|failure| context.adapt_hints(failure))
+            dispatch(command, &arguments, &mut context, err)
+                .map_err(|failure| context.adapt_hints(failure))
         }
         Err(error) if is_help(&error) => Err(grouped_help(&arguments, screen, error)),
-        Err(error) => Err(external_help(&arguments).unwrap_or_else(|| mistakes::explain(error, &arguments))),
+        Err(error) => {
+            Err(external_help(&arguments).unwrap_or_else(|| mistakes::explain(error, &arguments)))
+        }
     };
     result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)
 }
@@ -176,8 +186,9 @@ fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) 
         return failure;
     }
     // Without the parser for the arguments of other programs, clap knows only the built-in commands.
-    let built_in =
-        Cli::command().allow_external_subcommands(false).external_subcommand_value_parser(Resettable::Reset);
+    let built_in = Cli::command()
+        .allow_external_subcommands(false)
+        .external_subcommand_value_parser(Resettable::Reset);
     match built_in.try_get_matches_from(arguments) {
         Err(error) => mistakes::explain(error, arguments),
         Ok(_) => Failure::Usage("unknown command".to_owned()),
@@ -185,14 +196,24 @@ fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) 
 }
 
 fn is_help(error: &clap::Error) -> bool {
-    matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand)
+    matches!(
+        error.kind(),
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+    )
 }
 
 /// Parses the arguments again, with the help that is too costly to prepare for every command.
 fn grouped_help(arguments: &[OsString], screen: Screen, plain: clap::Error) -> Failure {
-    let screen = Screen { is_wide: arguments.iter().any(|argument| argument == "--wide"), ..screen };
+    let screen = Screen {
+        is_wide: arguments.iter().any(|argument| argument == "--wide"),
+        ..screen
+    };
     let program = help::grouped(&external::installed(&external::folders()), screen);
-    program.try_get_matches_from(arguments).err().unwrap_or(plain).into()
+    program
+        .try_get_matches_from(arguments)
+        .err()
+        .unwrap_or(plain)
+        .into()
 }
 
 /// Handles `hopmesh help NAME` for a command that is not built in.
@@ -250,7 +271,10 @@ fn dispatch(
         Command::Completions(command) => command.run(context),
         Command::External(external) => {
             // Add-ons know only the machine's directories.
-            let global = Global { state_dir: context.state_dir().map(Into::into), ..context.global.clone() };
+            let global = Global {
+                state_dir: context.state_dir().map(Into::into),
+                ..context.global.clone()
+            };
             Err(run_external(&global, &external, arguments))
         }
     }

@@ -23,18 +23,22 @@ use super::{doctor, hopmeshd, invite, shares};
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Start this machine's node; create a network if it is in none
-    #[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
+    #[command(
+        after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
         If the service is installed, it runs the node now and after each boot. Otherwise, or with \
         --foreground, --userspace, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
-        For a new network, the command also prints an invite for the next machine.")]
+        For a new network, the command also prints an invite for the next machine."
+    )]
     Up(UpArguments),
     Invite(invite::Invite),
     /// Join a network with an invite, and start this machine's node
-    #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join --invite-file /root/invite\n\n\
+    #[command(
+        after_help = "Example:\n  hopmesh join\n  hopmesh join --invite-file /root/invite\n\n\
         Without an argument, the invite comes from the file in HOPMESH_INVITE_FILE, the systemd credential \
         hopmesh.invite, the variable HOPMESH_INVITE, or standard input, where the command prompts for it. As an \
         argument, it would stay in your shell history, and other users could briefly see it. On a member, the command \
-        only starts the node, even with a used or expired invite. With --json, `changed` shows whether it has done anything.")]
+        only starts the node, even with a used or expired invite. With --json, `changed` shows whether it has done anything."
+    )]
     Join(JoinArguments),
     /// Stop this machine's node; the machine remains a member
     #[command(after_help = "Example:\n  hopmesh down\n\n\
@@ -111,19 +115,38 @@ fn start(
     doctor::add_legacy_problems(&mut status);
     require_membership(context, &status)?;
     let name = status.node.as_ref().map(|node| &node.name);
-    if let Some(wanted) = options.node_name.as_ref().filter(|wanted| !is_new && name != Some(*wanted)) {
+    if let Some(wanted) = options
+        .node_name
+        .as_ref()
+        .filter(|wanted| !is_new && name != Some(*wanted))
+    {
         let rename = context.command_line(&format!("rename {wanted}"));
-        let _closed = writeln!(err, "Warning: a member keeps its name. `{rename}` changes it.");
+        let _closed = writeln!(
+            err,
+            "Warning: a member keeps its name. `{rename}` changes it."
+        );
     }
     if let Some(warning) = service::firewall_warning().filter(|_| change != Change::Nothing) {
         let _closed = writeln!(err, "Warning: {warning}");
     }
     let invite = if goal == Goal::Open {
         let request = api::AdmissionRequest::default();
-        Some(daemon.call(async |client| client.membership().admission(request).await)?.link)
+        Some(
+            daemon
+                .call(async |client| client.membership().admission(request).await)?
+                .link,
+        )
     } else if let Some(expires_s) = first_invite_s {
-        let request = api::InviteRequest { role: api::Role::Member.into(), expires_s, ..<_>::default() };
-        Some(daemon.call(async |client| client.membership().invite(request).await)?.invite)
+        let request = api::InviteRequest {
+            role: api::Role::Member.into(),
+            expires_s,
+            ..<_>::default()
+        };
+        Some(
+            daemon
+                .call(async |client| client.membership().invite(request).await)?
+                .invite,
+        )
     } else {
         None
     };
@@ -131,13 +154,20 @@ fn start(
     if context.json() {
         return Ok(());
     }
-    context.print_line(format!("{} runs the node, now and after each boot.", service::name(&network)))
+    context.print_line(format!(
+        "{} runs the node, now and after each boot.",
+        service::name(&network)
+    ))
 }
 
 fn down(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_enabled = starts_at_boot(context);
     // If the service is enabled but not running, it still has to be disabled.
-    let daemon = if is_enabled { Daemon::find(context)? } else { Some(Daemon::reach(context)?) };
+    let daemon = if is_enabled {
+        Daemon::find(context)?
+    } else {
+        Some(Daemon::reach(context)?)
+    };
     let was_up = daemon.is_some();
     if let Some(daemon) = daemon {
         daemon.call(async |client| client.daemon().down(api::DownRequest {}).await)?;
@@ -152,7 +182,13 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
     if open.is_empty() {
         return done(context, down);
     }
-    done(context, &format!("{down}; its shares ({}) are paused until it is up", shares::names(&open)))
+    done(
+        context,
+        &format!(
+            "{down}; its shares ({}) are paused until it is up",
+            shares::names(&open)
+        ),
+    )
 }
 
 fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -174,14 +210,21 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let _not_empty = fs::remove_dir(&context.paths.state_dir);
     let network = context.network();
     let mut outcome = "this machine is no longer a member".to_owned();
-    if platform::trust::installed().iter().any(|trusted| trusted == network) {
-        outcome += &format!(", but still trusts its CA: run `hopmesh --network {network} trust --remove`");
+    if platform::trust::installed()
+        .iter()
+        .any(|trusted| trusted == network)
+    {
+        outcome +=
+            &format!(", but still trusts its CA: run `hopmesh --network {network} trust --remove`");
     }
     done(context, &outcome)
 }
 
 fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
-    context.print(&json!({ "ok": true }), [format!("network {}: {what}", context.network())])
+    context.print(
+        &json!({ "ok": true }),
+        [format!("network {}: {what}", context.network())],
+    )
 }
 
 /// Whether the service manager can run the selected node.

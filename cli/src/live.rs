@@ -64,18 +64,27 @@ enum Block {
 impl Block {
     fn of(context: &Context<'_>, answer: Result<StatusReply, String>) -> Self {
         match &answer {
-            Ok(status) if context.json() => {
-                Self::Json(json!(StatusJson { status, extras: &Extras::ask(context) }))
-            }
-            Ok(status) => {
-                Self::Lines(status_lines(status, &Extras::ask(context), &context.program(), context.screen))
-            }
+            Ok(status) if context.json() => Self::Json(json!(StatusJson {
+                status,
+                extras: &Extras::ask(context)
+            })),
+            Ok(status) => Self::Lines(status_lines(
+                status,
+                &Extras::ask(context),
+                &context.program(),
+                context.screen,
+            )),
             Err(error) if context.json() => Self::Json(json!({ "error": error })),
             Err(error) => Self::Lines(text::problem(error, context.screen)),
         }
     }
 
-    fn show(&self, context: &mut Context<'_>, output: Output, is_first: bool) -> Result<(), Failure> {
+    fn show(
+        &self,
+        context: &mut Context<'_>,
+        output: Output,
+        is_first: bool,
+    ) -> Result<(), Failure> {
         let lines = match self {
             Self::Json(value) => return context.print_json(value),
             Self::Lines(lines) => lines,

@@ -28,8 +28,16 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let count = self.count.unwrap_or(if self.since.is_some() { 0 } else { COUNT_DEFAULT });
-        let request = api::LogRequest { machine: self.machine, since_unix: self.since.unwrap_or(0), count };
+        let count = self.count.unwrap_or(if self.since.is_some() {
+            0
+        } else {
+            COUNT_DEFAULT
+        });
+        let request = api::LogRequest {
+            machine: self.machine,
+            since_unix: self.since.unwrap_or(0),
+            count,
+        };
         let reply = client::call(context, async |client| client.log().list(request).await)?;
         context.print(&reply, lines(&reply, context.screen))
     }
@@ -42,9 +50,17 @@ fn lines(reply: &api::LogReply, screen: Screen) -> Vec<Line> {
         table(&reply.events, screen).render(screen)
     };
     if reply.earlier > 0 {
-        lines.push(screen.line(Tone::Faint, &format!("({} earlier; --count 0 shows all)", reply.earlier)));
+        lines.push(screen.line(
+            Tone::Faint,
+            &format!("({} earlier; --count 0 shows all)", reply.earlier),
+        ));
     }
-    lines.extend(reply.gaps.iter().flat_map(|gap| text::problem(&format!("Gap: {}.", gap.text), screen)));
+    lines.extend(
+        reply
+            .gaps
+            .iter()
+            .flat_map(|gap| text::problem(&format!("Gap: {}.", gap.text), screen)),
+    );
     lines
 }
 
@@ -81,5 +97,9 @@ fn start_of_day(text: &str) -> Option<u64> {
     let (month, day) = rest.split_once('-')?;
     let month = Month::try_from(month.parse::<u8>().ok()?).ok()?;
     let date = Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()?;
-    date.midnight().assume_utc().unix_timestamp().try_into().ok()
+    date.midnight()
+        .assume_utc()
+        .unix_timestamp()
+        .try_into()
+        .ok()
 }

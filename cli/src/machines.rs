@@ -55,18 +55,27 @@ impl Command {
                 let reply = list(None, context)?;
                 context.print(&reply, table(&reply.machines).render(context.screen))
             }
-            Self::Machines { command: Some(Machines::Show { machine }) } => {
-                let machine = list(Some(machine), context)?.machines.pop().unwrap_or_default();
+            Self::Machines {
+                command: Some(Machines::Show { machine }),
+            } => {
+                let machine = list(Some(machine), context)?
+                    .machines
+                    .pop()
+                    .unwrap_or_default();
                 context.print(&machine, details(&machine).render(context.screen))
             }
             Self::Promote { node } => {
                 let request = api::PromoteRequest { node };
-                let reply = client::call(context, async |client| client.machines().promote(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.machines().promote(request).await
+                })?;
                 context.print_ok(&reply, &role_lines(&reply, "an admin"))
             }
             Self::Demote { node } => {
                 let request = api::DemoteRequest { node };
-                let reply = client::call(context, async |client| client.machines().demote(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.machines().demote(request).await
+                })?;
                 context.print_ok(&reply, &role_lines(&reply, "a member"))
             }
         }
@@ -78,12 +87,26 @@ pub(super) fn list(
     machine: Option<String>,
     context: &Context<'_>,
 ) -> Result<api::ListMachinesReply, Failure> {
-    client::call(context, async |client| client.machines().list(api::ListMachinesRequest { machine }).await)
+    client::call(context, async |client| {
+        client
+            .machines()
+            .list(api::ListMachinesRequest { machine })
+            .await
+    })
 }
 
 fn table(machines: &[api::Machine]) -> Table<9> {
-    let headings =
-        ["NAME", "ADDRESS", "LAST SEEN", "ROLE", "TAGS", "SYSTEM", "VERSION", "HOST", "OTHER ADDRESSES"];
+    let headings = [
+        "NAME",
+        "ADDRESS",
+        "LAST SEEN",
+        "ROLE",
+        "TAGS",
+        "SYSTEM",
+        "VERSION",
+        "HOST",
+        "OTHER ADDRESSES",
+    ];
     let mut table = Table::with_headings(headings)
         .abbreviating(&["TAGS", "SYSTEM"])
         .wide_only(&["HOST", "OTHER ADDRESSES"]);
@@ -100,20 +123,33 @@ fn table(machines: &[api::Machine]) -> Table<9> {
             cell(&machine.host),
             machine.addresses.get(1..).unwrap_or_default().join(" "),
         ]);
-        table.colour("LAST SEEN", if machine.is_online() { Tone::Good } else { Tone::Faint });
+        table.colour(
+            "LAST SEEN",
+            if machine.is_online() {
+                Tone::Good
+            } else {
+                Tone::Faint
+            },
+        );
     }
     table
 }
 
 fn role(machine: &api::Machine) -> &str {
-    let special = SPECIAL_ROLES.into_iter().find(|special| machine.roles.iter().any(|role| role == special));
-    special.or(machine.roles.first().map(String::as_str)).unwrap_or_default()
+    let special = SPECIAL_ROLES
+        .into_iter()
+        .find(|special| machine.roles.iter().any(|role| role == special));
+    special
+        .or(machine.roles.first().map(String::as_str))
+        .unwrap_or_default()
 }
 
 fn version(machine: &api::Machine) -> &str {
     /// The first protocol revision whose nodes report their version.
     const REPORTING_REVISION: u32 = 6;
-    let is_older = machine.revision.is_some_and(|revision| revision < REPORTING_REVISION);
+    let is_older = machine
+        .revision
+        .is_some_and(|revision| revision < REPORTING_REVISION);
     if is_older { "older" } else { &machine.version }
 }
 
@@ -124,13 +160,27 @@ fn details(machine: &api::Machine) -> Table<2> {
             table.row([label.to_owned(), value.to_owned()]);
         }
     };
-    row("name", &format!("{}{}", machine.name, if machine.is_self { " (this machine)" } else { "" }));
+    row(
+        "name",
+        &format!(
+            "{}{}",
+            machine.name,
+            if machine.is_self {
+                " (this machine)"
+            } else {
+                ""
+            }
+        ),
+    );
     row("former name", &machine.former_name);
     row("last seen", &last_seen(machine));
     row("addresses", &machine.addresses.join(" "));
     row("role", &machine.roles.join(" "));
     row("host", &machine.host);
-    row("root key", if machine.has_root_key { "holds it" } else { "" });
+    row(
+        "root key",
+        if machine.has_root_key { "holds it" } else { "" },
+    );
     row("tags", &machine.tags.join(" "));
     row("system", &machine.system);
     row("version", version(machine));
@@ -146,7 +196,10 @@ fn details(machine: &api::Machine) -> Table<2> {
 fn last_seen(machine: &api::Machine) -> String {
     let short = text::last_seen(machine.is_online, machine.last_seen_s);
     match (machine.is_online, machine.last_seen_unix) {
-        (None, _) => format!("{short}: the older Hopmesh on {} does not report its guests", machine.host),
+        (None, _) => format!(
+            "{short}: the older Hopmesh on {} does not report its guests",
+            machine.host
+        ),
         (Some(false), Some(unix_s)) => format!("{short}, {}", date(unix_s)),
         (Some(_), _) => short,
     }
@@ -157,8 +210,11 @@ fn date(unix_s: u64) -> String {
 }
 
 fn role_lines(reply: &api::RoleReply, role: &str) -> Vec<String> {
-    let mut lines =
-        vec![format!("{} is {} {role}", reply.node, if reply.is_changed { "now" } else { "already" })];
+    let mut lines = vec![format!(
+        "{} is {} {role}",
+        reply.node,
+        if reply.is_changed { "now" } else { "already" }
+    )];
     if !reply.kept_members.is_empty() {
         lines.push(format!(
             "the machines that it had admitted stay members: {}",

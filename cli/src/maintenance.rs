@@ -23,12 +23,16 @@ impl Command {
         match self {
             Self::Metrics => {
                 let request = api::MetricsRequest {};
-                let reply = client::call(context, async |client| client.diagnosis().metrics(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.diagnosis().metrics(request).await
+                })?;
                 context.print(&reply, reply.text.lines())
             }
             Self::Reload => {
                 let request = api::ReloadRequest {};
-                let reply = client::call(context, async |client| client.daemon().reload(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.daemon().reload(request).await
+                })?;
                 context.print(&reply, sentences(&reply))
             }
         }
@@ -39,11 +43,20 @@ fn sentences(reply: &api::ReloadReply) -> Vec<String> {
     let groups = [
         ("applied: ", &reply.applied),
         ("takes effect at the next start: ", &reply.at_start),
-        ("takes effect only when a network is created or joined: ", &reply.at_joining),
+        (
+            "takes effect only when a network is created or joined: ",
+            &reply.at_joining,
+        ),
     ];
     let groups = groups.into_iter().filter(|(_, keys)| !keys.is_empty());
-    let lines: Vec<String> = groups.map(|(heading, keys)| format!("{heading}{}", keys.join(", "))).collect();
-    if lines.is_empty() { vec!["the configuration has not changed".to_owned()] } else { lines }
+    let lines: Vec<String> = groups
+        .map(|(heading, keys)| format!("{heading}{}", keys.join(", ")))
+        .collect();
+    if lines.is_empty() {
+        vec!["the configuration has not changed".to_owned()]
+    } else {
+        lines
+    }
 }
 
 #[cfg(test)]
@@ -58,7 +71,10 @@ mod tests {
         reply.at_start = vec!["listen.port".to_owned()];
         assert_eq!(
             sentences(&reply),
-            ["applied: log.level, service", "takes effect at the next start: listen.port"]
+            [
+                "applied: log.level, service",
+                "takes effect at the next start: listen.port"
+            ]
         );
     }
 }

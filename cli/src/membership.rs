@@ -49,8 +49,10 @@ pub(super) enum Command {
         services: Vec<String>,
     },
     /// Remove a machine or a guest from the network permanently
-    #[command(after_help = "Example:\n  hopmesh revoke laptop\n  hopmesh revoke phone\n\n\
-        To bring a machine back, run `hopmesh leave` on it, and join with a new invite.")]
+    #[command(
+        after_help = "Example:\n  hopmesh revoke laptop\n  hopmesh revoke phone\n\n\
+        To bring a machine back, run `hopmesh leave` on it, and join with a new invite."
+    )]
     Revoke {
         /// Name, mesh address or ID prefix of a node or guest
         #[arg(value_name = "MACHINE", value_parser = value::node)]
@@ -62,29 +64,49 @@ impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
             Self::Rename { other, name, node } => {
-                let request = api::RenameRequest { name, node: other.or(node) };
+                let request = api::RenameRequest {
+                    name,
+                    node: other.or(node),
+                };
                 let reply = Daemon::reach(context)?
-                    .call_within(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
-                let api::RenameReply { node, id, former_name, warnings } = &reply;
+                    .call_within(RENAME_TIMEOUT, async |client| {
+                        client.membership().rename(request).await
+                    })?;
+                let api::RenameReply {
+                    node,
+                    id,
+                    former_name,
+                    warnings,
+                } = &reply;
                 let line = if node == former_name {
                     format!("{node} already has this name")
                 } else if id.is_empty() {
-                    format!("renamed the guest {former_name} to {node}; the old name no longer works")
+                    format!(
+                        "renamed the guest {former_name} to {node}; the old name no longer works"
+                    )
                 } else {
-                    format!("renamed {former_name} to {node}; the old name keeps working for 30 days")
+                    format!(
+                        "renamed {former_name} to {node}; the old name keeps working for 30 days"
+                    )
                 };
                 context.print(&reply, text::with_warnings(line, warnings))
             }
             Self::Assign { node, address } => {
-                let request = api::AssignRequest { node, address: address.to_string() };
-                let reply = client::call(context, async |client| client.membership().assign(request).await)?;
+                let request = api::AssignRequest {
+                    node,
+                    address: address.to_string(),
+                };
+                let reply = client::call(context, async |client| {
+                    client.membership().assign(request).await
+                })?;
                 let line = format!("{} now has the address {}", reply.node, reply.address);
                 context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
             Self::Delegate { node, services } => {
                 let request = api::DelegateRequest { node, services };
-                let reply =
-                    client::call(context, async |client| client.membership().delegate(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.membership().delegate(request).await
+                })?;
                 let line = match &reply.services[..] {
                     [] => format!("{} no longer has reserved service names", reply.node),
                     names => format!("{} owns {}", reply.node, names.join(", ")),
@@ -93,7 +115,9 @@ impl Command {
             }
             Self::Revoke { node } => {
                 let request = api::RevokeRequest { node };
-                let reply = client::call(context, async |client| client.membership().revoke(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.membership().revoke(request).await
+                })?;
                 context.print_ok(&reply, &revocation_lines(&reply))
             }
         }
@@ -102,7 +126,11 @@ impl Command {
 
 fn revocation_lines(reply: &api::RevokeReply) -> Vec<String> {
     let api::RevokeReply { node, id, host, .. } = reply;
-    let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
+    let rotation = if reply.keeps_key {
+        ""
+    } else {
+        "; rotating the network key"
+    };
     let done = if host.is_empty() {
         format!("revoked {node} (id {id}){rotation}")
     } else {

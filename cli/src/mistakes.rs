@@ -20,19 +20,26 @@ const SYNONYMS: [(&str, &[&str]); 6] = [
 
 /// Explains the `error` that the parser has found in `arguments`, which start with the program's name.
 pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure {
-    let word = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
+    let word = error
+        .get(ContextKind::InvalidSubcommand)
+        .or(error.get(ContextKind::InvalidArg));
     let word = word.map(ToString::to_string).unwrap_or_default();
     if word.parse::<wire::Invite>().is_ok() {
         // The parser's message would repeat the secret.
         return Failure::Usage("this is an invite: run `hopmesh join`, and paste it".to_owned());
     }
     let program = Cli::command();
-    let command =
-        arguments.iter().skip(1).fold(&program, |outer, word| outer.find_subcommand(word).unwrap_or(outer));
+    let command = arguments.iter().skip(1).fold(&program, |outer, word| {
+        outer.find_subcommand(word).unwrap_or(outer)
+    });
     let is_top_level = std::ptr::eq(command, &program);
     let similar = error.remove(ContextKind::SuggestedSubcommand);
-    let synonym = SYNONYMS.iter().find(|(_, words)| is_top_level && words.contains(&word.as_str()));
-    let suggestion = synonym.map(|(name, _)| (*name).to_owned()).or_else(|| most_similar(similar?, command));
+    let synonym = SYNONYMS
+        .iter()
+        .find(|(_, words)| is_top_level && words.contains(&word.as_str()));
+    let suggestion = synonym
+        .map(|(name, _)| (*name).to_owned())
+        .or_else(|| most_similar(similar?, command));
     if let Some(name) = suggestion {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(name));
     }
@@ -47,9 +54,15 @@ pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure
 
 /// The best of the parser's suggestions that the help lists. The parser puts the best one last.
 fn most_similar(similar: ContextValue, command: &Command) -> Option<String> {
-    let ContextValue::Strings(names) = similar else { return None };
+    let ContextValue::Strings(names) = similar else {
+        return None;
+    };
     let is_listed = |known: &Command, name: &str| known.get_name() == name && !known.is_hide_set();
-    names.into_iter().rfind(|name| command.get_subcommands().any(|known| is_listed(known, name)))
+    names.into_iter().rfind(|name| {
+        command
+            .get_subcommands()
+            .any(|known| is_listed(known, name))
+    })
 }
 
 /// The first paragraph after the options in the help.

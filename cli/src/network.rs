@@ -7,8 +7,10 @@ use super::client;
 
 /// Manage a network that anyone can join
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Example:\n  hopmesh network link\n  hopmesh network limit 50\n\n\
-    `hopmesh up --open` creates such a network, and `hopmesh revoke` removes a member.")]
+#[command(
+    after_help = "Example:\n  hopmesh network link\n  hopmesh network limit 50\n\n\
+    `hopmesh up --open` creates such a network, and `hopmesh revoke` removes a member."
+)]
 pub(super) enum Network {
     /// Print the permanent public link, for `hopmesh join`
     #[command(after_help = "Example:\n  hopmesh network link")]
@@ -41,11 +43,15 @@ impl Network {
             Self::Limit { limit } => (None, Some(limit)),
         };
         let request = api::AdmissionRequest { is_open, limit };
-        let reply = client::call(context, async |client| client.membership().admission(request).await)?;
+        let reply = client::call(context, async |client| {
+            client.membership().admission(request).await
+        })?;
         let line = match &reply.admission {
             _ if matches!(self, Self::Link) => reply.link.clone(),
             Some(state) => describe(state),
-            None => "this machine has not received the settings yet: try again in a moment".to_owned(),
+            None => {
+                "this machine has not received the settings yet: try again in a moment".to_owned()
+            }
         };
         context.print(&reply, [line])
     }
@@ -53,8 +59,20 @@ impl Network {
 
 /// Example: `open, limit 1000; 3 of this admin's 500 places are taken`.
 pub(super) fn describe(state: &api::AdmissionState) -> String {
-    let api::AdmissionState { is_open, limit, places, places_taken } = *state;
-    let settings = format!("{}, limit {limit}", if is_open { "open" } else { "closed to new members" });
+    let api::AdmissionState {
+        is_open,
+        limit,
+        places,
+        places_taken,
+    } = *state;
+    let settings = format!(
+        "{}, limit {limit}",
+        if is_open {
+            "open"
+        } else {
+            "closed to new members"
+        }
+    );
     if places == 0 && places_taken == 0 {
         return settings;
     }

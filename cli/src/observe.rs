@@ -48,10 +48,12 @@ pub(super) enum Command {
         all: bool,
     },
     /// Show the machine behind a mesh address
-    #[command(after_help = "Example:\n  hopmesh whois 10.7.0.2\n  hopmesh whois 127.0.0.1:51724 --json\n\n\
+    #[command(
+        after_help = "Example:\n  hopmesh whois 10.7.0.2\n  hopmesh whois 127.0.0.1:51724 --json\n\n\
         A server can identify its clients in this way: no other machine can use the address. If this node proxies a \
         connection, give the address and port that the server sees. Add --server and --protocol if you do not trust the \
-        other users of this machine: their connections can have the same source.")]
+        other users of this machine: their connections can have the same source."
+    )]
     Whois {
         /// Mesh address, or the source of a proxied connection: 10.7.0.2, [fd00::2]:51724, 127.0.0.1:51724
         #[arg(value_name = "ADDRESS", value_parser = value::address)]
@@ -71,8 +73,16 @@ impl Command {
             Self::Status { check: true, .. } => {
                 require_membership(context, &Daemon::reach(context)?.status()?)
             }
-            Self::Status { watch: true, interval_ms, .. } => {
-                let output = if io::stdout().is_terminal() { Output::Terminal } else { Output::Pipe };
+            Self::Status {
+                watch: true,
+                interval_ms,
+                ..
+            } => {
+                let output = if io::stdout().is_terminal() {
+                    Output::Terminal
+                } else {
+                    Output::Pipe
+                };
                 watch_status(context, Duration::from_millis(interval_ms), output)
             }
             Self::Status { watch: false, .. } => {
@@ -83,14 +93,22 @@ impl Command {
                 context.print(&StatusJson { status, extras }, lines)
             }
             Self::Peers { all } => peers(all, context),
-            Self::Whois { address, server, protocol } => {
+            Self::Whois {
+                address,
+                server,
+                protocol,
+            } => {
                 let request = api::WhoIsRequest {
                     address: address.ip().to_string(),
                     port: address.port().into(),
                     server: server.map(|server| server.to_string()),
-                    protocol: protocol.map_or(api::Protocol::Unspecified, api::Protocol::from).into(),
+                    protocol: protocol
+                        .map_or(api::Protocol::Unspecified, api::Protocol::from)
+                        .into(),
                 };
-                let reply = client::call(context, async |client| client.identity().who_is(request).await)?;
+                let reply = client::call(context, async |client| {
+                    client.identity().who_is(request).await
+                })?;
                 context.print(&reply, whois_table(&reply).render(context.screen))
             }
         }
@@ -99,11 +117,19 @@ impl Command {
 
 fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::StatusRequest { former_members };
-    let StatusReply { peers, guests, .. } =
-        client::call(context, async |client| client.diagnosis().status(request).await)?;
-    let mut lines = if peers.is_empty() { vec![] } else { peer_table(&peers, context.screen) };
-    let provisional: Vec<String> =
-        peers.iter().filter(|peer| peer.is_provisional).map(|it| it.name.clone()).collect();
+    let StatusReply { peers, guests, .. } = client::call(context, async |client| {
+        client.diagnosis().status(request).await
+    })?;
+    let mut lines = if peers.is_empty() {
+        vec![]
+    } else {
+        peer_table(&peers, context.screen)
+    };
+    let provisional: Vec<String> = peers
+        .iter()
+        .filter(|peer| peer.is_provisional)
+        .map(|it| it.name.clone())
+        .collect();
     if !provisional.is_empty() {
         let names = text::abridged(provisional.into_iter(), PROVISIONAL_SHOWN_MAX);
         lines.push(format!("provisional until an admin is online: {names}").into());
@@ -113,7 +139,8 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         lines.extend(super::guest::table(&guests, context.screen));
     } else if peers.is_empty() {
         let invite = context.command_line("invite");
-        lines.push(format!("no peers yet: `{invite}` prints an invite for the next machine").into());
+        lines
+            .push(format!("no peers yet: `{invite}` prints an invite for the next machine").into());
     }
     context.print(&json!({ "peers": peers, "guests": guests }), lines)
 }
@@ -126,7 +153,14 @@ fn whois_table(reply: &api::WhoIsReply) -> Table<2> {
         row("host", reply.host.clone());
         row("host id", reply.host_id.clone());
     } else {
-        row("node", format!("{}{}", reply.node, if reply.is_self { " (this machine)" } else { "" }));
+        row(
+            "node",
+            format!(
+                "{}{}",
+                reply.node,
+                if reply.is_self { " (this machine)" } else { "" }
+            ),
+        );
         row("id", reply.id.clone());
         row("roles", reply.roles.join(" "));
     }
@@ -140,7 +174,10 @@ fn whois_table(reply: &api::WhoIsReply) -> Table<2> {
 }
 
 /// A table with one row per peer.
-pub(super) fn peer_table<'a>(peers: impl IntoIterator<Item = &'a Peer>, screen: Screen) -> Vec<Line> {
+pub(super) fn peer_table<'a>(
+    peers: impl IntoIterator<Item = &'a Peer>,
+    screen: Screen,
+) -> Vec<Line> {
     let headings = [
         "NAME",
         "ADDRESS",
@@ -157,9 +194,12 @@ pub(super) fn peer_table<'a>(peers: impl IntoIterator<Item = &'a Peer>, screen: 
         "ID",
         "OTHER ADDRESSES",
     ];
-    let details = headings.into_iter().skip_while(|heading| *heading != "LOSS");
-    let mut table =
-        Table::with_headings(headings).abbreviating(&["PATH"]).wide_only(&Vec::from_iter(details));
+    let details = headings
+        .into_iter()
+        .skip_while(|heading| *heading != "LOSS");
+    let mut table = Table::with_headings(headings)
+        .abbreviating(&["PATH"])
+        .wide_only(&Vec::from_iter(details));
     for peer in peers {
         let route = peer.path.as_ref();
         let last_seen = text::last_seen(Some(peer.is_online), peer.last_seen_s);
@@ -169,15 +209,25 @@ pub(super) fn peer_table<'a>(peers: impl IntoIterator<Item = &'a Peer>, screen: 
             peer.name.clone(),
             text::cell(peer.addresses.first()),
             peer.state().name().to_owned(),
-            if is_away { format!("seen {last_seen}") } else { path(route) },
+            if is_away {
+                format!("seen {last_seen}")
+            } else {
+                path(route)
+            },
             text::cell(route.and_then(|path| path.rtt_ms).map(text::milliseconds)),
-            text::cell(route.and_then(|path| path.loss_per_mille).map(text::per_mille)),
+            text::cell(
+                route
+                    .and_then(|path| path.loss_per_mille)
+                    .map(text::per_mille),
+            ),
             text::cell(route.and_then(|path| path.mtu)),
             text::bytes(peer.rx_bytes),
             text::bytes(peer.tx_bytes),
             text::ago(peer.last_handshake_s),
             last_seen,
-            peer.post_quantum.map_or("-", |is| if is { "post-quantum" } else { "X25519" }).to_owned(),
+            peer.post_quantum
+                .map_or("-", |is| if is { "post-quantum" } else { "X25519" })
+                .to_owned(),
             text::short_id(&peer.id),
             peer.addresses.get(1..).unwrap_or_default().join(" "),
         ]);
@@ -198,14 +248,23 @@ fn tone(state: PeerState) -> Tone {
 
 /// Examples: `direct 203.0.113.5:41641`, `via b, c`, `stream (TCP) 203.0.113.5:443`.
 pub(super) fn path(path: Option<&api::Path>) -> String {
-    let Some(path) = path else { return "none".to_owned() };
+    let Some(path) = path else {
+        return "none".to_owned();
+    };
     let remote = text::optional(" ", &path.remote);
     match path.kind() {
         PathKind::Direct => format!("direct{remote}"),
         PathKind::Stream => format!("stream (TCP){remote}"),
         PathKind::Via => {
-            let hops = if path.hops.is_empty() { "hops".to_owned() } else { path.hops.join(", ") };
-            format!("via {hops}{}", if path.pending { " (being set up)" } else { "" })
+            let hops = if path.hops.is_empty() {
+                "hops".to_owned()
+            } else {
+                path.hops.join(", ")
+            };
+            format!(
+                "via {hops}{}",
+                if path.pending { " (being set up)" } else { "" }
+            )
         }
         PathKind::None | PathKind::Unspecified => "none".to_owned(),
     }

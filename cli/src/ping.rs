@@ -58,19 +58,34 @@ impl Ping {
             }
             replies.extend(reply.map(|reply| Numbered { sequence, reply }));
         }
-        let node = replies.first().map_or(&self.node, |first| &first.reply.node);
+        let node = replies
+            .first()
+            .map_or(&self.node, |first| &first.reply.node);
         let json = json!({ "node": node, "sent": self.count, "received": replies.len(), "replies": replies });
-        let sudo = if context.state_dir().is_none() { SUDO } else { "" };
+        let sudo = if context.state_dir().is_none() {
+            SUDO
+        } else {
+            ""
+        };
         let why = sudo.to_owned() + &context.command_line(&format!("why {node}"));
         context.print(&json, [summary(self.count, &replies, &why)])?;
-        if replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
+        if replies.is_empty() {
+            Err(Failure::AlreadyReported)
+        } else {
+            Ok(())
+        }
     }
 
     /// Sends one ping. Returns `None` if there is no response in time.
     fn once(&self, daemon: &Daemon, context: &Context<'_>) -> Result<Option<PingReply>, Failure> {
-        let request = PingRequest { node: self.node.clone(), timeout_ms: PING_TIMEOUT.as_millis() as u32 };
+        let request = PingRequest {
+            node: self.node.clone(),
+            timeout_ms: PING_TIMEOUT.as_millis() as u32,
+        };
         let timeout = PING_TIMEOUT + PING_GRACE;
-        match daemon.call_within(timeout, async |client| client.diagnosis().ping(request).await) {
+        match daemon.call_within(timeout, async |client| {
+            client.diagnosis().ping(request).await
+        }) {
             Ok(reply) => Ok(Some(reply)),
             Err(status) if status.code() == Code::DeadlineExceeded => Ok(None),
             Err(status) if status.code() == Code::NotFound => {
@@ -90,12 +105,25 @@ impl Ping {
     }
 
     fn line(&self, sequence: u32, reply: Option<&PingReply>) -> String {
-        let Some(PingReply { node, address, path, rtt_ms, .. }) = reply else {
+        let Some(PingReply {
+            node,
+            address,
+            path,
+            rtt_ms,
+            ..
+        }) = reply
+        else {
             let waited = PING_TIMEOUT.as_secs();
-            return format!("no answer from {} within {waited} s: sequence {sequence}", self.node);
+            return format!(
+                "no answer from {} within {waited} s: sequence {sequence}",
+                self.node
+            );
         };
         let path = observe::path(path.as_ref());
-        format!("from {node} {address}: sequence {sequence}, {path}, {}", milliseconds(*rtt_ms))
+        format!(
+            "from {node} {address}: sequence {sequence}, {path}, {}",
+            milliseconds(*rtt_ms)
+        )
     }
 }
 

@@ -19,8 +19,7 @@ use super::text::{self, Table, Tone};
 /// Number of characters of a version's id that people see.
 const SHORT_ID_LENGTH: usize = 10;
 /// The error of `edit` on other machines, before the user spends time in the editor.
-const NOT_ADMIN: &str =
-    "only an admin may do this: run the command on a machine with the role admin in `hopmesh machines`";
+const NOT_ADMIN: &str = "only an admin may do this: run the command on a machine with the role admin in `hopmesh machines`";
 
 /// Show, test and change the rules for which machines may reach what
 #[derive(Debug, Subcommand)]
@@ -97,7 +96,11 @@ impl Policy {
             Self::Set { file, yes } => set(read(&file)?, yes, context),
             Self::Test { file } => {
                 let effect = test(read(&file)?, context)?;
-                if context.json() { context.print_json(&effect) } else { Ok(()) }
+                if context.json() {
+                    context.print_json(&effect)
+                } else {
+                    Ok(())
+                }
             }
             Self::Status => status(context),
             Self::Log { count } => log(count, context),
@@ -117,8 +120,18 @@ fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<()
     }
     let documents = reply.documents;
     let names = documents.keys().cloned().collect::<Vec<_>>().join(", ");
-    let missing = || Failure::Failed(format!("the policy has no document {document}, only {names}"));
-    context.print_lines(documents.get(document).ok_or_else(missing)?.replace('\t', "    ").lines())?;
+    let missing = || {
+        Failure::Failed(format!(
+            "the policy has no document {document}, only {names}"
+        ))
+    };
+    context.print_lines(
+        documents
+            .get(document)
+            .ok_or_else(missing)?
+            .replace('\t', "    ")
+            .lines(),
+    )?;
     if documents.len() > 1 && std::io::stdout().is_terminal() {
         context.print_line(format!("# All documents: {names}"))?;
     }
@@ -127,51 +140,82 @@ fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<()
 
 fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     if document != RULES && !policy::files::is_rego(document) {
-        return Err(Failure::Usage(format!("documents are called {RULES} or NAME.rego")));
+        return Err(Failure::Usage(format!(
+            "documents are called {RULES} or NAME.rego"
+        )));
     }
     let own = Daemon::reach(context)?.status()?.node;
     if own.is_some_and(|own| !own.roles.iter().any(|role| role == "admin")) {
         return Err(Failure::Failed(NOT_ADMIN.to_owned()));
     }
-    let base = get(String::new(), context)?.documents.remove(document).unwrap_or_default();
+    let base = get(String::new(), context)?
+        .documents
+        .remove(document)
+        .unwrap_or_default();
     let draft = Draft::create(document, &base)?;
     loop {
         let change = draft.edit().and_then(|()| read(&draft.path));
-        let outcome = change
-            .and_then(|change| set(api::PolicyChange { base: Some(base.clone()), ..change }, yes, context));
+        let outcome = change.and_then(|change| {
+            set(
+                api::PolicyChange {
+                    base: Some(base.clone()),
+                    ..change
+                },
+                yes,
+                context,
+            )
+        });
         let reason = match outcome {
             Ok(()) => return draft.remove(),
             Err(Failure::Usage(reason) | Failure::Failed(reason)) => reason,
             Err(other) => return Err(other),
         };
         if !is_interactive(context) || !confirm(&format!("{reason}. Edit again?"), context)? {
-            return Err(Failure::Failed(format!("{reason}; your text is in {}", draft.path.display())));
+            return Err(Failure::Failed(format!(
+                "{reason}; your text is in {}",
+                draft.path.display()
+            )));
         }
     }
 }
 
 fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
     let mut text = String::new();
-    let mut read_from =
-        |source: &mut dyn Read| source.take(FILES_LENGTH_MAX as u64 + 1).read_to_string(&mut text);
+    let mut read_from = |source: &mut dyn Read| {
+        source
+            .take(FILES_LENGTH_MAX as u64 + 1)
+            .read_to_string(&mut text)
+    };
     let read = match file == Path::new("-") {
         true => read_from(&mut stdin()),
         false => fs::File::open(file).and_then(|mut file| read_from(&mut file)),
     };
     read.map_err(|error| Failure::Failed(format!("cannot read {}: {error}", file.display())))?;
-    let name = file.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".rego"));
-    Ok(api::PolicyChange { document: name.unwrap_or(RULES).to_owned(), text, base: None })
+    let name = file
+        .file_name()
+        .and_then(|name| name.to_str())
+        .filter(|name| name.ends_with(".rego"));
+    Ok(api::PolicyChange {
+        document: name.unwrap_or(RULES).to_owned(),
+        text,
+        base: None,
+    })
 }
 
 /// Prints the effect of a change as text. Fails if an expectation does.
-fn test(change: api::PolicyChange, context: &mut Context<'_>) -> Result<api::PolicyEffect, Failure> {
+fn test(
+    change: api::PolicyChange,
+    context: &mut Context<'_>,
+) -> Result<api::PolicyEffect, Failure> {
     let effect = client::call(context, async |client| client.policy().test(change).await)?;
     if !context.json() {
         context.print_lines(effect_lines(&effect))?;
     }
     match effect.failures.len() {
         0 => Ok(effect),
-        _ if context.json() => context.print_json(&effect).and(Err(Failure::AlreadyReported)),
+        _ if context.json() => context
+            .print_json(&effect)
+            .and(Err(Failure::AlreadyReported)),
         failed => Err(Failure::Failed(format!(
             "{failed} of {} expectations failed, and nothing was changed",
             effect.expectations
@@ -185,8 +229,8 @@ fn set(change: api::PolicyChange, yes: bool, context: &mut Context<'_>) -> Resul
         return Err(Failure::Failed("nothing was changed".to_owned()));
     }
     let effect = client::call(context, async |client| client.policy().set(change).await)?;
-    let signed =
-        (!effect.is_unchanged).then(|| format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
+    let signed = (!effect.is_unchanged)
+        .then(|| format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
     context.print(&effect, signed)
 }
 
@@ -204,7 +248,12 @@ fn confirm(question: &str, context: &mut Context<'_>) -> Result<bool, Failure> {
 /// The effect of a change. Problems come before the list, which can be long.
 fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
     let mut lines = vec![];
-    lines.extend(effect.failures.iter().map(|failure| format!("Failed expectation: {failure}")));
+    lines.extend(
+        effect
+            .failures
+            .iter()
+            .map(|failure| format!("Failed expectation: {failure}")),
+    );
     lines.extend(text::warnings(&effect.warnings));
     if effect.is_unchanged {
         lines.push("The policy is unchanged, so there is nothing to sign.".to_owned());
@@ -213,7 +262,10 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
     }
     lines.extend(effect.changes.iter().map(access_change));
     if effect.changes_omitted > 0 {
-        lines.push(format!("Further changes that are not listed: {}.", effect.changes_omitted));
+        lines.push(format!(
+            "Further changes that are not listed: {}.",
+            effect.changes_omitted
+        ));
     }
     if !effect.failures.is_empty() {
         lines.push("The policy cannot be signed until all expectations hold.".to_owned());
@@ -229,7 +281,10 @@ fn access_change(change: &api::AccessChange) -> String {
     let sources = change.sources.join(", ");
     let destinations = change.destinations.join(", ");
     let colon = if change.ports.is_empty() { "" } else { ": " };
-    format!("Access {verb} from {sources} to {destinations}{colon}{}", change.ports)
+    format!(
+        "Access {verb} from {sources} to {destinations}{colon}{}",
+        change.ports
+    )
 }
 
 fn log(count: u32, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -237,16 +292,23 @@ fn log(count: u32, context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.policy().log(request).await)?;
     if reply.versions.is_empty() {
         let edit = context.command_line("policy edit");
-        return context.print(&reply, [format!("No policy has been set: create one with `{edit}`.")]);
+        return context.print(
+            &reply,
+            [format!("No policy has been set: create one with `{edit}`.")],
+        );
     }
     context.print(&reply, reply.versions.iter().flat_map(version_lines))
 }
 
 fn version_lines(version: &api::PolicyVersion) -> Vec<String> {
-    let age = text::duration(Duration::from_secs(clock::unix_s().saturating_sub(version.signed_unix)));
+    let age = text::duration(Duration::from_secs(
+        clock::unix_s().saturating_sub(version.signed_unix),
+    ));
     let after = text::optional(", after ", &short_ids(&version.parents, " and "));
-    let mut lines =
-        vec![format!("{:.SHORT_ID_LENGTH$}  by {}, {age} ago{after}", version.id, version.author)];
+    let mut lines = vec![format!(
+        "{:.SHORT_ID_LENGTH$}  by {}, {age} ago{after}",
+        version.id, version.author
+    )];
     lines.extend(version.changes.iter().map(|change| format!("  {change}")));
     if version.follows_gap {
         lines.push("! The version before this one is missing: it has not arrived, or newer versions have displaced it.".to_owned());
@@ -257,20 +319,42 @@ fn version_lines(version: &api::PolicyVersion) -> Vec<String> {
 /// Shows which version of the policy each machine applies.
 fn status(context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::PolicyMachinesRequest {};
-    let reply = client::call(context, async |client| client.policy().machines(request).await)?;
+    let reply = client::call(context, async |client| {
+        client.policy().machines(request).await
+    })?;
     let short = |versions| short_ids(versions, "+").unwrap_or("none".to_owned());
     let mut table = Table::with_headings(["MACHINE", "VERSION", "STATE"]);
     for machine in &reply.machines {
-        let has_report = !matches!(machine.state(), PolicyState::OldNode | PolicyState::Unspecified);
-        let version = if has_report { short(&machine.versions) } else { "?".to_owned() };
-        table.row([machine.name.clone(), version, describe(machine.state()).to_owned()]);
+        let has_report = !matches!(
+            machine.state(),
+            PolicyState::OldNode | PolicyState::Unspecified
+        );
+        let version = if has_report {
+            short(&machine.versions)
+        } else {
+            "?".to_owned()
+        };
+        table.row([
+            machine.name.clone(),
+            version,
+            describe(machine.state()).to_owned(),
+        ]);
         table.colour(
             "STATE",
-            if machine.state() == PolicyState::Current { Tone::Good } else { Tone::Warning },
+            if machine.state() == PolicyState::Current {
+                Tone::Good
+            } else {
+                Tone::Warning
+            },
         );
     }
     let latest = format!("Latest version: {}", short(&reply.versions));
-    context.print(&reply, [latest.into()].into_iter().chain(table.render(context.screen)))
+    context.print(
+        &reply,
+        [latest.into()]
+            .into_iter()
+            .chain(table.render(context.screen)),
+    )
 }
 
 /// Explains a state to people.
@@ -286,7 +370,10 @@ fn describe(state: PolicyState) -> &'static str {
 
 /// The beginnings of the ids of versions, joined by `separator`. `None` if there are none.
 fn short_ids(versions: &[String], separator: &str) -> Option<String> {
-    let ids: Vec<String> = versions.iter().map(|id| format!("{id:.SHORT_ID_LENGTH$}")).collect();
+    let ids: Vec<String> = versions
+        .iter()
+        .map(|id| format!("{id:.SHORT_ID_LENGTH$}"))
+        .collect();
     (!ids.is_empty()).then(|| ids.join(separator))
 }
 
@@ -312,7 +399,9 @@ impl Draft {
         if terminal::edit(&self.path).is_ok_and(|status| status.success()) {
             return Ok(());
         }
-        Err(Failure::Failed("the editor failed: set EDITOR to another one".to_owned()))
+        Err(Failure::Failed(
+            "the editor failed: set EDITOR to another one".to_owned(),
+        ))
     }
 
     fn remove(self) -> Result<(), Failure> {

@@ -97,10 +97,16 @@ impl Publish {
         let request = self.request()?;
         let is_https = request.https_port.is_some();
         let needs_header = request.proxy_protocol;
-        let reply = client::call(context, async |client| client.services().publish(request).await)?;
+        let reply = client::call(context, async |client| {
+            client.services().publish(request).await
+        })?;
         let lacks_https = is_https && reply.url.is_none();
         if lacks_https || (needs_header && !reply.proxy_protocol) {
-            let feature = if lacks_https { "HTTPS" } else { "the PROXY protocol" };
+            let feature = if lacks_https {
+                "HTTPS"
+            } else {
+                "the PROXY protocol"
+            };
             return Err(Failure::Failed(format!(
                 "the daemon is older than this command, and has published the service without {feature}: \
                  restart it, and publish again"
@@ -111,10 +117,22 @@ impl Publish {
             .is_users_own()
             .then(|| format!(" On this one, that is `{}`.", context.sudo_line("trust")));
         let here = here.unwrap_or_default();
-        let hint = is_https
-            .then(|| format!("On each machine that opens it, run {} once.{here}", privileged(&trust)));
-        let warning = reply.warning.as_ref().map(|warning| format!("Warning: {warning}"));
-        context.print(&reply, std::iter::once(published(&reply)).chain(warning).chain(hint))
+        let hint = is_https.then(|| {
+            format!(
+                "On each machine that opens it, run {} once.{here}",
+                privileged(&trust)
+            )
+        });
+        let warning = reply
+            .warning
+            .as_ref()
+            .map(|warning| format!("Warning: {warning}"));
+        context.print(
+            &reply,
+            std::iter::once(published(&reply))
+                .chain(warning)
+                .chain(hint),
+        )
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
@@ -129,24 +147,42 @@ impl Publish {
             protocol: api::Protocol::from(self.protocol).into(),
             port: self.port.into(),
             labels: labels(self.label)?,
-            health: self.health.map_or_else(String::new, |health| health.to_string()),
-            ttl_s: u32::try_from(self.ttl.as_secs()).expect("the parser allows no more than an hour"),
+            health: self
+                .health
+                .map_or_else(String::new, |health| health.to_string()),
+            ttl_s: u32::try_from(self.ttl.as_secs())
+                .expect("the parser allows no more than an hour"),
             sharing: sharing.into(),
             sharing_nodes,
             to: self.to.map(|to| to.to_string()),
             proxy_loopback: !self.https,
             proxy_protocol: self.proxy_protocol,
-            https_port: self.https.then(|| self.https_port.unwrap_or(HTTPS_PORT).into()),
+            https_port: self
+                .https
+                .then(|| self.https_port.unwrap_or(HTTPS_PORT).into()),
         })
     }
 }
 
 impl Unpublish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::UnpublishRequest { name: self.name, version: self.version };
-        let reply = client::call(context, async |client| client.services().unpublish(request).await)?;
-        let api::UnpublishReply { name, withdrawn, is_configured } = &reply;
-        let versions = if *withdrawn > 1 { format!(" ({withdrawn} versions)") } else { String::new() };
+        let request = api::UnpublishRequest {
+            name: self.name,
+            version: self.version,
+        };
+        let reply = client::call(context, async |client| {
+            client.services().unpublish(request).await
+        })?;
+        let api::UnpublishReply {
+            name,
+            withdrawn,
+            is_configured,
+        } = &reply;
+        let versions = if *withdrawn > 1 {
+            format!(" ({withdrawn} versions)")
+        } else {
+            String::new()
+        };
         let mut lines = vec![format!("{name} is withdrawn{versions}")];
         if *is_configured {
             lines.push(
@@ -176,7 +212,9 @@ pub(super) fn labels(pairs: Vec<(String, String)>) -> Result<BTreeMap<String, St
     let mut labels = BTreeMap::new();
     for (key, value) in pairs {
         if labels.insert(key.clone(), value).is_some() {
-            return Err(Failure::Usage(format!("label {key} is given twice: use it only once")));
+            return Err(Failure::Usage(format!(
+                "label {key} is given twice: use it only once"
+            )));
         }
     }
     Ok(labels)

@@ -90,32 +90,53 @@ impl Records {
         match self {
             Self::Put { name, value, ttl } => {
                 let daemon = Daemon::reach(context)?;
-                let value = value.map_or_else(read_value, |value| Ok(value.into_encoded_bytes()))?;
-                let request = api::PutRecordRequest { name: name.clone(), value, ttl_s: ttl };
+                let value =
+                    value.map_or_else(read_value, |value| Ok(value.into_encoded_bytes()))?;
+                let request = api::PutRecordRequest {
+                    name: name.clone(),
+                    value,
+                    ttl_s: ttl,
+                };
                 daemon.call(async |client| client.records().put(request).await)?;
-                context.print(&json!({ "ok": true, "name": name }), [format!("{name} is put")])
+                context.print(
+                    &json!({ "ok": true, "name": name }),
+                    [format!("{name} is put")],
+                )
             }
             Self::Get { name, owner } => get(&name, owner, context),
             Self::List { namespace } => list(namespace, context),
             Self::Watch { name } => watch(name, context),
             Self::Delete { name } => {
                 let request = api::DeleteRecordRequest { name: name.clone() };
-                client::call(context, async |client| client.records().delete(request).await)?;
-                context.print(&json!({ "ok": true, "name": name }), [format!("{name} is deleted")])
+                client::call(context, async |client| {
+                    client.records().delete(request).await
+                })?;
+                context.print(
+                    &json!({ "ok": true, "name": name }),
+                    [format!("{name} is deleted")],
+                )
             }
         }
     }
 }
 
 fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(), Failure> {
-    let request = api::GetRecordRequest { name: name.to_owned() };
+    let request = api::GetRecordRequest {
+        name: name.to_owned(),
+    };
     let reply = client::call(context, async |client| client.records().get(request).await)?;
-    let owners: Vec<&str> = reply.records.iter().map(|record| record.owner.as_str()).collect();
+    let owners: Vec<&str> = reply
+        .records
+        .iter()
+        .map(|record| record.owner.as_str())
+        .collect();
     let owners = owners.join(" and ");
     let is_wanted = |record: &&Record| owner.as_ref().is_none_or(|owner| record.owner == *owner);
     let wanted: Vec<&Record> = reply.records.iter().filter(is_wanted).collect();
     if let (Some(owner), []) = (&owner, &wanted[..]) {
-        return Err(Failure::Failed(format!("{owner} has no record {name}: there are records of {owners}")));
+        return Err(Failure::Failed(format!(
+            "{owner} has no record {name}: there are records of {owners}"
+        )));
     }
     if context.json() {
         return context.print_json(&json!({ "name": name, "records": wanted }));
@@ -134,7 +155,9 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
 }
 
 fn list(namespace: Option<String>, context: &mut Context<'_>) -> Result<(), Failure> {
-    let request = api::ListRecordsRequest { prefix: prefix(namespace) };
+    let request = api::ListRecordsRequest {
+        prefix: prefix(namespace),
+    };
     let daemon = Daemon::reach(context)?;
     let mut parts = daemon.call(async |client| client.records().list(request).await)?;
     let mut records = vec![];
@@ -143,34 +166,54 @@ fn list(namespace: Option<String>, context: &mut Context<'_>) -> Result<(), Fail
         records.extend(part.records);
         is_complete &= part.is_complete;
     }
-    let mut lines = if records.is_empty() { vec![] } else { table(&records, context.screen) };
+    let mut lines = if records.is_empty() {
+        vec![]
+    } else {
+        table(&records, context.screen)
+    };
     if !is_complete {
         let get = context.command_line("record get NAME");
-        lines.push(format!("this node holds only a part of all records: `{get}` finds the others").into());
+        lines.push(
+            format!("this node holds only a part of all records: `{get}` finds the others").into(),
+        );
     } else if records.is_empty() {
         let put = context.command_line("record put NAMESPACE/NAME VALUE");
         lines.push(format!("no records yet: `{put}` makes one").into());
     }
-    context.print(&api::ListRecordsReply { records, is_complete }, lines)
+    context.print(
+        &api::ListRecordsReply {
+            records,
+            is_complete,
+        },
+        lines,
+    )
 }
 
 fn watch(name: Option<String>, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = match name {
-        Some(name) if name.contains('/') => {
-            api::WatchRecordsRequest { prefix: String::new(), name: Some(name) }
-        }
-        namespace => api::WatchRecordsRequest { prefix: prefix(namespace), name: None },
+        Some(name) if name.contains('/') => api::WatchRecordsRequest {
+            prefix: String::new(),
+            name: Some(name),
+        },
+        namespace => api::WatchRecordsRequest {
+            prefix: prefix(namespace),
+            name: None,
+        },
     };
     let daemon = Daemon::reach(context)?;
     let changes = daemon.call(async |client| client.records().watch(request).await)?;
     daemon.print_stream(changes, change_line, context)?;
-    Err(Failure::Failed("the daemon has ended the watch: watch again".to_owned()))
+    Err(Failure::Failed(
+        "the daemon has ended the watch: watch again".to_owned(),
+    ))
 }
 
 fn read_value() -> Result<Vec<u8>, Failure> {
     let mut value = vec![];
     let read = io::stdin().lock().take(READ_MAX).read_to_end(&mut value);
-    read.map_err(|error| Failure::Failed(format!("cannot read a value from standard input: {error}")))?;
+    read.map_err(|error| {
+        Failure::Failed(format!("cannot read a value from standard input: {error}"))
+    })?;
     Ok(value)
 }
 
@@ -180,10 +223,18 @@ fn prefix(namespace: Option<String>) -> String {
 }
 
 fn table(records: &[Record], screen: Screen) -> Vec<Line> {
-    let mut table = Table::with_headings(["NAME", "OWNER", "EXPIRES", "VALUE"]).abbreviating(&["VALUE"]);
+    let mut table =
+        Table::with_headings(["NAME", "OWNER", "EXPIRES", "VALUE"]).abbreviating(&["VALUE"]);
     for record in records {
-        let expires = record.expires_s.map(|s| text::duration(Duration::from_secs(s.into())));
-        table.row([record.name.clone(), record.owner.clone(), text::cell(expires), shown(&record.value)]);
+        let expires = record
+            .expires_s
+            .map(|s| text::duration(Duration::from_secs(s.into())));
+        table.row([
+            record.name.clone(),
+            record.owner.clone(),
+            text::cell(expires),
+            shown(&record.value),
+        ]);
     }
     table.render(screen)
 }
@@ -191,8 +242,9 @@ fn table(records: &[Record], screen: Screen) -> Vec<Line> {
 /// Example: `+ notes/door of laptop: open`.
 fn change_line(change: &WatchRecordsReply) -> String {
     let record = change.record.as_ref();
-    let record =
-        record.map(|r| format!("{} of {}: {}", r.name, r.owner, shown(&r.value))).unwrap_or_default();
+    let record = record
+        .map(|r| format!("{} of {}: {}", r.name, r.owner, shown(&r.value)))
+        .unwrap_or_default();
     match change.change() {
         RecordChangeKind::Added => format!("+ {record}"),
         RecordChangeKind::Changed => format!("~ {record}"),
@@ -208,7 +260,11 @@ fn change_line(change: &WatchRecordsReply) -> String {
 fn shown(value: &[u8]) -> String {
     let line = match as_text(value) {
         Some(text) => text.trim_end().replace(char::is_whitespace, " "),
-        None => format!("{}: {}", text::bytes(value.len() as u64), HEXLOWER.encode(value)),
+        None => format!(
+            "{}: {}",
+            text::bytes(value.len() as u64),
+            HEXLOWER.encode(value)
+        ),
     };
     text::abbreviate(&line, SHOWN_MAX)
 }
@@ -216,5 +272,7 @@ fn shown(value: &[u8]) -> String {
 /// The value as text, unless it contains control characters other than line breaks and tabs.
 fn as_text(value: &[u8]) -> Option<&str> {
     let is_binary = |c: char| c.is_control() && !c.is_whitespace();
-    std::str::from_utf8(value).ok().filter(|text| !text.contains(is_binary))
+    std::str::from_utf8(value)
+        .ok()
+        .filter(|text| !text.contains(is_binary))
 }

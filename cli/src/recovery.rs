@@ -41,7 +41,9 @@ impl Recovery {
 
 fn create(shares: Vec<String>, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::CreateRecoveryKeyRequest { holders: shares };
-    let reply = client::call(context, async |client| client.membership().create_recovery_key(request).await)?;
+    let reply = client::call(context, async |client| {
+        client.membership().create_recovery_key(request).await
+    })?;
     if context.json() {
         return context.print_json(&reply);
     }
@@ -74,23 +76,33 @@ fn explanation(network: &str, is_whole: bool) -> [String; 3] {
             "Give each holder their share on paper, and keep only your own. Do not store them on a computer.",
         )
     };
-    let purpose = "If this machine is lost, run `hopmesh recovery use` on any other machine of the network.";
+    let purpose =
+        "If this machine is lost, run `hopmesh recovery use` on any other machine of the network.";
     [what, care.to_owned(), purpose.to_owned()]
 }
 
 fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
     let daemon = Daemon::reach(context)?;
     let first = ask_line("Recovery key, or one of two shares", err)?;
-    let key: RecoveryKey = first.parse().map_err(|error| Failure::Failed(format!("{error}")))?;
-    let second =
-        key.holder().map(|holder| ask_line(&format!("This is the share of {holder}. Second share"), err));
+    let key: RecoveryKey = first
+        .parse()
+        .map_err(|error| Failure::Failed(format!("{error}")))?;
+    let second = key
+        .holder()
+        .map(|holder| ask_line(&format!("This is the share of {holder}. Second share"), err));
     let lines = [Some(first), second.transpose()?].into_iter().flatten();
-    let lines = lines.filter(|line| !line.trim().is_empty()).map(|line| line.to_string()).collect();
+    let lines = lines
+        .filter(|line| !line.trim().is_empty())
+        .map(|line| line.to_string())
+        .collect();
     let request = api::UseRecoveryKeyRequest { lines };
     let reply = daemon.call(async |client| client.membership().use_recovery_key(request).await)?;
     let revoke = context.command_line("revoke NODE");
     let lines = [
-        format!("{} now holds the network's root key and is an admin.", reply.node),
+        format!(
+            "{} now holds the network's root key and is an admin.",
+            reply.node
+        ),
         format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"),
     ];
     context.print_ok(&reply, &lines)

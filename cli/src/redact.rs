@@ -49,11 +49,16 @@ impl Redactor {
         mesh: impl IntoIterator<Item = IpNet>,
     ) -> Self {
         let is_name = |host: &String| !host.is_empty() && host.parse::<IpAddr>().is_err();
-        let hosts = hosts.into_iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase());
+        let hosts = hosts
+            .into_iter()
+            .map(|host| host.trim_end_matches('.').to_ascii_lowercase());
         let mut hosts: Vec<String> = hosts.filter(is_name).collect();
         hosts.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
         hosts.dedup();
-        Self { hosts, mesh: mesh.into_iter().collect() }
+        Self {
+            hosts,
+            mesh: mesh.into_iter().collect(),
+        }
     }
 
     /// Returns `text` with all sensitive data masked.
@@ -160,11 +165,19 @@ fn host(rest: &str, hosts: &[String]) -> Option<usize> {
 fn mac(rest: &str) -> Option<usize> {
     let bytes = rest.as_bytes().get(..MAC_LENGTH)?;
     let between = bytes[2];
-    let fits =
-        |(at, byte): (usize, &u8)| if at % 3 == 2 { *byte == between } else { byte.is_ascii_hexdigit() };
-    let goes_on =
-        rest.as_bytes().get(MAC_LENGTH).is_some_and(|byte| byte.is_ascii_hexdigit() || *byte == b':');
-    (matches!(between, b':' | b'-') && !goes_on && bytes.iter().enumerate().all(fits)).then_some(MAC_LENGTH)
+    let fits = |(at, byte): (usize, &u8)| {
+        if at % 3 == 2 {
+            *byte == between
+        } else {
+            byte.is_ascii_hexdigit()
+        }
+    };
+    let goes_on = rest
+        .as_bytes()
+        .get(MAC_LENGTH)
+        .is_some_and(|byte| byte.is_ascii_hexdigit() || *byte == b':');
+    (matches!(between, b':' | b'-') && !goes_on && bytes.iter().enumerate().all(fits))
+        .then_some(MAC_LENGTH)
 }
 
 /// Matches the longest prefix of `rest` that is an IPv6 address.
@@ -174,7 +187,11 @@ fn ipv6(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     if before.is_some_and(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
-    let run = rest.bytes().take(IPV6_LENGTH_MAX).take_while(|byte| is_part(*byte)).count();
+    let run = rest
+        .bytes()
+        .take(IPV6_LENGTH_MAX)
+        .take_while(|byte| is_part(*byte))
+        .count();
     (3..=run).rev().find_map(|length| {
         let behind = rest.as_bytes().get(length);
         // In the Rust path `hopmesh::daemon`, `::dae` is not an address.
@@ -207,7 +224,8 @@ fn ipv4(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
 /// Matches a run of characters from the base64, base32 and hexadecimal alphabets that is too long and too mixed to be a
 /// word or a path.
 fn secret(rest: &str, before: Option<u8>) -> Option<usize> {
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'_' | b'-');
+    let is_part =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'_' | b'-');
     if before.is_some_and(is_part) {
         return None;
     }

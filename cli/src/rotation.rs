@@ -24,7 +24,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct RotateKey {}
 
 impl RotateKey {
-    pub(super) fn run(&self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+    pub(super) fn run(
+        &self,
+        context: &mut Context<'_>,
+        err: &mut dyn Write,
+    ) -> Result<(), Failure> {
         let daemon = Daemon::reach(context)?;
         let mut reply = rotate(&daemon, None)?;
         if reply.needs_invite {
@@ -37,8 +41,10 @@ impl RotateKey {
             reply = rotate(&daemon, Some(invite.trim().to_owned()))?;
         }
         let name = await_node(context, &daemon, &reply.id)?;
-        let mut lines =
-            vec![format!("{name} has new keys (id {}). Its name and addresses are unchanged.", reply.id)];
+        let mut lines = vec![format!(
+            "{name} has new keys (id {}). Its name and addresses are unchanged.",
+            reply.id
+        )];
         if reply.has_root_key {
             let warning = "It holds the network's root key, which stays the same: if that may have been copied too, create a new network.";
             lines.push(warning.to_owned());
@@ -49,7 +55,9 @@ impl RotateKey {
 
 fn rotate(daemon: &Daemon, invite: Option<String>) -> Result<api::RotateKeyReply, Failure> {
     let request = api::RotateKeyRequest { invite };
-    Ok(daemon.call_within(ROTATE_TIMEOUT, async |client| client.membership().rotate_key(request).await)?)
+    Ok(daemon.call_within(ROTATE_TIMEOUT, async |client| {
+        client.membership().rotate_key(request).await
+    })?)
 }
 
 /// Waits until the node runs with its new ID. Returns its name.
@@ -57,7 +65,10 @@ fn await_node(context: &Context<'_>, daemon: &Daemon, id: &str) -> Result<String
     let until = clock::now() + ANSWER_TIMEOUT;
     while clock::now() < until {
         // Connections may fail while the node restarts.
-        let node = Daemon::find(context).ok().flatten().and_then(|daemon| daemon.status().ok()?.node);
+        let node = Daemon::find(context)
+            .ok()
+            .flatten()
+            .and_then(|daemon| daemon.status().ok()?.node);
         if let Some(node) = node.filter(|node| node.id == id) {
             return Ok(node.name);
         }

@@ -62,20 +62,41 @@ pub(super) struct Target {
 impl Route {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
-            Self::Advertise { subnet, known_as, no_snat, .. } => {
+            Self::Advertise {
+                subnet,
+                known_as,
+                no_snat,
+                ..
+            } => {
                 let prefix = known_as.unwrap_or(subnet).to_string();
                 let behind = known_as.map(|_| subnet.to_string());
-                advertise(api::AdvertiseRouteRequest { prefix, behind, no_snat }, context)
+                advertise(
+                    api::AdvertiseRouteRequest {
+                        prefix,
+                        behind,
+                        no_snat,
+                    },
+                    context,
+                )
             }
             Self::Withdraw { prefix } => {
-                let request = api::WithdrawRouteRequest { prefix: prefix.to_string() };
-                client::call(context, async |client| client.routes().withdraw(request).await)?;
+                let request = api::WithdrawRouteRequest {
+                    prefix: prefix.to_string(),
+                };
+                client::call(context, async |client| {
+                    client.routes().withdraw(request).await
+                })?;
                 let json = json!({ "ok": true, "prefix": prefix.to_string() });
                 context.print(&json, [format!("{prefix} is no longer advertised")])
             }
             Self::Approve(Target { node, prefix }) => {
-                let request = api::ApproveRouteRequest { node, prefix: prefix.to_string() };
-                let reply = client::call(context, async |client| client.routes().approve(request).await)?;
+                let request = api::ApproveRouteRequest {
+                    node,
+                    prefix: prefix.to_string(),
+                };
+                let reply = client::call(context, async |client| {
+                    client.routes().approve(request).await
+                })?;
                 let line = format!("{} is approved as a router for {prefix}", reply.node);
                 let json = json!({
                     "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
@@ -83,8 +104,13 @@ impl Route {
                 context.print(&json, text::with_warnings(line, &reply.warnings))
             }
             Self::Reject(Target { node, prefix }) => {
-                let request = api::RejectRouteRequest { node, prefix: prefix.to_string() };
-                let reply = client::call(context, async |client| client.routes().reject(request).await)?;
+                let request = api::RejectRouteRequest {
+                    node,
+                    prefix: prefix.to_string(),
+                };
+                let reply = client::call(context, async |client| {
+                    client.routes().reject(request).await
+                })?;
                 let line = format!("{} is no longer a router for {prefix}", reply.node);
                 let json = json!({
                     "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
@@ -96,25 +122,49 @@ impl Route {
     }
 }
 
-fn advertise(request: api::AdvertiseRouteRequest, context: &mut Context<'_>) -> Result<(), Failure> {
-    let reply = client::call(context, async |client| client.routes().advertise(request).await)?;
-    let api::AdvertiseRouteReply { node, prefix, is_approved } = &reply;
+fn advertise(
+    request: api::AdvertiseRouteRequest,
+    context: &mut Context<'_>,
+) -> Result<(), Failure> {
+    let reply = client::call(context, async |client| {
+        client.routes().advertise(request).await
+    })?;
+    let api::AdvertiseRouteReply {
+        node,
+        prefix,
+        is_approved,
+    } = &reply;
     if *is_approved {
         return context.print(&reply, [format!("{node} is a router for {prefix}")]);
     }
     let command = context.command_line(&format!("route approve {node} {prefix}"));
-    context.print(&reply, [format!("{node} advertises {prefix}; an admin must approve it with `{command}`")])
+    context.print(
+        &reply,
+        [format!(
+            "{node} advertises {prefix}; an admin must approve it with `{command}`"
+        )],
+    )
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
-    let reply = client::call(context, async |client| client.routes().list(api::ListRoutesRequest {}).await)?;
+    let reply = client::call(context, async |client| {
+        client.routes().list(api::ListRoutesRequest {}).await
+    })?;
     if reply.routes.is_empty() {
         let command = context.command_line("route advertise PREFIX");
-        return context.print(&reply, [format!("no routes yet: run `{command}` on a machine in the subnet")]);
+        return context.print(
+            &reply,
+            [format!(
+                "no routes yet: run `{command}` on a machine in the subnet"
+            )],
+        );
     }
     let mut lines = table(&reply.routes).render(context.screen);
     let routers = reply.routes.iter().flat_map(|route| &route.routers);
-    lines.extend(text::problems(routers.map(|router| &router.problem), context));
+    lines.extend(text::problems(
+        routers.map(|router| &router.problem),
+        context,
+    ));
     context.print(&reply, lines)
 }
 
@@ -135,7 +185,14 @@ fn table(routes: &[api::Route]) -> Table<6> {
                 text::cell(router.is_advertised.then_some(mode)),
                 here(route, router),
             ]);
-            table.colour("APPROVED", if router.is_approved { Tone::Good } else { Tone::Warning });
+            table.colour(
+                "APPROVED",
+                if router.is_approved {
+                    Tone::Good
+                } else {
+                    Tone::Warning
+                },
+            );
         }
     }
     table
@@ -145,11 +202,17 @@ fn table(routes: &[api::Route]) -> Table<6> {
 fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
     match route.state() {
         api::RouteState::Active if !router.problem.is_empty() => {
-            let role = if route.via == router.node { "used, but " } else { "" };
+            let role = if route.via == router.node {
+                "used, but "
+            } else {
+                ""
+            };
             format!("{role}cannot forward")
         }
         api::RouteState::Active if route.via == router.node => "used".to_owned(),
-        api::RouteState::Active if router.is_approved && router.is_advertised => "standby".to_owned(),
+        api::RouteState::Active if router.is_approved && router.is_advertised => {
+            "standby".to_owned()
+        }
         api::RouteState::Serving => "served by this machine".to_owned(),
         api::RouteState::Rejected => format!("rejected: {}", route.reason),
         api::RouteState::PendingApproval if router.is_advertised && !router.is_approved => {
@@ -159,8 +222,8 @@ fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
         api::RouteState::Active | api::RouteState::PendingApproval if !router.is_advertised => {
             "not advertised".to_owned()
         }
-        api::RouteState::Active | api::RouteState::PendingApproval | api::RouteState::Unspecified => {
-            "-".to_owned()
-        }
+        api::RouteState::Active
+        | api::RouteState::PendingApproval
+        | api::RouteState::Unspecified => "-".to_owned(),
     }
 }

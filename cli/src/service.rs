@@ -74,8 +74,10 @@ pub(super) struct Resolve {
 
 /// Print the current instances, then each change
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh services watch\n  hopmesh services watch chess --rtt --json\n\n\
-    Runs until you interrupt it.")]
+#[command(
+    after_help = "Example:\n  hopmesh services watch\n  hopmesh services watch chess --rtt --json\n\n\
+    Runs until you interrupt it."
+)]
 pub(super) struct Watch {
     /// Only this service (default: all)
     #[arg(value_name = "SERVICE", value_parser = value::label)]
@@ -108,9 +110,21 @@ impl Former {
 
 impl Resolve {
     fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let Self { name, label, version, nearest } = self;
-        let request = api::ResolveRequest { name, labels: labels(label)?, version, nearest };
-        let reply = client::call(context, async |client| client.services().resolve(request).await)?;
+        let Self {
+            name,
+            label,
+            version,
+            nearest,
+        } = self;
+        let request = api::ResolveRequest {
+            name,
+            labels: labels(label)?,
+            version,
+            nearest,
+        };
+        let reply = client::call(context, async |client| {
+            client.services().resolve(request).await
+        })?;
         context.print(&reply, reply.instances.iter().map(socket))
     }
 }
@@ -124,16 +138,23 @@ impl Watch {
         let daemon = Daemon::reach(context)?;
         let changes = daemon.call(async |client| client.services().watch(request).await)?;
         daemon.print_stream(changes, change_line, context)?;
-        Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
+        Err(Failure::Failed(
+            "the daemon ended the stream: run the command again".to_owned(),
+        ))
     }
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::ListServicesRequest {};
-    let reply = client::call(context, async |client| client.services().list(request).await)?;
+    let reply = client::call(context, async |client| {
+        client.services().list(request).await
+    })?;
     if reply.shards == 1 && reply.services.is_empty() {
         let publish = context.command_line("publish NAME --port P");
-        return context.print(&reply, [format!("no services yet: publish one with `{publish}`")]);
+        return context.print(
+            &reply,
+            [format!("no services yet: publish one with `{publish}`")],
+        );
     }
     let mut lines = service_table(&reply.services).render(context.screen);
     lines.extend(target_lines(&reply.services).map(Line::from));
@@ -145,23 +166,35 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
 fn part_line(shards: u32) -> String {
     let what = match shards {
         0 => "this node does not know the services yet".to_owned(),
-        shards => format!("this node stores 1/{shards} of the services, and recently requested ones"),
+        shards => {
+            format!("this node stores 1/{shards} of the services, and recently requested ones")
+        }
     };
     format!("{what}; `hopmesh services resolve NAME` also queries other nodes")
 }
 
 /// A table with one row per service and version.
 fn service_table(services: &[Service]) -> Table<7> {
-    let headings = ["NAME", "VERSION", "HEALTHY", "NEAREST", "ON", "OWNER", "RTT"];
-    let mut table = Table::with_headings(headings).abbreviating(&["OWNER"]).wide_only(&["RTT"]);
+    let headings = [
+        "NAME", "VERSION", "HEALTHY", "NEAREST", "ON", "OWNER", "RTT",
+    ];
+    let mut table = Table::with_headings(headings)
+        .abbreviating(&["OWNER"])
+        .wide_only(&["RTT"]);
     for service in services {
         let owner = match service.owner.as_str() {
             "" => "former member".to_owned(),
             // Until an admin has confirmed the owner, an older member could still claim the name.
-            owner if service.ownership_basis() == OwnershipBasis::Claimed => format!("{owner} (unconfirmed)"),
+            owner if service.ownership_basis() == OwnershipBasis::Claimed => {
+                format!("{owner} (unconfirmed)")
+            }
             owner => owner.to_owned(),
         };
-        let mut versions: Vec<_> = service.instances.iter().map(|instance| &instance.version).collect();
+        let mut versions: Vec<_> = service
+            .instances
+            .iter()
+            .map(|instance| &instance.version)
+            .collect();
         versions.sort();
         versions.dedup();
         if versions.is_empty() {
@@ -169,11 +202,22 @@ fn service_table(services: &[Service]) -> Table<7> {
             table.row(cells.map(str::to_owned));
         }
         for version in versions {
-            let all: Vec<_> = service.instances.iter().filter(|i| i.version == *version).collect();
-            let healthy: Vec<_> = all.iter().copied().filter(|instance| instance.is_healthy).collect();
+            let all: Vec<_> = service
+                .instances
+                .iter()
+                .filter(|i| i.version == *version)
+                .collect();
+            let healthy: Vec<_> = all
+                .iter()
+                .copied()
+                .filter(|instance| instance.is_healthy)
+                .collect();
             // Instances without a measurement rank behind all others.
             let far = |instance: &Instance| instance.rtt_ms.unwrap_or(f64::INFINITY);
-            let nearest = healthy.iter().copied().min_by(|a, b| far(a).total_cmp(&far(b)));
+            let nearest = healthy
+                .iter()
+                .copied()
+                .min_by(|a, b| far(a).total_cmp(&far(b)));
             table.row([
                 service.name.clone(),
                 text::cell(version.as_ref()),
@@ -181,7 +225,11 @@ fn service_table(services: &[Service]) -> Table<7> {
                 text::cell(nearest.map(socket)),
                 text::cell(nearest.map(|instance| &instance.node)),
                 owner.clone(),
-                text::cell(nearest.and_then(|instance| instance.rtt_ms).map(text::milliseconds)),
+                text::cell(
+                    nearest
+                        .and_then(|instance| instance.rtt_ms)
+                        .map(text::milliseconds),
+                ),
             ]);
             table.colour("HEALTHY", health_tone(healthy.len(), all.len()));
         }
@@ -199,11 +247,15 @@ fn health_tone(healthy: usize, all: usize) -> Tone {
 
 /// Example: `web 2 on this machine is proxied to 192.168.1.9:80`. One line per proxied instance.
 fn target_lines(services: &[Service]) -> impl Iterator<Item = String> {
-    let instances = services.iter().flat_map(|service| service.instances.iter().map(move |i| (service, i)));
+    let instances = services
+        .iter()
+        .flat_map(|service| service.instances.iter().map(move |i| (service, i)));
     instances.filter_map(|(Service { name, .. }, instance)| {
         let version = text::optional(" ", &instance.version);
         let to = text::target(instance.to.as_ref()?);
-        Some(text::clean(&format!("{name}{version} on this machine is proxied to {to}")))
+        Some(text::clean(&format!(
+            "{name}{version} on this machine is proxied to {to}"
+        )))
     })
 }
 
@@ -211,29 +263,49 @@ fn target_lines(services: &[Service]) -> impl Iterator<Item = String> {
 fn socket(instance: &Instance) -> String {
     let address = instance.addresses.first().map_or("", String::as_str);
     let port = instance.port;
-    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+    if address.contains(':') {
+        format!("[{address}]:{port}")
+    } else {
+        format!("{address}:{port}")
+    }
 }
 
 /// Example: `+ web 2 on b at 10.7.0.2:8080 tcp, healthy, zone=eu`.
 pub(super) fn change_line(change: &WatchReply) -> String {
     let service = &change.service;
-    let instance = change.instance.as_ref().map(|instance| described(service, instance)).unwrap_or_default();
+    let instance = change
+        .instance
+        .as_ref()
+        .map(|instance| described(service, instance))
+        .unwrap_or_default();
     match change.change() {
-        ChangeKind::Owned if change.owner.is_empty() => format!("= {service} belongs to a former member"),
+        ChangeKind::Owned if change.owner.is_empty() => {
+            format!("= {service} belongs to a former member")
+        }
         ChangeKind::Owned => format!("= {service} belongs to {}", change.owner),
         ChangeKind::Released => format!("= {service} no longer has an owner"),
         ChangeKind::Added => format!("+ {instance}"),
         ChangeKind::Changed => format!("~ {instance}"),
         ChangeKind::Removed => format!("- {instance}"),
         ChangeKind::Present => "-- end of current services; changes follow --".to_owned(),
-        ChangeKind::Unspecified => format!("? {service}: this version of hopmesh does not know this change"),
+        ChangeKind::Unspecified => {
+            format!("? {service}: this version of hopmesh does not know this change")
+        }
     }
 }
 
 fn described(service: &str, instance: &Instance) -> String {
     let version = text::optional(" ", &instance.version);
-    let health = if instance.is_healthy { "healthy" } else { "unhealthy" };
-    let labels = instance.labels.iter().map(|(key, value)| format!(", {key}={value}")).collect::<String>();
+    let health = if instance.is_healthy {
+        "healthy"
+    } else {
+        "unhealthy"
+    };
+    let labels = instance
+        .labels
+        .iter()
+        .map(|(key, value)| format!(", {key}={value}"))
+        .collect::<String>();
     let node = &instance.node;
     let at = socket(instance);
     let protocol = instance.protocol().name();

@@ -30,8 +30,13 @@ struct Listed {
 
 /// The shares that have not ended. The list is empty if the agent does not respond, because no visitor is served then.
 pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
-    let listed = ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
-    listed.into_iter().flat_map(|listed| listed.shares).filter(|share| share.state == "open").collect()
+    let listed =
+        ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
+    listed
+        .into_iter()
+        .flat_map(|listed| listed.shares)
+        .filter(|share| share.state == "open")
+        .collect()
 }
 
 /// Ends all shares and disconnects their visitors. If the agent misses this request, it still admits no visitor while
@@ -44,7 +49,10 @@ pub(super) fn stop_all(context: &Context<'_>) {
 
 /// Example: `web, game, 2 more`.
 pub(super) fn names(shares: &[Share]) -> String {
-    text::abridged(shares.iter().map(|share| text::clean(&share.name)), NAMES_MAX)
+    text::abridged(
+        shares.iter().map(|share| text::clean(&share.name)),
+        NAMES_MAX,
+    )
 }
 
 /// The JSON output of a command of the agent, if that runs and the command succeeds.

@@ -24,9 +24,11 @@ const BAR_WIDTH: usize = 16;
 
 /// Measure the rate to and from a node, and the delay under load
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh speedtest nas\n  hopmesh speedtest nas --seconds 20 --json\n\n\
+#[command(
+    after_help = "Example:\n  hopmesh speedtest nas\n  hopmesh speedtest nas --seconds 20 --json\n\n\
     The test fills the link with one TCP stream in each direction, one after the other, and uses as much data as the link \
-    carries. The access policy and the other machine must allow TCP port 41818.")]
+    carries. The access policy and the other machine must allow TCP port 41818."
+)]
 pub(super) struct Speedtest {
     /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
@@ -84,10 +86,15 @@ impl Speedtest {
         }
         let Some(results) = results? else {
             let why = context.sudo_line(&format!("why {}", self.node));
-            return Err(Failure::Failed(format!("{} does not answer: see `{why}`", self.node)));
+            return Err(Failure::Failed(format!(
+                "{} does not answer: see `{why}`",
+                self.node
+            )));
         };
         let heading = format!("{}: {}", results.node, observe::path(results.path.as_ref()));
-        let lines = [heading.into()].into_iter().chain(table(&results).render(context.screen));
+        let lines = [heading.into()]
+            .into_iter()
+            .chain(table(&results).render(context.screen));
         context.print(&results, lines)
     }
 
@@ -101,8 +108,12 @@ impl Speedtest {
                 return Ok(None);
             }
         }
-        let loads =
-            async { Ok((self.load(client, false, has_bar).await?, self.load(client, true, has_bar).await?)) };
+        let loads = async {
+            Ok((
+                self.load(client, false, has_bar).await?,
+                self.load(client, true, has_bar).await?,
+            ))
+        };
         let (download, upload) = match loads.await {
             Ok(loads) => loads,
             // To TCP, a node that has gone looks like one that refuses.
@@ -119,8 +130,17 @@ impl Speedtest {
         Ok(idle.iter().flatten().last().map(results))
     }
 
-    async fn load(&self, client: &Client, is_upload: bool, has_bar: bool) -> Result<Loaded, Status> {
-        let request = SpeedtestRequest { node: self.node.clone(), is_upload, duration_s: self.seconds };
+    async fn load(
+        &self,
+        client: &Client,
+        is_upload: bool,
+        has_bar: bool,
+    ) -> Result<Loaded, Status> {
+        let request = SpeedtestRequest {
+            node: self.node.clone(),
+            is_upload,
+            duration_s: self.seconds,
+        };
         let mut stream = client.diagnosis().speedtest(request).await?.into_inner();
         let mut replies = vec![];
         let pings = async {
@@ -147,14 +167,21 @@ impl Speedtest {
             last = transfer => last,
             failed = pings => failed,
         }?;
-        Ok(Loaded { bytes: last.bytes, mbit_per_s: mbit_per_s(&last), round_trips: RoundTrips::of(&replies) })
+        Ok(Loaded {
+            bytes: last.bytes,
+            mbit_per_s: mbit_per_s(&last),
+            round_trips: RoundTrips::of(&replies),
+        })
     }
 
     /// Sends one ping. Returns `None` if it is lost.
     async fn ping(&self, client: &Client) -> Result<Option<PingReply>, Status> {
         match client
             .diagnosis()
-            .ping(PingRequest { node: self.node.clone(), timeout_ms: PING_TIMEOUT_MS })
+            .ping(PingRequest {
+                node: self.node.clone(),
+                timeout_ms: PING_TIMEOUT_MS,
+            })
             .await
         {
             Ok(reply) => Ok(Some(reply.into_inner())),
@@ -170,9 +197,14 @@ fn mbit_per_s(progress: &SpeedtestReply) -> f64 {
 
 /// Example: `download [######..........] 42.3 Mbit/s`.
 fn bar(is_upload: bool, progress: &SpeedtestReply, seconds: u32) -> String {
-    let done = ((progress.elapsed_s / f64::from(seconds) * BAR_WIDTH as f64) as usize).min(BAR_WIDTH);
+    let done =
+        ((progress.elapsed_s / f64::from(seconds) * BAR_WIDTH as f64) as usize).min(BAR_WIDTH);
     let direction = if is_upload { "upload" } else { "download" };
-    format!("{direction:8} [{:.<BAR_WIDTH$}] {}", "#".repeat(done), text::mbit(mbit_per_s(progress)))
+    format!(
+        "{direction:8} [{:.<BAR_WIDTH$}] {}",
+        "#".repeat(done),
+        text::mbit(mbit_per_s(progress))
+    )
 }
 
 /// Replaces the terminal's current line.
@@ -181,7 +213,8 @@ fn draw(line: &str) {
 }
 
 fn table(results: &Results) -> Table<6> {
-    let mut table = Table::with_headings(["TEST", "RATE", "RTT", "LONGEST RTT", "LOST PINGS", "DATA"]);
+    let mut table =
+        Table::with_headings(["TEST", "RATE", "RTT", "LONGEST RTT", "LOST PINGS", "DATA"]);
     let mut row = |test: &str, loaded: Option<&Loaded>, round_trips: &RoundTrips| {
         table.row([
             test.to_owned(),
@@ -193,7 +226,11 @@ fn table(results: &Results) -> Table<6> {
         ]);
     };
     row("idle", None, &results.idle);
-    row("download", Some(&results.download), &results.download.round_trips);
+    row(
+        "download",
+        Some(&results.download),
+        &results.download.round_trips,
+    );
     row("upload", Some(&results.upload), &results.upload.round_trips);
     table
 }
@@ -204,7 +241,16 @@ mod tests {
 
     #[test]
     fn the_bar_shows_the_elapsed_share_and_the_rate() {
-        let at = |elapsed_s| bar(false, &SpeedtestReply { elapsed_s, bytes: 10_000_000 }, 8);
+        let at = |elapsed_s| {
+            bar(
+                false,
+                &SpeedtestReply {
+                    elapsed_s,
+                    bytes: 10_000_000,
+                },
+                8,
+            )
+        };
         assert_eq!(at(2.0), "download [####............] 40.0 Mbit/s");
         assert_eq!(at(8.3), "download [################] 9.6 Mbit/s");
     }

@@ -43,19 +43,35 @@ impl Extras {
     pub(super) fn ask(context: &Context<'_>) -> Self {
         let add_ons = AddOns::ask(context).summaries();
         // An agent that hangs would delay the output a second time.
-        let is_share_down = add_ons.iter().any(|add_on| add_on.name == shares::SHARE && !add_on.is_up);
-        Self { shares: if is_share_down { vec![] } else { shares::open(context) }, add_ons }
+        let is_share_down = add_ons
+            .iter()
+            .any(|add_on| add_on.name == shares::SHARE && !add_on.is_up);
+        Self {
+            shares: if is_share_down {
+                vec![]
+            } else {
+                shares::open(context)
+            },
+            add_ons,
+        }
     }
 }
 
 /// The output of `status`. `program` is the command for the same network, for hints at omitted details.
-pub(super) fn status_lines(reply: &StatusReply, extras: &Extras, program: &str, screen: Screen) -> Vec<Line> {
+pub(super) fn status_lines(
+    reply: &StatusReply,
+    extras: &Extras,
+    program: &str,
+    screen: Screen,
+) -> Vec<Line> {
     let mut table = summary(reply, extras, program);
     if screen.is_wide {
         add_internals(&mut table, reply);
     }
     let summary = table.render(screen);
-    let room = SCREEN_LINES.saturating_sub(summary.len() + RESERVED_LINES).min(PROBLEM_LINES_MAX);
+    let room = SCREEN_LINES
+        .saturating_sub(summary.len() + RESERVED_LINES)
+        .min(PROBLEM_LINES_MAX);
     let mut problems = reply.problems.clone();
     problems.extend(extras.add_ons.iter().flat_map(Summary::named_problems));
     let mut lines = problem_lines(&problems, room, program, screen);
@@ -72,7 +88,12 @@ pub(super) fn status_lines(reply: &StatusReply, extras: &Extras, program: &str, 
 }
 
 /// Formats as many complete problems as fit. Part of a problem might lack the solution.
-fn problem_lines(problems: &[String], lines_max: usize, program: &str, screen: Screen) -> Vec<Line> {
+fn problem_lines(
+    problems: &[String],
+    lines_max: usize,
+    program: &str,
+    screen: Screen,
+) -> Vec<Line> {
     let mut lines = Vec::new();
     for (index, problem) in problems.iter().enumerate() {
         let problem = text::problem(&hint::adapt(problem, program), screen);
@@ -97,18 +118,33 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     if let Some(network) = &reply.network {
-        row("network", format!("{}  {}", network.name, network.ipv4_range));
-        network.admission.iter().for_each(|state| row("admission", super::network::describe(state)));
+        row(
+            "network",
+            format!("{}  {}", network.name, network.ipv4_range),
+        );
+        network
+            .admission
+            .iter()
+            .for_each(|state| row("admission", super::network::describe(state)));
         if network.is_broadcast_on {
-            row("broadcast", super::broadcast::describe(network.takes_part_in_broadcast).to_owned());
+            row(
+                "broadcast",
+                super::broadcast::describe(network.takes_part_in_broadcast).to_owned(),
+            );
         }
     }
     if let Some(node) = &reply.node {
-        let roles = if reply.is_revoked { "revoked".to_owned() } else { node.roles.join(" ") };
+        let roles = if reply.is_revoked {
+            "revoked".to_owned()
+        } else {
+            node.roles.join(" ")
+        };
         row("node", format!("{}  {roles}", node.name));
         row("addresses", node.addresses.join("  "));
     }
-    cmdline::ready::proxy_rows(reply).into_iter().for_each(|(what, value)| row(what, value));
+    cmdline::ready::proxy_rows(reply)
+        .into_iter()
+        .for_each(|(what, value)| row(what, value));
     if let Some(dns) = &reply.dns {
         row("names", dns.host_resolver.clone());
     }
@@ -118,23 +154,42 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
         let state = super::exit::describe_state(exit);
-        let traffic = if reply.is_userspace { "the proxy's traffic" } else { "all traffic" };
-        row("exit", format!("{traffic} goes through {} ({state}){besides}", exit.node));
+        let traffic = if reply.is_userspace {
+            "the proxy's traffic"
+        } else {
+            "all traffic"
+        };
+        row(
+            "exit",
+            format!("{traffic} goes through {} ({state}){besides}", exit.node),
+        );
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());
     }
     if let Some(api::NewerVersion { version, machines }) = &reply.newer_version {
         let machines = text::abridged(machines.iter().cloned(), NAMES_MAX);
-        row("version", format!("{}; the newer {version} runs on {machines}", reply.version));
+        row(
+            "version",
+            format!("{}; the newer {version} runs on {machines}", reply.version),
+        );
     }
     if reply.is_root_key_only_here {
-        row("root key", format!("only on this machine: `{program} recovery create` prints a copy"));
+        row(
+            "root key",
+            format!("only on this machine: `{program} recovery create` prints a copy"),
+        );
     }
     if !reply.proxied_services.is_empty() {
-        row("proxied", text::abridged(reply.proxied_services.iter().map(proxied), NAMES_MAX));
+        row(
+            "proxied",
+            text::abridged(reply.proxied_services.iter().map(proxied), NAMES_MAX),
+        );
     }
     if !shares.is_empty() {
-        row("shared", format!("{}: open to anyone with a link", shares::names(shares)));
+        row(
+            "shared",
+            format!("{}: open to anyone with a link", shares::names(shares)),
+        );
     }
     row("peers", peer_counts(&reply.peers));
     if !reply.guests.is_empty() {
@@ -143,14 +198,23 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
     if !reply.wires.is_empty() {
         row("wires", vwire_counts(&reply.wires));
     }
-    add_ons.iter().for_each(|add_on| row(add_on.name, add_on.summary.clone()));
+    add_ons
+        .iter()
+        .for_each(|add_on| row(add_on.name, add_on.summary.clone()));
     table
 }
 
 /// The facts that matter only in the search for a fault.
 fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
-    row("up", format!("{}  version {}", text::duration(Duration::from_secs(reply.uptime_s)), reply.version));
+    row(
+        "up",
+        format!(
+            "{}  version {}",
+            text::duration(Duration::from_secs(reply.uptime_s)),
+            reply.version
+        ),
+    );
     if let Some((network, node)) = reply.network.as_ref().zip(reply.node.as_ref()) {
         row(
             "ids",
@@ -164,7 +228,10 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
         row("prefix", network.ipv6_prefix.clone());
     }
     if let Some(interface) = &reply.interface {
-        row("interface", format!("{}  MTU {}", interface.name, interface.mtu));
+        row(
+            "interface",
+            format!("{}  MTU {}", interface.name, interface.mtu),
+        );
     }
     row("listening", reply.listen.join("  "));
     if let Some(held) = &reply.registry {
@@ -176,9 +243,16 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
             (service.refused, "refused"),
             (service.unreachable, "unreachable"),
         ]);
-        row("proxy", format!("{}{}", proxied(service), text::optional("; ", &counts)));
+        row(
+            "proxy",
+            format!("{}{}", proxied(service), text::optional("; ", &counts)),
+        );
     }
-    let mut drops: Vec<_> = reply.drops.iter().map(|(reason, count)| (*count, reason.as_str())).collect();
+    let mut drops: Vec<_> = reply
+        .drops
+        .iter()
+        .map(|(reason, count)| (*count, reason.as_str()))
+        .collect();
     drops.sort_by_key(|&(count, _)| Reverse(count));
     if let Some(drops) = counts(&drops) {
         row("drops", drops);
@@ -187,13 +261,20 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
 
 /// Example: `printer to 192.168.1.9:631`.
 fn proxied(service: &api::ProxiedService) -> String {
-    format!("{}{} to {}", service.name, text::optional(" ", &service.version), text::target(&service.to))
+    format!(
+        "{}{} to {}",
+        service.name,
+        text::optional(" ", &service.version),
+        text::target(&service.to)
+    )
 }
 
 /// Joins the counts that are not zero, if there are any: `5 connections, 7 refused`.
 fn counts(counts: &[(u64, &str)]) -> Option<String> {
-    let phrases =
-        counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
+    let phrases = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{count} {what}"));
     phrases.reduce(|all, phrase| format!("{all}, {phrase}"))
 }
 
@@ -210,7 +291,8 @@ fn records(held: &api::RegistryStats) -> String {
 fn peer_counts(peers: &[Peer]) -> String {
     use PeerState::{Connected, Connecting, Idle, Offline, Revoked};
     let count = |state| peers.iter().filter(|peer| peer.state() == state).count() as u64;
-    let states = [Connected, Connecting, Idle, Offline, Revoked].map(|state| (count(state), state.name()));
+    let states =
+        [Connected, Connecting, Idle, Offline, Revoked].map(|state| (count(state), state.name()));
     counts(&states).unwrap_or("none yet".to_owned())
 }
 
@@ -225,18 +307,25 @@ fn vwire_counts(groups: &[api::WireGroup]) -> String {
         };
         *counts.entry(kind).or_insert(0) += group.count;
     }
-    let parts = counts.iter().map(|((word, service), count)| format!("{count} {word} {service}"));
+    let parts = counts
+        .iter()
+        .map(|((word, service), count)| format!("{count} {word} {service}"));
     parts.collect::<Vec<_>>().join(", ")
 }
 
 /// Example: `2 on this machine, 1 connected; 3 on others`.
 fn guest_counts(guests: &[api::Guest]) -> String {
     let own = guests.iter().filter(|guest| guest.is_local).count();
-    let connected = guests.iter().filter(|guest| guest.last_handshake_s.is_some()).count();
+    let connected = guests
+        .iter()
+        .filter(|guest| guest.last_handshake_s.is_some())
+        .count();
     match (own, guests.len() - own) {
         (0, others) => format!("{others} on other machines"),
         (own, 0) => format!("{own} on this machine, {connected} connected"),
-        (own, others) => format!("{own} on this machine, {connected} connected; {others} on others"),
+        (own, others) => {
+            format!("{own} on this machine, {connected} connected; {others} on others")
+        }
     }
 }
 

@@ -46,11 +46,19 @@ struct Member {
 /// Prints the instances of the service `name`, then each change, until the daemon stops.
 pub(super) fn run(name: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let daemon = Daemon::reach(context)?;
-    let request = api::WatchRequest { name: Some(name.clone()) };
+    let request = api::WatchRequest {
+        name: Some(name.clone()),
+    };
     let changes = daemon.call(async |client| client.services().watch(request).await)?;
     let own_id = daemon.status()?.node.unwrap_or_default().id;
-    let members = Members { service: name, own_id, ..Members::default() };
-    daemon.runtime.block_on(follow(members, changes, &daemon.client, context))
+    let members = Members {
+        service: name,
+        own_id,
+        ..Members::default()
+    };
+    daemon
+        .runtime
+        .block_on(follow(members, changes, &daemon.client, context))
 }
 
 async fn follow(
@@ -82,16 +90,31 @@ async fn follow(
 }
 
 async fn ping(client: Client, node: String) -> (String, Result<f64, Status>) {
-    let request = api::PingRequest { node: node.clone(), timeout_ms: PING_TIMEOUT_MS };
-    (node, client.diagnosis().ping(request).await.map(|reply| reply.into_inner().rtt_ms))
+    let request = api::PingRequest {
+        node: node.clone(),
+        timeout_ms: PING_TIMEOUT_MS,
+    };
+    (
+        node,
+        client
+            .diagnosis()
+            .ping(request)
+            .await
+            .map(|reply| reply.into_inner().rtt_ms),
+    )
 }
 
 fn print(change: &WatchReply, context: &mut Context<'_>) -> Result<(), Failure> {
     let Some(instance) = &change.instance else {
         return context.print(change, ["-- end of current instances; changes follow --"]);
     };
-    let rtt = instance.rtt_ms.map_or_else(|| "unknown".to_owned(), text::milliseconds);
-    context.print(change, [format!("{}, round trip {rtt}", change_line(change))])
+    let rtt = instance
+        .rtt_ms
+        .map_or_else(|| "unknown".to_owned(), text::milliseconds);
+    context.print(
+        change,
+        [format!("{}, round trip {rtt}", change_line(change))],
+    )
 }
 
 impl Members {
@@ -101,13 +124,22 @@ impl Members {
         let Some(instance) = &mut change.instance else {
             return (kind == ChangeKind::Present).then_some(change);
         };
-        let rtt_ms = if instance.id == self.own_id { Some(0.0) } else { instance.rtt_ms };
-        let member = self.nodes.entry(instance.id.clone()).or_insert(Member { rtt_ms, ..Member::default() });
+        let rtt_ms = if instance.id == self.own_id {
+            Some(0.0)
+        } else {
+            instance.rtt_ms
+        };
+        let member = self.nodes.entry(instance.id.clone()).or_insert(Member {
+            rtt_ms,
+            ..Member::default()
+        });
         instance.rtt_ms = member.rtt_ms;
         if kind == ChangeKind::Removed {
             member.by_version.remove(&instance.version);
         } else {
-            member.by_version.insert(instance.version.clone(), instance.clone());
+            member
+                .by_version
+                .insert(instance.version.clone(), instance.clone());
         }
         if member.by_version.is_empty() {
             self.nodes.remove(&instance.id);
@@ -119,10 +151,22 @@ impl Members {
 
     /// Chooses the nodes whose IDs follow ours, so that each node of a large swarm gets the same number of pings.
     fn choose_measured(&mut self) {
-        let ring = self.nodes.range(self.own_id.clone()..).chain(self.nodes.range(..self.own_id.clone()));
-        let chosen = ring.map(|(id, _)| id).filter(|id| **id != self.own_id).take(MEASURED_MAX);
-        self.due =
-            chosen.map(|id| (id.clone(), self.due.get(id).copied().unwrap_or_else(Instant::now))).collect();
+        let ring = self
+            .nodes
+            .range(self.own_id.clone()..)
+            .chain(self.nodes.range(..self.own_id.clone()));
+        let chosen = ring
+            .map(|(id, _)| id)
+            .filter(|id| **id != self.own_id)
+            .take(MEASURED_MAX);
+        self.due = chosen
+            .map(|id| {
+                (
+                    id.clone(),
+                    self.due.get(id).copied().unwrap_or_else(Instant::now),
+                )
+            })
+            .collect();
     }
 
     /// Waits for the next node to ping. Returns `None` at once if there are no other nodes.
@@ -139,12 +183,17 @@ impl Members {
             (Some(old), Some(new)) => (new - old).abs() > JITTER_MS.max(old * JITTER_FRACTION),
             (old, new) => old.is_some() != new.is_some(),
         };
-        let Some(member) = self.nodes.get_mut(node).filter(differs) else { return vec![] };
+        let Some(member) = self.nodes.get_mut(node).filter(differs) else {
+            return vec![];
+        };
         member.rtt_ms = rtt_ms;
         let change = |instance: &Instance| WatchReply {
             change: ChangeKind::Changed.into(),
             service: self.service.clone(),
-            instance: Some(Instance { rtt_ms, ..instance.clone() }),
+            instance: Some(Instance {
+                rtt_ms,
+                ..instance.clone()
+            }),
             ..WatchReply::default()
         };
         member.by_version.values().map(change).collect()
@@ -157,10 +206,20 @@ mod tests {
 
     #[test]
     fn measures_only_part_of_a_large_swarm_and_ignores_jitter() {
-        let mut members = Members { own_id: "990".to_owned(), ..Members::default() };
+        let mut members = Members {
+            own_id: "990".to_owned(),
+            ..Members::default()
+        };
         for id in 0..1000 {
-            let instance = Some(Instance { id: format!("{id:03}"), ..Instance::default() });
-            let change = WatchReply { change: ChangeKind::Added.into(), instance, ..WatchReply::default() };
+            let instance = Some(Instance {
+                id: format!("{id:03}"),
+                ..Instance::default()
+            });
+            let change = WatchReply {
+                change: ChangeKind::Added.into(),
+                instance,
+                ..WatchReply::default()
+            };
             assert!(members.handle_change(change).is_some());
         }
         assert_eq!(members.due.len(), MEASURED_MAX);
@@ -169,6 +228,9 @@ mod tests {
             [false, false, true, true]
         );
         let measured = [Some(40.0), Some(45.0), Some(51.0), None, None];
-        assert_eq!(measured.map(|rtt_ms| members.handle_measurement("991", rtt_ms).len()), [1, 0, 1, 1, 0]);
+        assert_eq!(
+            measured.map(|rtt_ms| members.handle_measurement("991", rtt_ms).len()),
+            [1, 0, 1, 1, 0]
+        );
     }
 }

@@ -23,8 +23,14 @@ pub(super) fn milliseconds(ms: f64) -> String {
 /// Formats the target of a proxy, with a warning if that is a loopback address.
 pub(super) fn target(to: &str) -> String {
     let is_local = to.starts_with("localhost:")
-        || to.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());
-    if is_local { format!("{to} (callers look local)") } else { to.to_owned() }
+        || to
+            .parse()
+            .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
+    if is_local {
+        format!("{to} (callers look local)")
+    } else {
+        to.to_owned()
+    }
 }
 
 /// Formats per mille as a percentage: 0 %, 1.5 %, 100 %.
@@ -103,10 +109,18 @@ pub(super) fn last_seen(is_online: Option<bool>, age_s: Option<f64>) -> String {
 
 /// Formats seconds since 1970 in UTC: `2027-01-15 08:00`, or `2027-01-15 08:00:05`.
 pub(super) fn utc(unix_s: u64, has_seconds: bool) -> String {
-    let time = i64::try_from(unix_s).ok().and_then(|unix_s| OffsetDateTime::from_unix_timestamp(unix_s).ok());
-    let Some(time) = time else { return "?".to_owned() };
+    let time = i64::try_from(unix_s)
+        .ok()
+        .and_then(|unix_s| OffsetDateTime::from_unix_timestamp(unix_s).ok());
+    let Some(time) = time else {
+        return "?".to_owned();
+    };
     let minute = format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute());
-    if has_seconds { format!("{minute}:{:02}", time.second()) } else { minute }
+    if has_seconds {
+        format!("{minute}:{:02}", time.second())
+    } else {
+        minute
+    }
 }
 
 /// The first characters of an ID.
@@ -131,28 +145,45 @@ pub(super) fn cell(value: Option<impl ToString>) -> String {
 
 /// `value` after `prefix`, or nothing.
 pub(super) fn optional(prefix: &str, value: &Option<String>) -> String {
-    value.as_ref().map_or_else(String::new, |value| format!("{prefix}{value}"))
+    value
+        .as_ref()
+        .map_or_else(String::new, |value| format!("{prefix}{value}"))
 }
 
 /// Joins the first `shown_max` items and the number of the others: `web, game, 2 more`.
 pub(super) fn abridged(items: impl ExactSizeIterator<Item = String>, shown_max: usize) -> String {
     let more = items.len().saturating_sub(shown_max);
     let more = (more > 0).then(|| format!("{more} more"));
-    items.take(shown_max).chain(more).collect::<Vec<_>>().join(", ")
+    items
+        .take(shown_max)
+        .chain(more)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Formats a problem for the screen: marked with `!`, wrapped, and in colour.
 pub(super) fn problem(problem: &str, screen: Screen) -> Vec<Line> {
-    let room = if screen.is_wide { usize::MAX } else { screen.columns.saturating_sub(2) };
+    let room = if screen.is_wide {
+        usize::MAX
+    } else {
+        screen.columns.saturating_sub(2)
+    };
     let marks = std::iter::once("! ").chain(std::iter::repeat("  "));
     let lines = marks.zip(wrap(&clean(problem), room));
-    lines.map(|(mark, line)| screen.line(Tone::Warning, &format!("{mark}{line}"))).collect()
+    lines
+        .map(|(mark, line)| screen.line(Tone::Warning, &format!("{mark}{line}")))
+        .collect()
 }
 
 /// Formats the problems that are not empty.
-pub(super) fn problems<'a>(all: impl IntoIterator<Item = &'a String>, context: &Context<'_>) -> Vec<Line> {
+pub(super) fn problems<'a>(
+    all: impl IntoIterator<Item = &'a String>,
+    context: &Context<'_>,
+) -> Vec<Line> {
     let present = all.into_iter().filter(|text| !text.is_empty());
-    present.flat_map(|text| problem(&hint::adapt(text, &context.program()), context.screen)).collect()
+    present
+        .flat_map(|text| problem(&hint::adapt(text, &context.program()), context.screen))
+        .collect()
 }
 
 #[cfg(test)]
@@ -166,8 +197,24 @@ mod tests {
         let shares = [0, 15, 20, 1000].map(per_mille);
         assert_eq!(shares, ["0 %", "1.5 %", "2 %", "100 %"]);
         let sizes = [0, 999, 1000, 1_250_000, 999_999, u64::MAX].map(bytes);
-        assert_eq!(sizes, ["0 B", "999 B", "1.0 kB", "1.2 MB", "1.0 MB", "18.4 EB"]);
-        let times = [0, 59, 60, 65, 3600, 7500, 86_400, 356_400].map(|s| duration(Duration::from_secs(s)));
-        assert_eq!(times, ["0 s", "59 s", "1 min", "1 min 5 s", "1 h", "2 h 5 min", "1 d", "4 d 3 h"]);
+        assert_eq!(
+            sizes,
+            ["0 B", "999 B", "1.0 kB", "1.2 MB", "1.0 MB", "18.4 EB"]
+        );
+        let times =
+            [0, 59, 60, 65, 3600, 7500, 86_400, 356_400].map(|s| duration(Duration::from_secs(s)));
+        assert_eq!(
+            times,
+            [
+                "0 s",
+                "59 s",
+                "1 min",
+                "1 min 5 s",
+                "1 h",
+                "2 h 5 min",
+                "1 d",
+                "4 d 3 h"
+            ]
+        );
     }
 }

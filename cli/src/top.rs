@@ -43,7 +43,9 @@ impl Top {
         let daemon = Daemon::reach(context)?;
         if context.json() || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             let instead = context.command_line("status --watch");
-            return Err(Failure::Usage(format!("top needs a terminal: use `{instead}` instead")));
+            return Err(Failure::Usage(format!(
+                "top needs a terminal: use `{instead}` instead"
+            )));
         }
         let (runtime, daemon) = daemon.into_reconnecting(context);
         runtime.block_on(watch(daemon, Duration::from_millis(self.interval_ms)))
@@ -56,10 +58,14 @@ async fn watch(daemon: Reconnecting, every: Duration) -> Result<(), Failure> {
     let (sender, mut answers) = mpsc::channel(1);
     tokio::spawn(poll(daemon, every, sender));
     let mut model = Model::default();
-    let mut terminal = ratatui::try_init().inspect_err(|_| ratatui::restore()).map_err(unusable)?;
+    let mut terminal = ratatui::try_init()
+        .inspect_err(|_| ratatui::restore())
+        .map_err(unusable)?;
     let _guard = TerminalGuard;
     loop {
-        terminal.draw(|frame| picture::draw(frame, &model)).map_err(unusable)?;
+        terminal
+            .draw(|frame| picture::draw(frame, &model))
+            .map_err(unusable)?;
         tokio::select! {
             () = interruption.wait() => return Ok(()),
             event = keys.next() => match event {
@@ -75,7 +81,11 @@ async fn watch(daemon: Reconnecting, every: Duration) -> Result<(), Failure> {
 }
 
 /// Requests the status repeatedly until the receiver is dropped.
-async fn poll(mut daemon: Reconnecting, every: Duration, answers: mpsc::Sender<Result<StatusReply, String>>) {
+async fn poll(
+    mut daemon: Reconnecting,
+    every: Duration,
+    answers: mpsc::Sender<Result<StatusReply, String>>,
+) {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -12,7 +12,15 @@ use serde_json::json;
 use super::client;
 
 /// Domains that are not on the internet (RFC 6761, RFC 8375, and those that ICANN has reserved or will not delegate).
-const PRIVATE_DOMAINS: [&str; 7] = ["internal", "home.arpa", "test", "example", "invalid", "home", "corp"];
+const PRIVATE_DOMAINS: [&str; 7] = [
+    "internal",
+    "home.arpa",
+    "test",
+    "example",
+    "invalid",
+    "home",
+    "corp",
+];
 
 /// Make browsers trust the network's HTTPS certificates
 #[derive(Debug, Args)]
@@ -39,8 +47,9 @@ impl Trust {
             return remove(context);
         }
         let request = api::GetAuthorityRequest {};
-        let authority =
-            client::call(context, async |client| client.certificates().get_authority(request).await)?;
+        let authority = client::call(context, async |client| {
+            client.certificates().get_authority(request).await
+        })?;
         let zone = &authority.zone;
         if !self.public_zone && !is_private(zone) {
             return Err(Failure::Failed(format!(
@@ -53,8 +62,9 @@ impl Trust {
         }
         let changes = trust::install(context.network(), &authority.certificate);
         let undo = context.command_line("trust --remove");
-        let summary =
-            format!("Names below {zone} are now trusted. Restart your browsers. To undo this: `{undo}`");
+        let summary = format!(
+            "Names below {zone} are now trusted. Restart your browsers. To undo this: `{undo}`"
+        );
         report(&changes, "Added to", summary, context)
     }
 }
@@ -62,13 +72,22 @@ impl Trust {
 fn is_private(zone: &str) -> bool {
     // The first label is the network's name, which its founder chose.
     let suffix = zone.split_once('.').map_or("", |(_, suffix)| suffix);
-    PRIVATE_DOMAINS.iter().any(|domain| suffix == *domain || suffix.ends_with(&format!(".{domain}")))
+    PRIVATE_DOMAINS
+        .iter()
+        .any(|domain| suffix == *domain || suffix.ends_with(&format!(".{domain}")))
 }
 
-fn export(authority: &api::GetAuthorityReply, file: &Path, context: &mut Context<'_>) -> Result<(), Failure> {
+fn export(
+    authority: &api::GetAuthorityReply,
+    file: &Path,
+    context: &mut Context<'_>,
+) -> Result<(), Failure> {
     let shown = file.display();
     // Replacing a device or a link, such as /dev/stdout, would damage the system.
-    if file.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
+    if file
+        .symlink_metadata()
+        .is_ok_and(|existing| !existing.is_file())
+    {
         return Err(Failure::Failed(format!(
             "{shown} is not a regular file: choose a name such as home.crt"
         )));
@@ -76,7 +95,10 @@ fn export(authority: &api::GetAuthorityReply, file: &Path, context: &mut Context
     durable::write(file, authority.certificate.as_bytes(), durable::PUBLIC)
         .map_err(|error| Failure::Failed(format!("cannot write {shown}: {error}")))?;
     let lines = [
-        &format!("Wrote {shown}, the CA of {}. Its SHA-256 fingerprint is:", authority.zone),
+        &format!(
+            "Wrote {shown}, the CA of {}. Its SHA-256 fingerprint is:",
+            authority.zone
+        ),
         &format!("  {}", authority.fingerprint),
         "Import it in a browser, or pass it to `curl --cacert`. On a phone, compare the fingerprint.",
         "Android: in Settings, search for \"CA certificate\", and select the file.",
@@ -103,13 +125,21 @@ fn remove(context: &mut Context<'_>) -> Result<(), Failure> {
 }
 
 /// Prints a line for each store. Fails if one of them could not be changed.
-fn report(changes: &[Change], verb: &str, summary: String, context: &mut Context<'_>) -> Result<(), Failure> {
+fn report(
+    changes: &[Change],
+    verb: &str,
+    summary: String,
+    context: &mut Context<'_>,
+) -> Result<(), Failure> {
     let is_complete = changes.iter().all(|change| change.error.is_none());
     let line = |Change { store, error }: &Change| match error {
         None => format!("{verb} {store}"),
         Some(error) => format!("Cannot change {store}: {error}"),
     };
-    let stores: Vec<_> = changes.iter().map(|it| json!({ "store": it.store, "error": it.error })).collect();
+    let stores: Vec<_> = changes
+        .iter()
+        .map(|it| json!({ "store": it.store, "error": it.error }))
+        .collect();
     let as_root = context.is_users_own().then(|| {
         format!(
             "Under sudo, name your node: `{}`. Without root, use `{}`.",
@@ -117,9 +147,16 @@ fn report(changes: &[Change], verb: &str, summary: String, context: &mut Context
             context.command_line("trust --export FILE")
         )
     });
-    let lines = changes.iter().map(line).chain(if is_complete { Some(summary) } else { as_root });
+    let lines = changes
+        .iter()
+        .map(line)
+        .chain(if is_complete { Some(summary) } else { as_root });
     context.print(&json!({ "ok": is_complete, "stores": stores }), lines)?;
-    if is_complete { Ok(()) } else { Err(Failure::AlreadyReported) }
+    if is_complete {
+        Ok(())
+    } else {
+        Err(Failure::AlreadyReported)
+    }
 }
 
 #[cfg(test)]
@@ -131,9 +168,14 @@ mod tests {
         for zone in ["home.internal", "lab.mesh.internal", "lab.home.arpa"] {
             assert!(is_private(zone), "{zone}");
         }
-        for zone in
-            ["google.com", "co.uk", "home.example.com", "home.notinternal", "home.arpa", "internal.com"]
-        {
+        for zone in [
+            "google.com",
+            "co.uk",
+            "home.example.com",
+            "home.notinternal",
+            "home.arpa",
+            "internal.com",
+        ] {
             assert!(!is_private(zone), "{zone}");
         }
     }

@@ -56,10 +56,24 @@ pub(super) enum Command {
 impl Command {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         match self {
-            Self::Forward { local, to, udp, allow } => {
-                let protocol = if udp { api::Protocol::Udp } else { api::Protocol::Tcp }.into();
-                let request =
-                    api::ForwardRequest { listen: local.to_string(), to: to.to_string(), protocol, allow };
+            Self::Forward {
+                local,
+                to,
+                udp,
+                allow,
+            } => {
+                let protocol = if udp {
+                    api::Protocol::Udp
+                } else {
+                    api::Protocol::Tcp
+                }
+                .into();
+                let request = api::ForwardRequest {
+                    listen: local.to_string(),
+                    to: to.to_string(),
+                    protocol,
+                    allow,
+                };
                 forward(request, context, err)
             }
             Self::Nc { host, port } => {
@@ -72,12 +86,16 @@ impl Command {
 }
 
 fn local(text: &str) -> Result<SocketAddr, String> {
-    let port = text.parse().map(|port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port));
-    port.or_else(|_| text.parse()).map_err(|_| "expected a port, or an address with a port".to_owned())
+    let port = text
+        .parse()
+        .map(|port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port));
+    port.or_else(|_| text.parse())
+        .map_err(|_| "expected a port, or an address with a port".to_owned())
 }
 
 fn target(text: &str) -> Result<HostPort, &'static str> {
-    text.parse().map_err(|_| "expected a name or address with a port, such as db:5432")
+    text.parse()
+        .map_err(|_| "expected a name or address with a port, such as db:5432")
 }
 
 /// Keeps the port open, and opens it again after each restart of the node.
@@ -86,16 +104,24 @@ fn forward(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let network_of = |daemon: &Daemon| daemon.status().map(|status| status.network.map(|network| network.id));
+    let network_of = |daemon: &Daemon| {
+        daemon
+            .status()
+            .map(|status| status.network.map(|network| network.id))
+    };
     let mut daemon = Daemon::reach(context)?;
     let network = network_of(&daemon)?;
-    let mut replies = daemon.call(async |client| client.tunnels().forward(request.clone()).await)?;
+    let mut replies =
+        daemon.call(async |client| client.tunnels().forward(request.clone()).await)?;
     loop {
         while let Ok(Some(reply)) = daemon.next(&mut replies) {
             // The node may have chosen the port.
             request.listen.clone_from(&reply.listen);
             if reply.problem.is_empty() || context.json() {
-                let line = format!("forwarding {} to {}; Ctrl-C stops it", reply.listen, request.to);
+                let line = format!(
+                    "forwarding {} to {}; Ctrl-C stops it",
+                    reply.listen, request.to
+                );
                 context.print(&reply, [line])?;
             } else {
                 let _closed = writeln!(err, "Warning: {}", sdk::clean(&reply.problem));
@@ -104,10 +130,16 @@ fn forward(
         let _closed = writeln!(err, "Warning: the node has stopped: waiting for it");
         (daemon, replies) = loop {
             daemon.pause(RECONNECT_INTERVAL);
-            let Some(daemon) = Daemon::find(context)? else { continue };
-            let Ok(now) = network_of(&daemon) else { continue };
+            let Some(daemon) = Daemon::find(context)? else {
+                continue;
+            };
+            let Ok(now) = network_of(&daemon) else {
+                continue;
+            };
             if now != network {
-                return Err(Failure::Failed("this machine is now in another network".to_owned()));
+                return Err(Failure::Failed(
+                    "this machine is now in another network".to_owned(),
+                ));
             }
             match daemon.call(async |client| client.tunnels().forward(request.clone()).await) {
                 Err(error) if BROKEN.contains(&error.code()) => {}
@@ -121,7 +153,9 @@ fn connect(to: &HostPort, context: &Context<'_>) -> Result<TcpStream, Failure> {
     let request = api::DialRequest { to: to.to_string() };
     let daemon = Daemon::reach(context)?;
     let has_tun = || daemon.status().is_ok_and(|status| !status.is_userspace);
-    let reply = daemon.call_within(DIAL_TIMEOUT, async |client| client.tunnels().dial(request).await);
+    let reply = daemon.call_within(DIAL_TIMEOUT, async |client| {
+        client.tunnels().dial(request).await
+    });
     let connected = match reply {
         Ok(reply) => TcpStream::connect(reply.address),
         // Every user can use a TUN device. Without one, this connection would leave outside the mesh.
@@ -155,5 +189,9 @@ fn copy(mut stream: TcpStream, context: &mut Context<'_>) -> Result<(), Failure>
     }
     platform::process::close_stdout();
     // Standard output is closed, so only the exit status can report a failure.
-    sender.join().ok().and_then(Result::ok).ok_or(Failure::AlreadyReported)
+    sender
+        .join()
+        .ok()
+        .and_then(Result::ok)
+        .ok_or(Failure::AlreadyReported)
 }

@@ -22,7 +22,9 @@ pub(super) fn tag(text: &str) -> Result<String, String> {
 
 /// A text that identifies a node: a name, a mesh address or a prefix of its ID.
 pub(super) fn node(text: &str) -> Result<String, String> {
-    let names = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
+    let names = text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
     if text.is_empty() || text.len() > NODE_TEXT_MAX || !names {
         return Err("expected a node's name, mesh address or ID prefix".to_owned());
     }
@@ -33,7 +35,8 @@ pub(super) fn node(text: &str) -> Result<String, String> {
 pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
     let without_port = |_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
     let address = text.parse().or_else(without_port);
-    address.map_err(|_| "expected an address like 10.7.0.2, 10.7.0.2:443 or [fd00::2]:443".to_owned())
+    address
+        .map_err(|_| "expected an address like 10.7.0.2, 10.7.0.2:443 or [fd00::2]:443".to_owned())
 }
 
 /// A WireGuard public key: 32 bytes in base64 (RFC 4648).
@@ -49,7 +52,9 @@ pub(super) fn prefix(text: &str) -> Result<IpNet, String> {
     let prefix: Option<IpNet> = text.parse().ok();
     prefix
         .filter(|prefix| prefix.trunc() == *prefix)
-        .ok_or_else(|| "expected a subnet without host bits, like 192.168.1.0/24 or fd00:1::/64".to_owned())
+        .ok_or_else(|| {
+            "expected a subnet without host bits, like 192.168.1.0/24 or fd00:1::/64".to_owned()
+        })
 }
 
 /// The version of a service.
@@ -79,7 +84,11 @@ pub(super) fn expires(text: &str) -> Result<Duration, String> {
 /// The TTL of a service.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let ttl = duration(text)?;
-    if TTL.contains(&ttl) { Ok(ttl) } else { Err("the time to live must be between 5s and 1h".to_owned()) }
+    if TTL.contains(&ttl) {
+        Ok(ttl)
+    } else {
+        Err("the time to live must be between 5s and 1h".to_owned())
+    }
 }
 
 /// The TTL of an application record in seconds. The daemon checks the limits.
@@ -93,12 +102,18 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
 
 /// The name of an application record, such as notes/door.
 pub(super) fn record(text: &str) -> Result<String, String> {
-    text.parse::<AppRecordName>().map(|name| name.to_string()).map_err(|error| error.to_string())
+    text.parse::<AppRecordName>()
+        .map(|name| name.to_string())
+        .map_err(|error| error.to_string())
 }
 
 /// The name or the namespace of application records. Only names contain a slash.
 pub(super) fn record_or_namespace(text: &str) -> Result<String, String> {
-    if text.contains('/') { record(text) } else { label(text) }
+    if text.contains('/') {
+        record(text)
+    } else {
+        label(text)
+    }
 }
 
 /// A duration such as 30s, 10m, 1h or 7d. An overflow gives the longest one.
@@ -115,7 +130,10 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(malformed());
     }
-    let seconds = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(unit_s));
+    let seconds = digits
+        .parse::<u64>()
+        .ok()
+        .and_then(|count| count.checked_mul(unit_s));
     Ok(seconds.map_or(Duration::MAX, Duration::from_secs))
 }
 
@@ -125,11 +143,18 @@ mod tests {
 
     #[test]
     fn durations_have_one_number_and_one_unit() {
-        for (text, seconds) in [("30s", 30), ("10m", 600), ("1h", 3600), ("7d", 604_800), ("30d", 2_592_000)]
-        {
+        for (text, seconds) in [
+            ("30s", 30),
+            ("10m", 600),
+            ("1h", 3600),
+            ("7d", 604_800),
+            ("30d", 2_592_000),
+        ] {
             assert_eq!(expires(text), Ok(Duration::from_secs(seconds)));
         }
-        for text in ["", "s", "1", "1w", "1h30m", "-1h", "+1h", "1.5h", " 1h", "1é", "é", "0s", "31d"] {
+        for text in [
+            "", "s", "1", "1w", "1h30m", "-1h", "+1h", "1.5h", " 1h", "1é", "é", "0s", "31d",
+        ] {
             assert!(expires(text).is_err(), "{text:?}");
         }
         assert!(expires("99999999999999999999d").is_err());
@@ -147,10 +172,24 @@ mod tests {
 
     #[test]
     fn a_record_lifetime_is_seconds_or_a_duration() {
-        for (text, parsed) in [("60", 60), ("60s", 60), ("10m", 600), ("0", 0), ("7d", 604_800)] {
+        for (text, parsed) in [
+            ("60", 60),
+            ("60s", 60),
+            ("10m", 600),
+            ("0", 0),
+            ("7d", 604_800),
+        ] {
             assert_eq!(seconds(text), Ok(parsed), "{text}");
         }
-        for text in ["", "soon", "-5", "1.5", "99999999999", "99999999999s", "99999999999999999999d"] {
+        for text in [
+            "",
+            "soon",
+            "-5",
+            "1.5",
+            "99999999999",
+            "99999999999s",
+            "99999999999999999999d",
+        ] {
             assert!(seconds(text).is_err(), "{text:?}");
         }
     }
@@ -162,7 +201,10 @@ mod tests {
             assert!(record(text).is_err(), "{text:?}");
         }
         assert_eq!(record_or_namespace("Notes").as_deref(), Ok("notes"));
-        assert_eq!(record_or_namespace("notes/Door").as_deref(), Ok("notes/Door"));
+        assert_eq!(
+            record_or_namespace("notes/Door").as_deref(),
+            Ok("notes/Door")
+        );
         assert!(record_or_namespace("notes/").is_err() && record_or_namespace("a b").is_err());
     }
 
@@ -196,9 +238,21 @@ mod tests {
             ("[::ffff:10.7.0.2]:443", "::ffff:10.7.0.2"),
         ] {
             let port = if text.ends_with(":443") { 443 } else { 0 };
-            assert_eq!(address(text), Ok(SocketAddr::new(parsed.parse().unwrap(), port)), "{text}");
+            assert_eq!(
+                address(text),
+                Ok(SocketAddr::new(parsed.parse().unwrap(), port)),
+                "{text}"
+            );
         }
-        for text in ["", "b", "10.7.0", "10.7.0.2:", "10.7.0.2:65536", "[fd00::2]", "10.7.0.2/16"] {
+        for text in [
+            "",
+            "b",
+            "10.7.0",
+            "10.7.0.2:",
+            "10.7.0.2:65536",
+            "[fd00::2]",
+            "10.7.0.2/16",
+        ] {
             assert!(address(text).is_err(), "{text:?}");
         }
     }

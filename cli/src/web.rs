@@ -53,7 +53,11 @@ struct Selection {
 impl Selection {
     fn new(context: &Context<'_>) -> Self {
         let state_dir = context.state_dir().map(PathBuf::from);
-        Self { network: context.network().to_owned(), state_dir, program: context.program() }
+        Self {
+            network: context.network().to_owned(),
+            state_dir,
+            program: context.program(),
+        }
     }
 }
 
@@ -67,13 +71,20 @@ impl Web {
             let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
             let asked = SocketAddr::from((Ipv4Addr::LOCALHOST, self.port.unwrap_or(0)));
             let cannot = |error: io::Error| {
-                Failure::Failed(format!("cannot listen on {asked}: {error}; choose another port with --port"))
+                Failure::Failed(format!(
+                    "cannot listen on {asked}: {error}; choose another port with --port"
+                ))
             };
             let listener = TcpListener::bind(asked).await.map_err(cannot)?;
             let (auth, url) = Auth::new(listener.local_addr().map_err(cannot)?);
             let hint = "This URL works once, in a browser on this machine. Press Ctrl-C to stop.";
             context.print(&json!({ "url": url }), [&url, hint])?;
-            serve(listener, Shared::new(auth, daemon, Selection::new(context)), interruption.wait()).await;
+            serve(
+                listener,
+                Shared::new(auth, daemon, Selection::new(context)),
+                interruption.wait(),
+            )
+            .await;
             Ok(())
         })
     }

@@ -62,7 +62,11 @@ pub fn changes(before: &Settings, after: &Settings) -> Vec<Key> {
         let table = &before[key.table];
         let other = &after[key.table];
         // Arrays of tables are compared as a whole.
-        let differs = if table.is_array() { table != other } else { table[key.name] != other[key.name] };
+        let differs = if table.is_array() {
+            table != other
+        } else {
+            table[key.name] != other[key.name]
+        };
         let is_listed = table.is_array() && changed.iter().any(|listed| listed.table == key.table);
         if differs && !is_listed {
             changed.push(*key);
@@ -77,7 +81,10 @@ mod tests {
 
     fn between(before: &str, after: &str) -> Vec<(&'static str, &'static str)> {
         let [before, after] = [before, after].map(|text| crate::parse(text).unwrap());
-        changes(&before, &after).iter().map(|key| (key.table, key.name)).collect()
+        changes(&before, &after)
+            .iter()
+            .map(|key| (key.table, key.name))
+            .collect()
     }
 
     #[test]
@@ -88,8 +95,12 @@ mod tests {
             "spelling out a default must not count as a change"
         );
         let after = "[dns]\nhost = 'off'\n[listen]\nport = 7\n[interface]\nmtu = 1400\n";
-        assert_eq!(between("", after), [("listen", "port"), ("interface", "mtu"), ("dns", "host")]);
-        let [web, api] = ["web", "api"].map(|name| format!("[[service]]\nname = '{name}'\nport = 80\n"));
+        assert_eq!(
+            between("", after),
+            [("listen", "port"), ("interface", "mtu"), ("dns", "host")]
+        );
+        let [web, api] =
+            ["web", "api"].map(|name| format!("[[service]]\nname = '{name}'\nport = 80\n"));
         assert_eq!(between(&web, &format!("{web}{api}")), [("service", "name")]);
         assert_eq!(between(&web, &web), []);
     }
@@ -99,8 +110,11 @@ mod tests {
         for table in AT_ONCE.iter().chain(&AT_JOINING) {
             assert!(KEYS.iter().any(|key| key.table == *table), "{table}");
         }
-        let effect =
-            |table, name| KEYS.iter().find(|key| (key.table, key.name) == (table, name)).map(Key::effect);
+        let effect = |table, name| {
+            KEYS.iter()
+                .find(|key| (key.table, key.name) == (table, name))
+                .map(Key::effect)
+        };
         assert_eq!(effect("log", "level"), Some(Effect::AtOnce));
         assert_eq!(effect("exit", "max_rate"), Some(Effect::AtOnce));
         assert_eq!(effect("stream", "url"), Some(Effect::AtOnce));

@@ -19,33 +19,63 @@ const SHOWN_LENGTH_MAX: usize = 60;
 /// The error for text that is not valid TOML.
 pub(crate) fn syntax(text: &str, error: &Error) -> ConfigError {
     let at = error.span().map_or(0, |span| span.start);
-    at_offset(text, at, error.message().lines().map(str::trim).collect::<Vec<_>>().join(", "))
+    at_offset(
+        text,
+        at,
+        error
+            .message()
+            .lines()
+            .map(str::trim)
+            .collect::<Vec<_>>()
+            .join(", "),
+    )
 }
 
 /// The error for a document whose keys are all valid, so that only a value can be wrong.
 pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> ConfigError {
-    let Some(at) = error.span() else { return syntax(text, error) };
+    let Some(at) = error.span() else {
+        return syntax(text, error);
+    };
     let refused = KEYS.iter().find_map(|key| {
         let mut spans = key::spans(document, key).into_iter();
-        spans.find(|span| span.start <= at.start && at.end <= span.end).map(|span| (key, span))
+        spans
+            .find(|span| span.start <= at.start && at.end <= span.end)
+            .map(|span| (key, span))
     });
-    let Some((key, span)) = refused else { return syntax(text, error) };
+    let Some((key, span)) = refused else {
+        return syntax(text, error);
+    };
     // The smallest invalid part of the text: a single list element if the parser reports its position.
-    let element = text.get(at.clone()).filter(|piece| !piece.trim().is_empty());
-    let found = element.or_else(|| text.get(span)).unwrap_or_default().trim();
+    let element = text
+        .get(at.clone())
+        .filter(|piece| !piece.trim().is_empty());
+    let found = element
+        .or_else(|| text.get(span))
+        .unwrap_or_default()
+        .trim();
     // The URL of a proxy may contain a password.
-    let found = if key.name == "proxy" { "this value".to_owned() } else { shown(found) };
+    let found = if key.name == "proxy" {
+        "this value".to_owned()
+    } else {
+        shown(found)
+    };
     let heading = key::heading(key.table);
     at_offset(
         text,
         at.start,
-        format!("`{}` in [{heading}] cannot be {found}: expected {}", key.name, key.allowed),
+        format!(
+            "`{}` in [{heading}] cannot be {found}: expected {}",
+            key.name, key.allowed
+        ),
     )
 }
 
 /// An error in the line that contains this byte offset.
 pub(crate) fn at_offset(text: &str, at: usize, message: String) -> ConfigError {
-    ConfigError { line: text.bytes().take(at).filter(|b| *b == b'\n').count() + 1, message }
+    ConfigError {
+        line: text.bytes().take(at).filter(|b| *b == b'\n').count() + 1,
+        message,
+    }
 }
 
 /// A short excerpt of the user's text, without control characters.

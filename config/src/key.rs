@@ -27,7 +27,11 @@ impl Key {
 impl std::fmt::Display for Key {
     /// The usual notation, such as `log.level`. All keys of a service are shown as `service`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.is_in_list() { f.write_str(LIST) } else { write!(f, "{}.{}", self.table, self.name) }
+        if self.is_in_list() {
+            f.write_str(LIST)
+        } else {
+            write!(f, "{}.{}", self.table, self.name)
+        }
     }
 }
 
@@ -37,17 +41,41 @@ const LIST: &str = "service";
 const REQUIRED: [&str; 2] = ["name", "port"];
 
 const fn key(table: &'static str, name: &'static str, allowed: &'static str) -> Key {
-    Key { table, name, allowed }
+    Key {
+        table,
+        name,
+        allowed,
+    }
 }
 
 /// All keys, in the order of `example.toml`.
 pub const KEYS: &[Key] = &[
-    key("node", "name", "one DNS label: 1 to 63 letters, digits and inner hyphens"),
-    key("listen", "port", "a UDP port from 1 to 65535, or 0 to pick a free one and keep it"),
+    key(
+        "node",
+        "name",
+        "one DNS label: 1 to 63 letters, digits and inner hyphens",
+    ),
+    key(
+        "listen",
+        "port",
+        "a UDP port from 1 to 65535, or 0 to pick a free one and keep it",
+    ),
     key("stream", "enabled", "true or false"),
-    key("stream", "listen", "a TCP port from 1 to 65535, or 0 to accept no streams"),
-    key("stream", "url", "a URL of at most 100 characters, like \"wss://mesh.example.org\""),
-    key("stream", "proxy", "an HTTP proxy, like \"http://proxy.example.org:3128\""),
+    key(
+        "stream",
+        "listen",
+        "a TCP port from 1 to 65535, or 0 to accept no streams",
+    ),
+    key(
+        "stream",
+        "url",
+        "a URL of at most 100 characters, like \"wss://mesh.example.org\"",
+    ),
+    key(
+        "stream",
+        "proxy",
+        "an HTTP proxy, like \"http://proxy.example.org:3128\"",
+    ),
     key("hop", "enabled", "true or false"),
     key("hop", "max_rate", "a number of Mbit/s, or 0 for no limit"),
     key("exit", "max_rate", "a number of Mbit/s, or 0 for no limit"),
@@ -59,11 +87,19 @@ pub const KEYS: &[Key] = &[
     ),
     key("speedtest", "enabled", "true or false"),
     key("interface", "mode", "\"tun\", \"userspace\" or \"auto\""),
-    key("interface", "name", "1 to 15 visible ASCII characters without '/', ':' and '%'"),
+    key(
+        "interface",
+        "name",
+        "1 to 15 visible ASCII characters without '/', ':' and '%'",
+    ),
     key("interface", "mtu", "a number of bytes from 1280 to 65475"),
     key("interface", "workers", "a number of threads from 1 to 16"),
     key("interface", "realtime", "true or false"),
-    key("network", "ipv4_range", "an IPv4 prefix of length 8 to 30 without host bits, like \"10.77.0.0/16\""),
+    key(
+        "network",
+        "ipv4_range",
+        "an IPv4 prefix of length 8 to 30 without host bits, like \"10.77.0.0/16\"",
+    ),
     key(
         "addresses",
         "advertise",
@@ -74,18 +110,34 @@ pub const KEYS: &[Key] = &[
         "seeds",
         "at most 16 hosts with ports, like [\"host.example:41820\", \"192.0.2.1:41820\"]",
     ),
-    key("session", "rekey_after_s", "a number of seconds from 2 to 120"),
-    key("log", "level", "\"error\", \"warn\", \"info\", \"debug\" or \"trace\""),
+    key(
+        "session",
+        "rekey_after_s",
+        "a number of seconds from 2 to 120",
+    ),
+    key(
+        "log",
+        "level",
+        "\"error\", \"warn\", \"info\", \"debug\" or \"trace\"",
+    ),
     key("lan", "enabled", "true or false"),
     key("dht", "enabled", "true or false"),
-    key("dht", "bootstrap", "1 to 8 hosts with ports, like [\"dht.example:6881\", \"192.0.2.1:6881\"]"),
+    key(
+        "dht",
+        "bootstrap",
+        "1 to 8 hosts with ports, like [\"dht.example:6881\", \"192.0.2.1:6881\"]",
+    ),
     key("port_mapping", "enabled", "true or false"),
     key(
         "stun",
         "servers",
         "at most 8 hosts with ports, like [\"stun.example.org:3478\", \"[2001:db8::7]:3478\"]",
     ),
-    key("registry", "full_replication_max", "a number of records from 1000 to 1000000"),
+    key(
+        "registry",
+        "full_replication_max",
+        "a number of records from 1000 to 1000000",
+    ),
     key(
         "routes",
         "accept",
@@ -99,18 +151,50 @@ pub const KEYS: &[Key] = &[
     key("broadcast", "enabled", "true or false"),
     key("broadcast", "default_route", "true or false"),
     key("dns", "enabled", "true or false"),
-    key("dns", "suffix", "DNS labels separated by dots, at most 62 characters, like \"internal\""),
-    key("dns", "listen", "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]"),
+    key(
+        "dns",
+        "suffix",
+        "DNS labels separated by dots, at most 62 characters, like \"internal\"",
+    ),
+    key(
+        "dns",
+        "listen",
+        "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]",
+    ),
     key("dns", "host", "\"auto\" or \"off\""),
     key("dns", "short_names", "true or false"),
-    key("dns", "accept", "\"nothing\", \"zone\", \"domains\" or \"everything\""),
-    key("metrics", "listen", "a loopback address with a port, like \"127.0.0.1:9469\" or \"[::1]:9469\""),
-    key("proxy", "listen", "a loopback address with a port, like \"127.0.0.1:1080\" or \"[::1]:1080\""),
-    key("proxy", "allow", "at most 64 names or IDs of users, like [\"ada\", \"1001\"], or [\"everyone\"]"),
+    key(
+        "dns",
+        "accept",
+        "\"nothing\", \"zone\", \"domains\" or \"everything\"",
+    ),
+    key(
+        "metrics",
+        "listen",
+        "a loopback address with a port, like \"127.0.0.1:9469\" or \"[::1]:9469\"",
+    ),
+    key(
+        "proxy",
+        "listen",
+        "a loopback address with a port, like \"127.0.0.1:1080\" or \"[::1]:1080\"",
+    ),
+    key(
+        "proxy",
+        "allow",
+        "at most 64 names or IDs of users, like [\"ada\", \"1001\"], or [\"everyone\"]",
+    ),
     key("viewers", "enabled", "true or false"),
-    key(LIST, "name", "one DNS label: 1 to 63 letters, digits and inner hyphens"),
+    key(
+        LIST,
+        "name",
+        "one DNS label: 1 to 63 letters, digits and inner hyphens",
+    ),
     key(LIST, "port", "a port from 1 to 65535"),
-    key(LIST, "to", "a host with a port, like \"192.168.1.9:631\" or \"nas.office:445\""),
+    key(
+        LIST,
+        "to",
+        "a host with a port, like \"192.168.1.9:631\" or \"nas.office:445\"",
+    ),
     key(LIST, "proxy_loopback", "true or false"),
     key(LIST, "proxy_protocol", "true or false"),
     key(LIST, "https", "true or false"),
@@ -122,9 +206,17 @@ pub const KEYS: &[Key] = &[
         "labels",
         "at most 16 keys with text values, like { zone = \"eu\" }; keys contain lower-case letters, digits, '-', '.' and '_'",
     ),
-    key(LIST, "health", "\"none\", \"listening\", \"tcp\", or \"http:\" and a path, like \"http:/healthz\""),
+    key(
+        LIST,
+        "health",
+        "\"none\", \"listening\", \"tcp\", or \"http:\" and a path, like \"http:/healthz\"",
+    ),
     key(LIST, "ttl_s", "a number of seconds from 5 to 3600"),
-    key(LIST, "with", "at most 24 names or ids of nodes, like [\"laptop\"], or [\"any\"]"),
+    key(
+        LIST,
+        "with",
+        "at most 24 names or ids of nodes, like [\"laptop\"], or [\"any\"]",
+    ),
 ];
 
 /// The name of a table as it appears in the file, without the outer brackets.
@@ -138,12 +230,18 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigErro
     for (table, value) in document {
         let at = table.span().start;
         let name = table.get_ref().as_ref();
-        match (tables().find(|known| *known == name), tables_in(name, value.get_ref())) {
+        match (
+            tables().find(|known| *known == name),
+            tables_in(name, value.get_ref()),
+        ) {
             (Some(name), Some(tables)) => {
                 mistakes.extend(tables.iter().flat_map(|it| wrong_keys(name, at, it)))
             }
             (Some(name), None) => {
-                let message = format!("`{name}` is a table: write [{}] and its keys below it", heading(name));
+                let message = format!(
+                    "`{name}` is a table: write [{}] and its keys below it",
+                    heading(name)
+                );
                 mistakes.push((at, message));
             }
             (None, Some(_)) => mistakes.push((at, unknown_table(name))),
@@ -151,50 +249,86 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigErro
         }
     }
     let first = mistakes.into_iter().min_by_key(|(at, _)| *at);
-    first.map_or(Ok(()), |(at, message)| Err(error::at_offset(text, at, message)))
+    first.map_or(Ok(()), |(at, message)| {
+        Err(error::at_offset(text, at, message))
+    })
 }
 
 /// Describes the unknown and missing keys of one table, each with its position in the text.
 fn wrong_keys(name: &'static str, at: usize, table: &DeTable<'_>) -> Vec<(usize, String)> {
-    let unknown = table.keys().filter(|key| !keys_of(name).any(|known| known == key.get_ref()));
+    let unknown = table
+        .keys()
+        .filter(|key| !keys_of(name).any(|known| known == key.get_ref()));
     let unknown = unknown.map(|key| (key.span().start, unknown_key(name, key.get_ref())));
     let first = table.keys().map(|key| key.span().start).min().unwrap_or(at);
-    let missing = REQUIRED.into_iter().filter(|key| name == LIST && !table.contains_key(*key));
-    let missing = missing.map(|key| (first, format!("this [{}] has no `{key}`: add it", heading(name))));
+    let missing = REQUIRED
+        .into_iter()
+        .filter(|key| name == LIST && !table.contains_key(*key));
+    let missing = missing.map(|key| {
+        (
+            first,
+            format!("this [{}] has no `{key}`: add it", heading(name)),
+        )
+    });
     unknown.chain(missing).collect()
 }
 
 /// Positions of a key's values in the text, in bytes.
 pub(crate) fn spans(document: &DeTable<'_>, key: &Key) -> Vec<Range<usize>> {
-    let tables = document.get(key.table).and_then(|value| tables_in(key.table, value.get_ref()));
-    let values = tables.into_iter().flatten().filter_map(|table| table.get(key.name));
+    let tables = document
+        .get(key.table)
+        .and_then(|value| tables_in(key.table, value.get_ref()));
+    let values = tables
+        .into_iter()
+        .flatten()
+        .filter_map(|table| table.get(key.name));
     values.map(toml::Spanned::span).collect()
 }
 
 /// The tables with this name: one, or any number for `[[service]]`. Returns `None` if the value is not a table.
 fn tables_in<'d, 'i>(name: &str, value: &'d DeValue<'i>) -> Option<Vec<&'d DeTable<'i>>> {
     if name == LIST {
-        value.as_array()?.iter().map(|element| element.get_ref().as_table()).collect()
+        value
+            .as_array()?
+            .iter()
+            .map(|element| element.get_ref().as_table())
+            .collect()
     } else {
         Some(vec![value.as_table()?])
     }
 }
 
 fn unknown_key(table: &'static str, name: &str) -> String {
-    let hint = match (nearest(name, keys_of(table)), KEYS.iter().find(|key| key.name == name)) {
+    let hint = match (
+        nearest(name, keys_of(table)),
+        KEYS.iter().find(|key| key.name == name),
+    ) {
         (Some(known), _) => format!(": did you mean `{known}`?"),
         (None, Some(elsewhere)) => format!(": it belongs in [{}].", heading(elsewhere.table)),
         (None, None) => ".".to_owned(),
     };
-    let known = keys_of(table).map(|known| format!("`{known}`")).collect::<Vec<_>>().join(", ");
+    let known = keys_of(table)
+        .map(|known| format!("`{known}`"))
+        .collect::<Vec<_>>()
+        .join(", ");
     let heading = heading(table);
-    format!("unknown key `{}` in [{heading}]{hint} Keys of [{heading}]: {known}", error::shown(name))
+    format!(
+        "unknown key `{}` in [{heading}]{hint} Keys of [{heading}]: {known}",
+        error::shown(name)
+    )
 }
 
 fn unknown_table(name: &str) -> String {
     let hint = nearest(name, tables()).map(|known| format!(": did you mean [{}]?", heading(known)));
-    let known = tables().map(|known| format!("[{}]", heading(known))).collect::<Vec<_>>().join(", ");
-    format!("unknown table [{}]{} The tables are {known}", error::shown(name), hint.as_deref().unwrap_or("."))
+    let known = tables()
+        .map(|known| format!("[{}]", heading(known)))
+        .collect::<Vec<_>>()
+        .join(", ");
+    format!(
+        "unknown table [{}]{} The tables are {known}",
+        error::shown(name),
+        hint.as_deref().unwrap_or(".")
+    )
 }
 
 /// Describes a key before the first table.
@@ -202,16 +336,24 @@ fn stray_key(name: &str) -> String {
     let known = nearest(name, KEYS.iter().map(|key| key.name));
     let key = KEYS.iter().find(|key| Some(key.name) == known);
     let hint = key.map(|key| format!(": did you mean `{}` in [{}]?", key.name, heading(key.table)));
-    format!("`{}` is not in a table{}", error::shown(name), hint.as_deref().unwrap_or("."))
+    format!(
+        "`{}` is not in a table{}",
+        error::shown(name),
+        hint.as_deref().unwrap_or(".")
+    )
 }
 
 fn keys_of(table: &str) -> impl Iterator<Item = &'static str> {
-    KEYS.iter().filter(move |key| key.table == table).map(|key| key.name)
+    KEYS.iter()
+        .filter(move |key| key.table == table)
+        .map(|key| key.name)
 }
 
 fn tables() -> impl Iterator<Item = &'static str> {
     let mut last = "";
-    KEYS.iter().map(|key| key.table).filter(move |table| std::mem::replace(&mut last, table) != *table)
+    KEYS.iter()
+        .map(|key| key.table)
+        .filter(move |table| std::mem::replace(&mut last, table) != *table)
 }
 
 /// The most similar known word. It may differ by two letters, or by a third of its length if it is long. Two swapped

@@ -21,9 +21,9 @@ pub use program::{Permission, Program};
 pub use proxy::{ProxyUrl, ProxyUrlError};
 pub use service::{Protocol, Service};
 pub use settings::{
-    Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log, LogLevel,
-    Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes, Session, Settings, Shaping, Stream,
-    Stun, Switch,
+    Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log,
+    LogLevel, Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes, Session,
+    Settings, Shaping, Stream, Stun, Switch,
 };
 pub use value::MTU_MIN;
 pub use variables::{VariableError, parse_with_variables};

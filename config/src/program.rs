@@ -60,7 +60,9 @@ fn namespaces<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Err
     let list = Vec::<String>::deserialize(input)?;
     match list.iter().find(|text| !value::is_label(text)) {
         None => Ok(list),
-        Some(text) => Err(D::Error::custom(format!("{text:?} is not a namespace, which is one DNS label"))),
+        Some(text) => Err(D::Error::custom(format!(
+            "{text:?} is not a namespace, which is one DNS label"
+        ))),
     }
 }
 
@@ -70,13 +72,28 @@ mod tests {
 
     #[test]
     fn a_file_names_a_user_its_permissions_and_its_namespaces() {
-        let text = "user = \"hopmesh-hub\"\nallow = [\"whois\", \"records\"]\nnamespaces = [\"hub\"]\n";
+        let text =
+            "user = \"hopmesh-hub\"\nallow = [\"whois\", \"records\"]\nnamespaces = [\"hub\"]\n";
         let hub = Program::parse(text).unwrap();
         assert_eq!(hub.user, "hopmesh-hub");
-        assert_eq!(hub.allow, BTreeSet::from([Permission::WhoIs, Permission::Records]));
+        assert_eq!(
+            hub.allow,
+            BTreeSet::from([Permission::WhoIs, Permission::Records])
+        );
         assert_eq!(hub.namespaces, ["hub"]);
-        assert_eq!(hub.allow.iter().map(ToString::to_string).collect::<Vec<_>>(), ["whois", "records"]);
-        assert!(Program::parse("user = \"x\"\nallow = []\n").unwrap().namespaces.is_empty());
+        assert_eq!(
+            hub.allow
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
+            ["whois", "records"]
+        );
+        assert!(
+            Program::parse("user = \"x\"\nallow = []\n")
+                .unwrap()
+                .namespaces
+                .is_empty()
+        );
     }
 
     #[test]

@@ -26,7 +26,10 @@ impl FromStr for ProxyUrl {
     type Err = ProxyUrlError;
 
     fn from_str(text: &str) -> Result<Self, ProxyUrlError> {
-        let (scheme, rest) = text.trim().split_once("://").unwrap_or(("http", text.trim()));
+        let (scheme, rest) = text
+            .trim()
+            .split_once("://")
+            .unwrap_or(("http", text.trim()));
         if !scheme.eq_ignore_ascii_case("http") {
             return Err(ProxyUrlError);
         }
@@ -37,8 +40,13 @@ impl FromStr for ProxyUrl {
             None => (None, rest),
         };
         let authority = authority.trim_end_matches('/');
-        let server = authority.parse().or_else(|_| format!("{authority}:{HTTP_PORT}").parse());
-        Ok(Self { server: server.map_err(|_| ProxyUrlError)?, credentials })
+        let server = authority
+            .parse()
+            .or_else(|_| format!("{authority}:{HTTP_PORT}").parse());
+        Ok(Self {
+            server: server.map_err(|_| ProxyUrlError)?,
+            credentials,
+        })
     }
 }
 
@@ -51,14 +59,32 @@ mod tests {
         for (text, server, credentials) in [
             ("http://proxy.example:3128/", "proxy.example:3128", None),
             ("proxy", "proxy:80", None),
-            ("HTTP://ann:p%40ss@[2001:db8::1]:8080", "[2001:db8::1]:8080", Some("ann:p%40ss")),
-            ("ann:p@s/s@192.0.2.1:8080", "192.0.2.1:8080", Some("ann:p@s/s")),
+            (
+                "HTTP://ann:p%40ss@[2001:db8::1]:8080",
+                "[2001:db8::1]:8080",
+                Some("ann:p%40ss"),
+            ),
+            (
+                "ann:p@s/s@192.0.2.1:8080",
+                "192.0.2.1:8080",
+                Some("ann:p@s/s"),
+            ),
             ("http://ann@proxy", "proxy:80", Some("ann:")),
         ] {
             let url: ProxyUrl = text.parse().unwrap();
-            assert_eq!((url.server.to_string().as_str(), url.credentials.as_deref()), (server, credentials));
+            assert_eq!(
+                (url.server.to_string().as_str(), url.credentials.as_deref()),
+                (server, credentials)
+            );
         }
-        for text in ["", "http://", "socks5://proxy:1080", "https://proxy", "proxy:0", "proxy/path"] {
+        for text in [
+            "",
+            "http://",
+            "socks5://proxy:1080",
+            "https://proxy",
+            "proxy:0",
+            "proxy/path",
+        ] {
             assert_eq!(text.parse::<ProxyUrl>(), Err(ProxyUrlError), "{text}");
         }
     }
@@ -67,7 +93,12 @@ mod tests {
     fn neither_errors_nor_debug_output_contain_the_password() {
         let settings = crate::parse("[stream]\nproxy = 'http://ann:sesame@proxy'\n").unwrap();
         assert!(!format!("{settings:?}").contains("sesame"));
-        let error = crate::parse("[stream]\nproxy = 'socks5://ann:sesame@proxy'\n").unwrap_err().to_string();
-        assert!(error.starts_with("line 2: `proxy` in [stream]") && !error.contains("sesame"), "{error}");
+        let error = crate::parse("[stream]\nproxy = 'socks5://ann:sesame@proxy'\n")
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.starts_with("line 2: `proxy` in [stream]") && !error.contains("sesame"),
+            "{error}"
+        );
     }
 }

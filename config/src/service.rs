@@ -73,22 +73,40 @@ fn ttl_s() -> u32 {
 }
 
 /// Checks that no two services have the same name and version.
-pub(crate) fn check(text: &str, document: &DeTable<'_>, services: &[Service]) -> Result<(), ConfigError> {
+pub(crate) fn check(
+    text: &str,
+    document: &DeTable<'_>,
+    services: &[Service],
+) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
-    let again = services.iter().position(|service| !seen.insert(service.identity()));
+    let again = services
+        .iter()
+        .position(|service| !seen.insert(service.identity()));
     let Some(position) = again else { return Ok(()) };
     let (name, version) = services[position].identity();
     let version = version.map_or_else(String::new, |version| format!(" version {version}"));
-    let key = KEYS.iter().find(|key| key.table == "service" && key.name == "name");
+    let key = KEYS
+        .iter()
+        .find(|key| key.table == "service" && key.name == "name");
     let span = key.and_then(|key| key::spans(document, key).into_iter().nth(position));
-    let message =
-        format!("service {name}{version} is defined twice: give one of them a different name or version");
-    Err(error::at_offset(text, span.map_or(0, |span| span.start), message))
+    let message = format!(
+        "service {name}{version} is defined twice: give one of them a different name or version"
+    );
+    Err(error::at_offset(
+        text,
+        span.map_or(0, |span| span.start),
+        message,
+    ))
 }
 
 impl Service {
     /// Names and versions are case-insensitive.
     fn identity(&self) -> (String, Option<String>) {
-        (self.name.to_ascii_lowercase(), self.version.as_ref().map(|version| version.to_ascii_lowercase()))
+        (
+            self.name.to_ascii_lowercase(),
+            self.version
+                .as_ref()
+                .map(|version| version.to_ascii_lowercase()),
+        )
     }
 }

@@ -82,7 +82,9 @@ pub struct Registry {
 impl Default for Registry {
     fn default() -> Self {
         // About 50 MB of memory.
-        Self { full_replication_max: 100_000 }
+        Self {
+            full_replication_max: 100_000,
+        }
     }
 }
 
@@ -108,7 +110,10 @@ pub struct Broadcast {
 
 impl Default for Broadcast {
     fn default() -> Self {
-        Self { enabled: true, default_route: false }
+        Self {
+            enabled: true,
+            default_route: false,
+        }
     }
 }
 
@@ -125,7 +130,10 @@ pub struct Shaping {
 
 impl Default for Shaping {
     fn default() -> Self {
-        Self { enabled: true, combine: vec![] }
+        Self {
+            enabled: true,
+            combine: vec![],
+        }
     }
 }
 
@@ -167,13 +175,20 @@ impl Stream {
     /// The URL, unless this node accepts no streams.
     #[must_use]
     pub fn served_url(&self) -> Option<&StreamUrl> {
-        self.url.as_ref().filter(|_| self.enabled && self.listen != Some(0))
+        self.url
+            .as_ref()
+            .filter(|_| self.enabled && self.listen != Some(0))
     }
 }
 
 impl Default for Stream {
     fn default() -> Self {
-        Self { enabled: true, listen: None, url: None, proxy: None }
+        Self {
+            enabled: true,
+            listen: None,
+            url: None,
+            proxy: None,
+        }
     }
 }
 
@@ -189,7 +204,10 @@ pub struct Hop {
 
 impl Default for Hop {
     fn default() -> Self {
-        Self { enabled: true, max_rate: Rate(0) }
+        Self {
+            enabled: true,
+            max_rate: Rate(0),
+        }
     }
 }
 
@@ -235,7 +253,13 @@ pub struct Interface {
 
 impl Default for Interface {
     fn default() -> Self {
-        Self { mode: None, name: None, mtu: None, workers: None, realtime: true }
+        Self {
+            mode: None,
+            name: None,
+            mtu: None,
+            workers: None,
+            realtime: true,
+        }
     }
 }
 
@@ -275,7 +299,9 @@ pub struct Addresses {
 impl Addresses {
     /// The entries of `advertise` that are DNS names.
     pub fn advertised_names(&self) -> impl Iterator<Item = &HostPort> {
-        self.advertise.iter().filter(|host| host.address().is_none())
+        self.advertise
+            .iter()
+            .filter(|host| host.address().is_none())
     }
 }
 
@@ -290,7 +316,9 @@ pub struct Session {
 
 impl Default for Session {
     fn default() -> Self {
-        Self { rekey_after_s: value::REKEY_AFTER_S_MAX }
+        Self {
+            rekey_after_s: value::REKEY_AFTER_S_MAX,
+        }
     }
 }
 
@@ -304,7 +332,17 @@ pub struct Log {
 
 /// Severity of a log message, the most severe first. Its text is also the name of the level in the `tracing` crate.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize, Serialize, derive_more::Display,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Default,
+    Deserialize,
+    Serialize,
+    derive_more::Display,
 )]
 #[display(rename_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
@@ -349,7 +387,10 @@ pub struct Dht {
 
 impl Default for Dht {
     fn default() -> Self {
-        Self { enabled: true, bootstrap: None }
+        Self {
+            enabled: true,
+            bootstrap: None,
+        }
     }
 }
 
@@ -405,7 +446,10 @@ impl Dns {
     /// The domain of a network's names, in lower case and without a final dot: `home.internal`.
     #[must_use]
     pub fn zone(&self, network: &str) -> String {
-        format!("{network}.{}", self.suffix.trim_end_matches('.').to_ascii_lowercase())
+        format!(
+            "{network}.{}",
+            self.suffix.trim_end_matches('.').to_ascii_lowercase()
+        )
     }
 }
 
@@ -484,7 +528,10 @@ mod tests {
     #[test]
     fn every_field_is_a_known_key_and_every_known_key_a_field() {
         let mut json = serde_json::to_value(Settings::default()).unwrap();
-        let service = crate::parse("[[service]]\nname = 'web'\nport = 80\n").unwrap().service.remove(0);
+        let service = crate::parse("[[service]]\nname = 'web'\nport = 80\n")
+            .unwrap()
+            .service
+            .remove(0);
         json["service"] = serde_json::to_value(service).unwrap();
         let mut fields = BTreeSet::new();
         for (table, keys) in json.as_object().unwrap() {
@@ -492,9 +539,15 @@ mod tests {
                 fields.insert((table.clone(), key.clone()));
             }
         }
-        let known: BTreeSet<_> =
-            crate::KEYS.iter().map(|key| (key.table.to_owned(), key.name.to_owned())).collect();
+        let known: BTreeSet<_> = crate::KEYS
+            .iter()
+            .map(|key| (key.table.to_owned(), key.name.to_owned()))
+            .collect();
         assert_eq!(fields, known);
-        assert_eq!(known.len(), crate::KEYS.len(), "each key must be listed once");
+        assert_eq!(
+            known.len(),
+            crate::KEYS.len(),
+            "each key must be listed once"
+        );
     }
 }

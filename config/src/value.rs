@@ -79,12 +79,20 @@ const TTL_S_MAX: u32 = 3600;
 const WITH_LENGTH_MAX: usize = 24;
 
 /// A text that its type can parse.
-pub(crate) fn parsed<'de, D: Deserializer<'de>, T: FromStr>(input: D) -> Result<Option<T>, D::Error> {
-    String::deserialize(input)?.parse().map(Some).map_err(|_| Error::custom("invalid text"))
+pub(crate) fn parsed<'de, D: Deserializer<'de>, T: FromStr>(
+    input: D,
+) -> Result<Option<T>, D::Error> {
+    String::deserialize(input)?
+        .parse()
+        .map(Some)
+        .map_err(|_| Error::custom("invalid text"))
 }
 
 /// The opposite of [`parsed`].
-pub(crate) fn printed<S: Serializer, T: ToString>(value: &Option<T>, output: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn printed<S: Serializer, T: ToString>(
+    value: &Option<T>,
+    output: S,
+) -> Result<S::Ok, S::Error> {
     value.as_ref().map(T::to_string).serialize(output)
 }
 
@@ -92,10 +100,14 @@ pub(crate) fn label<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String
     name(input).map(Some)
 }
 
-pub(crate) fn interface_name<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+pub(crate) fn interface_name<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<String>, D::Error> {
     let text = String::deserialize(input)?;
     // Linux rejects '/', ':' and white space, and interprets '%' as a pattern (`dev_valid_name` in net/core/dev.c).
-    let inner = text.bytes().all(|b| b.is_ascii_graphic() && !b"/:%".contains(&b));
+    let inner = text
+        .bytes()
+        .all(|b| b.is_ascii_graphic() && !b"/:%".contains(&b));
     let length = (1..=INTERFACE_NAME_LENGTH_MAX).contains(&text.len());
     allowed(inner && length && text != "." && text != "..", Some(text))
 }
@@ -104,12 +116,17 @@ pub(crate) fn mtu<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u16>, D:
     within(input, MTU_MIN..=MTU_MAX).map(Some)
 }
 
-pub(crate) fn workers<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZeroUsize>, D::Error> {
+pub(crate) fn workers<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<NonZeroUsize>, D::Error> {
     within(input, ..=WORKERS_MAX).map(Some)
 }
 
 pub(crate) fn accept<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<IpNet>>, D::Error> {
-    list(input, ..=ACCEPT_LENGTH_MAX, |prefix: &IpNet| prefix.trunc() == *prefix).map(Some)
+    list(input, ..=ACCEPT_LENGTH_MAX, |prefix: &IpNet| {
+        prefix.trunc() == *prefix
+    })
+    .map(Some)
 }
 
 pub(crate) fn full_replication_max<'de, D: Deserializer<'de>>(input: D) -> Result<usize, D::Error> {
@@ -153,9 +170,10 @@ impl Visitor<'_> for AdvertisedText {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Advertised, E> {
         match (text.parse::<SocketAddr>(), text.parse::<Endpoint>()) {
-            (Ok(address), _) if is_dialable(&address) => {
-                Ok(Advertised(HostPort { host: address.ip().to_string(), port: address.port() }))
-            }
+            (Ok(address), _) if is_dialable(&address) => Ok(Advertised(HostPort {
+                host: address.ip().to_string(),
+                port: address.port(),
+            })),
             (_, Ok(Endpoint::Name(name))) => Ok(Advertised(name)),
             _ => Err(E::custom(wire::HostPortError)),
         }
@@ -167,12 +185,19 @@ pub(crate) fn seeds<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<HostPort>
 }
 
 pub(crate) fn combine<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
-    let names = list(input, ..=COMBINE_LENGTH_MAX, |name: &String| !name.is_empty())?;
-    let is_distinct = names.iter().enumerate().all(|(position, name)| !names[..position].contains(name));
+    let names = list(input, ..=COMBINE_LENGTH_MAX, |name: &String| {
+        !name.is_empty()
+    })?;
+    let is_distinct = names
+        .iter()
+        .enumerate()
+        .all(|(position, name)| !names[..position].contains(name));
     allowed(is_distinct && names.len() != 1, names)
 }
 
-pub(crate) fn bootstrap<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<HostPort>>, D::Error> {
+pub(crate) fn bootstrap<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Vec<HostPort>>, D::Error> {
     list(input, 1..=BOOTSTRAP_LENGTH_MAX, |_| true).map(Some)
 }
 
@@ -181,21 +206,33 @@ pub(crate) fn rekey_after_s<'de, D: Deserializer<'de>>(input: D) -> Result<u64, 
 }
 
 pub(crate) fn stun_servers<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
-    list(input, ..=STUN_SERVERS_LENGTH_MAX, |text: &String| text.parse::<HostPort>().is_ok())
+    list(input, ..=STUN_SERVERS_LENGTH_MAX, |text: &String| {
+        text.parse::<HostPort>().is_ok()
+    })
 }
 
 pub(crate) fn suffix<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
     let text = String::deserialize(input)?;
-    allowed(text.split('.').all(is_label) && text.len() <= SUFFIX_LENGTH_MAX, text)
+    allowed(
+        text.split('.').all(is_label) && text.len() <= SUFFIX_LENGTH_MAX,
+        text,
+    )
 }
 
-pub(crate) fn dns_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<SocketAddr>>, D::Error> {
+pub(crate) fn dns_listen<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Vec<SocketAddr>>, D::Error> {
     list(input, 1..=DNS_LISTEN_LENGTH_MAX, is_dialable).map(Some)
 }
 
-pub(crate) fn loopback_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<SocketAddr>, D::Error> {
+pub(crate) fn loopback_listen<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<SocketAddr>, D::Error> {
     let address = SocketAddr::deserialize(input)?;
-    allowed(address.ip().is_loopback() && address.port() != 0, Some(address))
+    allowed(
+        address.ip().is_loopback() && address.port() != 0,
+        Some(address),
+    )
 }
 
 pub(crate) fn users<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
@@ -213,20 +250,31 @@ pub(crate) fn port<'de, D: Deserializer<'de>>(input: D) -> Result<u16, D::Error>
 
 pub(crate) fn version<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     let text = String::deserialize(input)?;
-    let inner = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b));
-    allowed(inner && (1..=VERSION_LENGTH_MAX).contains(&text.len()), Some(text))
+    let inner = text
+        .bytes()
+        .all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b));
+    allowed(
+        inner && (1..=VERSION_LENGTH_MAX).contains(&text.len()),
+        Some(text),
+    )
 }
 
-pub(crate) fn labels<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<String, String>, D::Error> {
+pub(crate) fn labels<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
     let labels = BTreeMap::<String, String>::deserialize(input)?;
     let is_word = |key: &str| {
-        let inner = key.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-._".contains(&b));
+        let inner = key
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-._".contains(&b));
         inner && (1..=LABEL_KEY_LENGTH_MAX).contains(&key.len())
     };
     let is_text = |value: &str| {
         value.len() <= LABEL_VALUE_LENGTH_MAX && value.bytes().all(|b| matches!(b, b' '..=b'~'))
     };
-    let good = labels.iter().all(|(key, value)| is_word(key) && is_text(value));
+    let good = labels
+        .iter()
+        .all(|(key, value)| is_word(key) && is_text(value));
     allowed(good && labels.len() <= LABELS_LENGTH_MAX, labels)
 }
 
@@ -236,8 +284,8 @@ pub(crate) fn health<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Strin
         let inner = path.bytes().all(|b| b.is_ascii_graphic());
         path.starts_with('/') && path.len() <= HEALTH_PATH_LENGTH_MAX && inner
     };
-    let is_check =
-        ["none", "listening", "tcp"].contains(&&*text) || text.strip_prefix("http:").is_some_and(is_path);
+    let is_check = ["none", "listening", "tcp"].contains(&&*text)
+        || text.strip_prefix("http:").is_some_and(is_path);
     allowed(is_check, Some(text))
 }
 
@@ -250,8 +298,13 @@ pub(crate) fn with<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D
     list(input, ..=WITH_LENGTH_MAX, |text: &String| is_label(text))
 }
 
-pub(crate) fn inbound<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<String>>, D::Error> {
-    list(input, ..=INBOUND_LENGTH_MAX, |entry: &String| is_inbound_entry(entry)).map(Some)
+pub(crate) fn inbound<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    list(input, ..=INBOUND_LENGTH_MAX, |entry: &String| {
+        is_inbound_entry(entry)
+    })
+    .map(Some)
 }
 
 pub(crate) fn is_label(text: &str) -> bool {
@@ -262,7 +315,15 @@ pub(crate) fn is_label(text: &str) -> bool {
 
 fn is_inbound_entry(entry: &str) -> bool {
     match entry.split_once('/') {
-        None => [Inbound::PUBLISHED, Inbound::EVERYTHING, "ping", "icmp", "tcp", "udp"].contains(&entry),
+        None => [
+            Inbound::PUBLISHED,
+            Inbound::EVERYTHING,
+            "ping",
+            "icmp",
+            "tcp",
+            "udp",
+        ]
+        .contains(&entry),
         Some(("proto", number)) => number.parse::<u8>().is_ok(),
         Some(("tcp" | "udp", list)) => list.split(',').all(is_port_range),
         Some(_) => false,
@@ -292,9 +353,16 @@ fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     is_valid: impl Fn(&T) -> bool,
 ) -> Result<Vec<T>, D::Error> {
     let list = Vec::<T>::deserialize(input)?;
-    allowed(lengths.contains(&list.len()) && list.iter().all(is_valid), list)
+    allowed(
+        lengths.contains(&list.len()) && list.iter().all(is_valid),
+        list,
+    )
 }
 
 fn allowed<T, E: Error>(yes: bool, value: T) -> Result<T, E> {
-    if yes { Ok(value) } else { Err(E::custom("not allowed")) }
+    if yes {
+        Ok(value)
+    } else {
+        Err(E::custom("not allowed"))
+    }
 }

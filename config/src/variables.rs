@@ -20,7 +20,10 @@ pub struct VariableError(String);
 ///
 /// # Errors
 /// If a variable has an invalid value, or a misspelt name.
-pub fn parse_with_variables(text: &str, variables: &[(String, String)]) -> Result<Settings, VariableError> {
+pub fn parse_with_variables(
+    text: &str,
+    variables: &[(String, String)],
+) -> Result<Settings, VariableError> {
     let mut changes = Vec::new();
     for (name, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
         if let Some(key) = key_of(name)? {
@@ -31,18 +34,23 @@ pub fn parse_with_variables(text: &str, variables: &[(String, String)]) -> Resul
 }
 
 fn key_of(name: &str) -> Result<Option<&'static Key>, VariableError> {
-    let distances = KEYS.iter().map(|key| (strsim::levenshtein(name, &variable(key)), key));
+    let distances = KEYS
+        .iter()
+        .map(|key| (strsim::levenshtein(name, &variable(key)), key));
     match distances.min_by_key(|(distance, _)| *distance) {
         Some((0, key)) => Ok(Some(key)),
-        Some((..=TYPOS_MAX, key)) => {
-            Err(VariableError(format!("unknown variable {name}: did you mean {}?", variable(key))))
-        }
+        Some((..=TYPOS_MAX, key)) => Err(VariableError(format!(
+            "unknown variable {name}: did you mean {}?",
+            variable(key)
+        ))),
         _ => Ok(None),
     }
 }
 
 fn variable(key: &Key) -> String {
-    format!("HOPMESH_{key}").replace('.', "_").to_ascii_uppercase()
+    format!("HOPMESH_{key}")
+        .replace('.', "_")
+        .to_ascii_uppercase()
 }
 
 /// A valid configuration that sets only this key.
@@ -51,14 +59,19 @@ fn as_configuration(key: &Key, value: &str) -> Result<String, VariableError> {
     if key.is_in_list() {
         let line = format!("{key} = {value}");
         let example = "[{ name = \"web\", port = 80 }]";
-        parse(&line)
-            .map_err(|error| VariableError(format!("{name} must be a list like {example}: {error}")))?;
+        parse(&line).map_err(|error| {
+            VariableError(format!("{name} must be a list like {example}: {error}"))
+        })?;
         return Ok(line);
     }
     // A string or a list of strings in JSON is also valid TOML.
     let text = serde_json::Value::from(value);
     let list: serde_json::Value = value.split(',').map(str::trim).collect();
-    let lines = [format!("{key} = {value}"), format!("{key} = {text}"), format!("{key} = {list}")];
+    let lines = [
+        format!("{key} = {value}"),
+        format!("{key} = {text}"),
+        format!("{key} = {list}"),
+    ];
     let valid = lines.into_iter().find(|line| parse(line).is_ok());
     valid.ok_or_else(|| VariableError(format!("{name} is invalid: expected {}", key.allowed)))
 }
@@ -67,7 +80,10 @@ fn merge(text: &str, changes: &[String]) -> Result<Settings, toml::de::Error> {
     let mut document = DeTable::parse(text)?;
     for change in changes {
         for (name, mut value) in DeTable::parse(change)?.into_inner() {
-            let old = document.get_mut().remove(&name).map(toml::Spanned::into_inner);
+            let old = document
+                .get_mut()
+                .remove(&name)
+                .map(toml::Spanned::into_inner);
             if let (Some(DeValue::Table(old)), DeValue::Table(new)) = (old, value.get_mut()) {
                 for (key, value) in old {
                     new.entry(key).or_insert(value);

@@ -5,7 +5,9 @@ use std::num::NonZeroUsize;
 use config::{DnsHost, LogLevel, Protocol, parse};
 
 fn refusal(text: &str) -> String {
-    parse(text).expect_err("this configuration must be rejected").to_string()
+    parse(text)
+        .expect_err("this configuration must be rejected")
+        .to_string()
 }
 
 #[test]
@@ -24,27 +26,67 @@ fn every_key_is_read() {
     .unwrap();
     assert_eq!(settings.node.name.as_deref(), Some("laptop-2"));
     assert_eq!(settings.listen.port, 51820);
-    assert_eq!((settings.stream.enabled, settings.stream.listen), (false, Some(8443)));
-    assert_eq!((settings.hop.enabled, settings.hop.max_rate.bytes_per_second()), (false, Some(6_250_000)));
+    assert_eq!(
+        (settings.stream.enabled, settings.stream.listen),
+        (false, Some(8443))
+    );
+    assert_eq!(
+        (
+            settings.hop.enabled,
+            settings.hop.max_rate.bytes_per_second()
+        ),
+        (false, Some(6_250_000))
+    );
     assert_eq!(settings.exit.max_rate.bytes_per_second(), Some(1_000_000));
     assert_eq!(settings.interface.name.as_deref(), Some("hm0"));
-    assert_eq!((settings.interface.mtu, settings.interface.workers), (Some(9000), NonZeroUsize::new(3)));
-    assert_eq!(settings.network.ipv4_range, Some("10.8.0.0/24".parse().unwrap()));
-    assert_eq!(settings.addresses.advertise, ["198.51.100.7:1".parse().unwrap()]);
-    let seeds: Vec<String> = settings.addresses.seeds.iter().map(ToString::to_string).collect();
+    assert_eq!(
+        (settings.interface.mtu, settings.interface.workers),
+        (Some(9000), NonZeroUsize::new(3))
+    );
+    assert_eq!(
+        settings.network.ipv4_range,
+        Some("10.8.0.0/24".parse().unwrap())
+    );
+    assert_eq!(
+        settings.addresses.advertise,
+        ["198.51.100.7:1".parse().unwrap()]
+    );
+    let seeds: Vec<String> = settings
+        .addresses
+        .seeds
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(seeds, ["host.example:7", "[2001:db8::1]:8"]);
     assert_eq!((settings.lan.enabled, settings.dht.enabled), (false, false));
-    assert_eq!(settings.dht.bootstrap.unwrap()[0].to_string(), "dht.example:6881");
+    assert_eq!(
+        settings.dht.bootstrap.unwrap()[0].to_string(),
+        "dht.example:6881"
+    );
     assert_eq!(settings.session.rekey_after_s, 2);
     assert_eq!(settings.log.level, LogLevel::Trace);
     assert!(!settings.port_mapping.enabled);
     assert_eq!(settings.stun.servers, ["stun.example.org:3478"]);
-    assert_eq!((settings.dns.enabled, settings.dns.suffix.as_str()), (false, "mesh.example"));
-    assert_eq!((settings.dns.listen.unwrap().len(), settings.dns.host), (1, DnsHost::Off));
+    assert_eq!(
+        (settings.dns.enabled, settings.dns.suffix.as_str()),
+        (false, "mesh.example")
+    );
+    assert_eq!(
+        (settings.dns.listen.unwrap().len(), settings.dns.host),
+        (1, DnsHost::Off)
+    );
     assert_eq!(settings.metrics.listen, Some("[::1]:9469".parse().unwrap()));
-    let [web, other] = &settings.service[..] else { panic!("{:?}", settings.service) };
-    assert_eq!((web.name.as_str(), web.port, web.protocol), ("web", 80, Protocol::Udp));
-    assert_eq!((web.version.as_deref(), web.labels["zone"].as_str()), (Some("2"), "eu"));
+    let [web, other] = &settings.service[..] else {
+        panic!("{:?}", settings.service)
+    };
+    assert_eq!(
+        (web.name.as_str(), web.port, web.protocol),
+        ("web", 80, Protocol::Udp)
+    );
+    assert_eq!(
+        (web.version.as_deref(), web.labels["zone"].as_str()),
+        (Some("2"), "eu")
+    );
     assert_eq!(
         (web.health.as_deref(), web.ttl_s, &web.with[..]),
         (Some("http:/up"), 5, &["any".to_owned()][..])
@@ -55,13 +97,35 @@ fn every_key_is_read() {
 #[test]
 fn omitted_keys_have_their_defaults() {
     let settings = parse("[interface]\nname = \"hm0\"\n").unwrap();
-    assert_eq!((settings.interface.mtu, settings.session.rekey_after_s), (None, 120));
-    assert_eq!((settings.listen.port, settings.log.level), (0, LogLevel::Info));
-    assert_eq!((settings.stream.enabled, settings.stream.listen), (true, None));
-    assert_eq!((settings.hop.enabled, settings.hop.max_rate.bytes_per_second()), (true, None));
+    assert_eq!(
+        (settings.interface.mtu, settings.session.rekey_after_s),
+        (None, 120)
+    );
+    assert_eq!(
+        (settings.listen.port, settings.log.level),
+        (0, LogLevel::Info)
+    );
+    assert_eq!(
+        (settings.stream.enabled, settings.stream.listen),
+        (true, None)
+    );
+    assert_eq!(
+        (
+            settings.hop.enabled,
+            settings.hop.max_rate.bytes_per_second()
+        ),
+        (true, None)
+    );
     assert_eq!(settings.exit.max_rate.bytes_per_second(), None);
     assert!(settings.port_mapping.enabled && settings.stun.servers.is_empty());
-    assert_eq!((settings.lan.enabled, settings.dht.enabled, settings.dht.bootstrap), (true, true, None));
+    assert_eq!(
+        (
+            settings.lan.enabled,
+            settings.dht.enabled,
+            settings.dht.bootstrap
+        ),
+        (true, true, None)
+    );
 }
 
 #[test]
@@ -72,7 +136,10 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
         "line 5: unknown key `mut` in [interface]: did you mean `mtu`? Keys of [interface]: `mode`, `name`, `mtu`, `workers`, `realtime`"
     );
     let sentence = refusal("[session]\nfrequency = 3\n");
-    assert_eq!(sentence, "line 2: unknown key `frequency` in [session]. Keys of [session]: `rekey_after_s`");
+    assert_eq!(
+        sentence,
+        "line 2: unknown key `frequency` in [session]. Keys of [session]: `rekey_after_s`"
+    );
     let sentence = refusal("[node]\nport = 3\n");
     assert_eq!(
         sentence,
@@ -89,9 +156,15 @@ fn an_unknown_table_is_named_with_its_line_and_the_nearest_known_one() {
 
 #[test]
 fn a_key_without_a_table_and_a_table_without_keys_are_explained() {
-    assert_eq!(refusal("port = 1\n"), "line 1: `port` is not in a table: did you mean `port` in [listen]?");
+    assert_eq!(
+        refusal("port = 1\n"),
+        "line 1: `port` is not in a table: did you mean `port` in [listen]?"
+    );
     assert_eq!(refusal("zebra = 1\n"), "line 1: `zebra` is not in a table.");
-    assert_eq!(refusal("listen = 1\n"), "line 1: `listen` is a table: write [listen] and its keys below it");
+    assert_eq!(
+        refusal("listen = 1\n"),
+        "line 1: `listen` is a table: write [listen] and its keys below it"
+    );
     assert_eq!(
         refusal("[[listen]]\nport = 1\n"),
         "line 1: `listen` is a table: write [listen] and its keys below it"
@@ -132,7 +205,10 @@ fn an_invalid_value_is_reported_with_the_allowed_values() {
         sentence.starts_with("line 4: `advertise` in [addresses] cannot be 'example.com': "),
         "{sentence}"
     );
-    assert!(sentence.contains("expected at most 6 hosts with ports"), "{sentence}");
+    assert!(
+        sentence.contains("expected at most 6 hosts with ports"),
+        "{sentence}"
+    );
 }
 
 #[test]
@@ -144,10 +220,22 @@ fn enforces_the_length_limits_of_names_and_lists() {
     let name = |n: usize| format!("name = '{}'", "a".repeat(n));
     for (table, good, bad) in [
         ("node", vec![name(1), name(63)], vec![name(0), name(64)]),
-        ("interface", vec![name(1), name(15)], vec![name(0), name(16)]),
-        ("addresses", vec![advertise(0), advertise(6)], vec![advertise(7)]),
+        (
+            "interface",
+            vec![name(1), name(15)],
+            vec![name(0), name(16)],
+        ),
+        (
+            "addresses",
+            vec![advertise(0), advertise(6)],
+            vec![advertise(7)],
+        ),
         ("stun", vec![servers(0), servers(8)], vec![servers(9)]),
-        ("addresses", vec![list("seeds", 0), list("seeds", 16)], vec![list("seeds", 17)]),
+        (
+            "addresses",
+            vec![list("seeds", 0), list("seeds", 16)],
+            vec![list("seeds", 17)],
+        ),
         (
             "dht",
             vec![list("bootstrap", 1), list("bootstrap", 8)],
@@ -161,7 +249,11 @@ fn enforces_the_length_limits_of_names_and_lists() {
 #[test]
 fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
     for (table, good, bad) in [
-        ("listen", "port = 0|port = 65535", "port = -1|port = 65536|port = 1.5|port = true"),
+        (
+            "listen",
+            "port = 0|port = 65535",
+            "port = -1|port = 65536|port = 1.5|port = true",
+        ),
         (
             "stream",
             "listen = 0|listen = 65535|enabled = false|url = 'wss://a.example'|proxy = 'proxy:3128'",
@@ -172,12 +264,36 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
             "enabled = false|max_rate = 0|max_rate = 100000",
             "enabled = 1|max_rate = -1|max_rate = 1.5|max_rate = '50'",
         ),
-        ("exit", "max_rate = 0|max_rate = 100000", "max_rate = -1|max_rate = 1.5|max_rate = '50'"),
-        ("interface", "mtu = 1280|mtu = 65475", "mtu = 1279|mtu = 65476|mtu = '1420'"),
-        ("session", "rekey_after_s = 2|rekey_after_s = 120", "rekey_after_s = 1|rekey_after_s = 121"),
-        ("log", "level = 'error'|level = 'debug'", "level = 'Info'|level = 'verbose'|level = 3"),
-        ("node", "name = 'A-1'", "name = '-a'|name = 'a-'|name = 'a.b'|name = 'a_b'|name = 'ä'|name = 1"),
-        ("interface", "name = 'hm-0.1'", "name = 'a/b'|name = 'a b'|name = '..'|name = 'a:b'|name = 'hm%d'"),
+        (
+            "exit",
+            "max_rate = 0|max_rate = 100000",
+            "max_rate = -1|max_rate = 1.5|max_rate = '50'",
+        ),
+        (
+            "interface",
+            "mtu = 1280|mtu = 65475",
+            "mtu = 1279|mtu = 65476|mtu = '1420'",
+        ),
+        (
+            "session",
+            "rekey_after_s = 2|rekey_after_s = 120",
+            "rekey_after_s = 1|rekey_after_s = 121",
+        ),
+        (
+            "log",
+            "level = 'error'|level = 'debug'",
+            "level = 'Info'|level = 'verbose'|level = 3",
+        ),
+        (
+            "node",
+            "name = 'A-1'",
+            "name = '-a'|name = 'a-'|name = 'a.b'|name = 'a_b'|name = 'ä'|name = 1",
+        ),
+        (
+            "interface",
+            "name = 'hm-0.1'",
+            "name = 'a/b'|name = 'a b'|name = '..'|name = 'a:b'|name = 'hm%d'",
+        ),
         (
             "network",
             "ipv4_range = '10.0.0.0/8'|ipv4_range = '100.64.0.0/30'",
@@ -198,7 +314,11 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
             "enabled = 1|suffix = ''|suffix = 'a..b'|suffix = '.a'|listen = []|listen = ['127.0.0.1']|\
              listen = ['0.0.0.0:53']|host = 'on'|host = true",
         ),
-        ("port_mapping", "enabled = true|enabled = false", "enabled = 1|enabled = 'yes'"),
+        (
+            "port_mapping",
+            "enabled = true|enabled = false",
+            "enabled = 1|enabled = 'yes'",
+        ),
         (
             "stun",
             "servers = ['localhost:1', 'a-b.example.org:65535', '192.0.2.1:3478', '[2001:db8::1]:3478']",
@@ -221,16 +341,27 @@ fn limits(table: &str, good: &[String], bad: &[String]) {
     for line in bad {
         let (key, _) = line.split_once(" = ").expect("every line is `key = value`");
         let sentence = refusal(&format!("[{table}]\n{line}\n"));
-        assert!(sentence.starts_with(&format!("line 2: `{key}` in [{table}] cannot be ")), "{sentence}");
+        assert!(
+            sentence.starts_with(&format!("line 2: `{key}` in [{table}] cannot be ")),
+            "{sentence}"
+        );
     }
 }
 
 #[test]
 fn enforces_the_limits_of_service_keys() {
-    let many = |n: usize| (0..n).map(|i| format!("k{i} = 'v'")).collect::<Vec<_>>().join(", ");
+    let many = |n: usize| {
+        (0..n)
+            .map(|i| format!("k{i} = 'v'"))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     let nodes = |n: usize| format!("with = [{}]", vec!["'b'"; n].join(", "));
     for (good, bad) in [
-        ("protocol = 'tcp'|protocol = 'udp'", "protocol = 'TCP'|protocol = 'http'|protocol = 6"),
+        (
+            "protocol = 'tcp'|protocol = 'udp'",
+            "protocol = 'TCP'|protocol = 'http'|protocol = 6",
+        ),
         (
             "version = '1.4-RC1'|version = '1234567890123456'",
             "version = ''|version = '12345678901234567'|version = 'a b'|version = 1",
@@ -247,10 +378,17 @@ fn enforces_the_limits_of_service_keys() {
             "health = 'none'|health = 'listening'|health = 'tcp'|health = 'http:/'",
             "health = ''|health = 'https:/'|health = 'http:'|health = 'http:up'|health = 'http:/a b'|health = true",
         ),
-        ("ttl_s = 5|ttl_s = 3600", "ttl_s = 4|ttl_s = 3601|ttl_s = '60s'"),
+        (
+            "ttl_s = 5|ttl_s = 3600",
+            "ttl_s = 4|ttl_s = 3601|ttl_s = '60s'",
+        ),
         (
             &format!("labels = {{ {} }}|with = []|{}", many(16), nodes(24)),
-            &format!("labels = {{ {} }}|{}|with = 'b'|with = ['a b']", many(17), nodes(25)),
+            &format!(
+                "labels = {{ {} }}|{}|with = 'b'|with = ['a b']",
+                many(17),
+                nodes(25)
+            ),
         ),
     ] {
         for line in good.split('|') {
@@ -270,16 +408,37 @@ fn enforces_the_limits_of_service_keys() {
 }
 
 fn limits_of_required() {
-    let second = |line: &str| refusal(&format!("[[service]]\nname = 'a'\nport = 1\n[[service]]\n{line}\n"));
+    let second = |line: &str| {
+        refusal(&format!(
+            "[[service]]\nname = 'a'\nport = 1\n[[service]]\n{line}\n"
+        ))
+    };
     for line in ["name = 'a.b'\nport = 1", "name = ''\nport = 1"] {
-        assert!(second(line).starts_with("line 5: `name` in [[service]] cannot be "), "{}", second(line));
+        assert!(
+            second(line).starts_with("line 5: `name` in [[service]] cannot be "),
+            "{}",
+            second(line)
+        );
     }
     for line in ["name = 'b'\nport = 0", "name = 'b'\nport = 65536"] {
-        assert!(second(line).starts_with("line 6: `port` in [[service]] cannot be "), "{}", second(line));
+        assert!(
+            second(line).starts_with("line 6: `port` in [[service]] cannot be "),
+            "{}",
+            second(line)
+        );
     }
-    assert_eq!(second("name = 'b'"), "line 5: this [[service]] has no `port`: add it");
-    assert_eq!(second("port = 1"), "line 5: this [[service]] has no `name`: add it");
-    assert_eq!(refusal("[[service]]\n"), "line 1: this [[service]] has no `name`: add it");
+    assert_eq!(
+        second("name = 'b'"),
+        "line 5: this [[service]] has no `port`: add it"
+    );
+    assert_eq!(
+        second("port = 1"),
+        "line 5: this [[service]] has no `name`: add it"
+    );
+    assert_eq!(
+        refusal("[[service]]\n"),
+        "line 1: this [[service]] has no `name`: add it"
+    );
 }
 
 #[test]
@@ -303,7 +462,10 @@ fn explains_malformed_and_duplicate_service_tables() {
 
 #[test]
 fn an_error_never_repeats_control_characters_or_endless_text() {
-    let sentence = refusal(&format!("[node]\nname = \"\"\"\n\u{7f}{}\"\"\"\n", "x".repeat(500)));
+    let sentence = refusal(&format!(
+        "[node]\nname = \"\"\"\n\u{7f}{}\"\"\"\n",
+        "x".repeat(500)
+    ));
     assert!(!sentence.chars().any(char::is_control), "{sentence:?}");
     let sentence = refusal(&format!("[node]\nname = '{}'\n", "x".repeat(500)));
     assert!(sentence.len() < 250, "{sentence}");

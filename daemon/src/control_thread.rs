@@ -43,14 +43,26 @@ pub(crate) struct ControlThread {
 impl ControlThread {
     /// `jobs` should have a capacity of [`REQUESTS_MAX`].
     pub(crate) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
-        let reserved = if is_root { 0 } else { jobs.max_capacity() / ROOT_RESERVE_DIVISOR };
-        Self { jobs, reserved, is_viewer: false }
+        let reserved = if is_root {
+            0
+        } else {
+            jobs.max_capacity() / ROOT_RESERVE_DIVISOR
+        };
+        Self {
+            jobs,
+            reserved,
+            is_viewer: false,
+        }
     }
 
     /// The control thread for a user who may only look.
     pub(crate) fn for_viewer(jobs: mpsc::Sender<Job>) -> Self {
         let reserved = jobs.max_capacity().saturating_sub(VIEWER_REQUESTS_MAX);
-        Self { jobs, reserved, is_viewer: true }
+        Self {
+            jobs,
+            reserved,
+            is_viewer: true,
+        }
     }
 
     /// Runs `work` with the driver, and returns its result.
@@ -103,7 +115,8 @@ impl ControlThread {
         work: impl FnOnce(&mut Daemon, &mut Driver) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         // The caller may have disconnected, so a failed send is ignored.
-        self.ask(|daemon, driver, answer| drop(answer.send(work(daemon, driver)))).await
+        self.ask(|daemon, driver, answer| drop(answer.send(work(daemon, driver))))
+            .await
     }
 
     /// Runs `work` on the control thread and waits for the result, which may be sent after `work` has returned.
@@ -135,7 +148,10 @@ mod tests {
     fn call(jobs: &mpsc::Sender<Job>, is_root: bool) -> JoinHandle<Code> {
         let thread = ControlThread::new(jobs.clone(), is_root);
         tokio::spawn(async move {
-            thread.run(|_| Ok(())).await.map_or_else(|status| status.code(), |()| Code::Ok)
+            thread
+                .run(|_| Ok(()))
+                .await
+                .map_or_else(|status| status.code(), |()| Code::Ok)
         })
     }
 
@@ -172,7 +188,11 @@ mod tests {
         }
         queue.close();
         while queue.recv().await.is_some() {}
-        assert_eq!(of_root.await.unwrap(), Code::Unavailable, "root's request must have been queued");
+        assert_eq!(
+            of_root.await.unwrap(),
+            Code::Unavailable,
+            "root's request must have been queued"
+        );
         drop(asked);
     }
 }

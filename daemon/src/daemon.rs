@@ -64,7 +64,11 @@ pub(crate) enum Input {
 
 /// Runs a node until it shuts down.
 pub(crate) async fn run(
-    Started { member, socket, socket_path }: Started,
+    Started {
+        member,
+        socket,
+        socket_path,
+    }: Started,
     file: ConfigFile,
     add_ons: AddOns,
     inherited: Inherited,
@@ -76,9 +80,14 @@ pub(crate) async fn run(
     let mut driver = member.start().await?;
 
     let (mut daemon, jobs) = Daemon::new(&mut driver, file, add_ons, signals);
-    daemon.telemetry.listen(driver.settings().metrics.listen).await;
+    daemon
+        .telemetry
+        .listen(driver.settings().metrics.listen)
+        .await;
     daemon.local_proxy.configure(&driver);
-    daemon.viewers.set_enabled(driver.settings().viewers.enabled);
+    daemon
+        .viewers
+        .set_enabled(driver.settings().viewers.enabled);
     daemon.vwires.restore(inherited, &mut driver.node);
 
     let (stop_server, stopped) = oneshot::channel::<()>();
@@ -87,7 +96,11 @@ pub(crate) async fn run(
         let _closed = stopped.await;
     }));
 
-    let mut announcing = Announcing { daemon: &mut daemon, is_new, on_ready };
+    let mut announcing = Announcing {
+        daemon: &mut daemon,
+        is_new,
+        on_ready,
+    };
     let shutdown = engine::run(&mut driver, &mut announcing).await;
 
     let closed = daemon.close(driver, shutdown, &socket_path).await;
@@ -105,7 +118,9 @@ struct Announcing<'a, F> {
     on_ready: Option<F>,
 }
 
-impl<F: FnOnce(api::StatusReply, Option<String>) -> ControlFlow<()>> Extension for Announcing<'_, F> {
+impl<F: FnOnce(api::StatusReply, Option<String>) -> ControlFlow<()>> Extension
+    for Announcing<'_, F>
+{
     type Input = Input;
 
     async fn wait(&mut self) -> Input {
@@ -149,7 +164,11 @@ impl Daemon {
         let daemon = Self {
             vwires: Vwires::new(driver.vwire_devices()),
             // Every local program can reach the metrics, so they get no reserved place in the queue.
-            telemetry: Telemetry::new(ControlThread::new(sender.clone(), false), add_ons, clock::now()),
+            telemetry: Telemetry::new(
+                ControlThread::new(sender.clone(), false),
+                add_ons,
+                clock::now(),
+            ),
             history: History::new(clock::now()),
             reload: Reload::new(driver.settings().clone(), file),
             local_proxy: LocalProxy::default(),
@@ -168,7 +187,12 @@ impl Daemon {
     }
 
     /// Ends the control loop. `reply` is sent after the node has shut down.
-    pub(crate) fn end(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>, driver: &mut Driver) {
+    pub(crate) fn end(
+        &mut self,
+        shutdown: Shutdown,
+        reply: Option<ReplySender<()>>,
+        driver: &mut Driver,
+    ) {
         self.waiting_for_end = reply;
         driver.stop(shutdown);
     }
@@ -185,7 +209,14 @@ impl Daemon {
 
     /// Shuts the node down, and answers the caller that has asked for that.
     async fn close(self, mut driver: Driver, shutdown: Shutdown, socket_path: &Path) -> Result<()> {
-        let Self { mut vwires, supervisor, local_proxy, speedtest, waiting_for_end, .. } = self;
+        let Self {
+            mut vwires,
+            supervisor,
+            local_proxy,
+            speedtest,
+            waiting_for_end,
+            ..
+        } = self;
 
         // While sessions exist, the other ends still learn that their connections are closed.
         drop((local_proxy, speedtest));
@@ -216,7 +247,8 @@ impl Daemon {
     /// Adapts the wires to the node. Returns whether an end has closed, which changes the host again.
     fn review_wires(&mut self, driver: &mut Driver) -> bool {
         if self.vwires.needs_guest_network() {
-            self.vwires.review_guests(grpc::guest_network(driver), &mut driver.node);
+            self.vwires
+                .review_guests(grpc::guest_network(driver), &mut driver.node);
         }
         if let Some(guests) = self.vwires.internet_access() {
             driver.set_internet_access(&guests);
@@ -231,7 +263,12 @@ impl Extension for Daemon {
     type Input = Input;
 
     async fn wait(&mut self) -> Input {
-        let deadline = self.new_guests.deadline().into_iter().chain(self.vwires.deadline()).min();
+        let deadline = self
+            .new_guests
+            .deadline()
+            .into_iter()
+            .chain(self.vwires.deadline())
+            .min();
         tokio::select! {
             Some(job) = self.jobs.recv() => Input::Job(job),
             request = self.signals.next() => Input::Signal(request),
@@ -248,17 +285,22 @@ impl Extension for Daemon {
             Input::Signal(SignalRequest::Stop) => self.end(Shutdown::Down, None, driver),
             Input::Signal(SignalRequest::Restart) => self.end(Shutdown::Restart, None, driver),
             Input::Signal(SignalRequest::Reload) => self.reload.request(None),
-            Input::Rego(results, request) => driver.node.access_mut().handle_rego(&request, results),
+            Input::Rego(results, request) => {
+                driver.node.access_mut().handle_rego(&request, results)
+            }
             Input::Heartbeat => self.supervisor.send_heartbeat(&driver.node),
             Input::Sample => {
                 let now = clock::now();
-                self.history.record(history::read(driver, now), clock::unix_s(), now);
+                self.history
+                    .record(history::read(driver, now), clock::unix_s(), now);
             }
             Input::Deadline => {}
         }
 
         // A job cannot wait, so it only requests a reload.
-        self.reload.run(driver, &mut self.telemetry, &mut self.local_proxy).await;
+        self.reload
+            .run(driver, &mut self.telemetry, &mut self.local_proxy)
+            .await;
         self.viewers.set_enabled(driver.settings().viewers.enabled);
     }
 
@@ -281,7 +323,8 @@ impl Extension for Daemon {
         self.renaming.review(&driver.node);
         self.speedtest.configure(driver);
         if let Some(request) = driver.node.access_mut().poll_rego() {
-            self.rego.spawn(async { (rego::evaluate(&request).await, request) });
+            self.rego
+                .spawn(async { (rego::evaluate(&request).await, request) });
         }
 
         have_guests_changed || have_wires_changed
@@ -292,7 +335,8 @@ impl Extension for Daemon {
 fn first_status(daemon: &Daemon, driver: &Driver) -> api::StatusReply {
     let mut status = grpc::status(daemon, driver, false);
     let own = driver.node.claims();
-    status.node.get_or_insert_default().addresses = vec![own.ipv4.addr().to_string(), own.ipv6().to_string()];
+    status.node.get_or_insert_default().addresses =
+        vec![own.ipv4.addr().to_string(), own.ipv6().to_string()];
     status
 }
 
@@ -309,9 +353,13 @@ fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
         is_ephemeral: false,
         uses: Some(1),
     };
-    let admits = driver.node.admission().is_ok_and(|admission| admission.is_open && admission.places > 0);
+    let admits = driver
+        .node
+        .admission()
+        .is_ok_and(|admission| admission.is_open && admission.places > 0);
     let link = driver.node.link(clock::now()).ok().filter(|_| admits);
-    link.or_else(|| is_new.then(|| driver.invite(&request).ok()).flatten()).map(|invite| invite.to_string())
+    link.or_else(|| is_new.then(|| driver.invite(&request).ok()).flatten())
+        .map(|invite| invite.to_string())
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

@@ -47,23 +47,45 @@ struct Sample {
 /// Reads the counters of all peers, and of this node's guests.
 pub(crate) fn read(driver: &Driver, now: Instant) -> Readings {
     // A machine with new keys has the address of its former self.
-    let peers =
-        driver.node.status().view(now).peers.into_iter().filter(|peer| peer.state != PeerState::Revoked);
+    let peers = driver
+        .node
+        .status()
+        .view(now)
+        .peers
+        .into_iter()
+        .filter(|peer| peer.state != PeerState::Revoked);
     let peers = peers.filter_map(|peer| {
-        let round_trip = peer.round_trip.filter(|_| peer.state == PeerState::Connected);
-        let reading = Reading { rx_bytes: peer.rx_bytes, tx_bytes: peer.tx_bytes, round_trip };
+        let round_trip = peer
+            .round_trip
+            .filter(|_| peer.state == PeerState::Connected);
+        let reading = Reading {
+            rx_bytes: peer.rx_bytes,
+            tx_bytes: peer.tx_bytes,
+            round_trip,
+        };
         Some((*peer.addresses.last()?, reading))
     });
     let guests = grpc::guests(driver).into_iter().filter_map(|guest| {
-        let reading = Reading { rx_bytes: guest.rx_bytes, tx_bytes: guest.tx_bytes, round_trip: None };
+        let reading = Reading {
+            rx_bytes: guest.rx_bytes,
+            tx_bytes: guest.tx_bytes,
+            round_trip: None,
+        };
         Some((guest.addresses.last()?.parse().ok()?, reading))
     });
-    peers.chain(guests).filter(|(_, reading)| *reading != Reading::default()).collect()
+    peers
+        .chain(guests)
+        .filter(|(_, reading)| *reading != Reading::default())
+        .collect()
 }
 
 impl History {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { samples: VecDeque::new(), counters: Readings::new(), sampled: now }
+        Self {
+            samples: VecDeque::new(),
+            counters: Readings::new(),
+            sampled: now,
+        }
     }
 
     /// When [`Self::record`] is due.
@@ -92,8 +114,14 @@ impl History {
         now: Instant,
     ) -> Vec<api::TrafficSample> {
         let current = self.current(counters, unix_s, now);
-        let earlier = self.samples.iter().filter(|sample| sample.end_unix <= unix_s);
-        earlier.chain([&current]).filter_map(|sample| sample.message(machine)).collect()
+        let earlier = self
+            .samples
+            .iter()
+            .filter(|sample| sample.end_unix <= unix_s);
+        earlier
+            .chain([&current])
+            .filter_map(|sample| sample.message(machine))
+            .collect()
     }
 
     fn current(&self, counters: &Readings, end_unix: u64, now: Instant) -> Sample {
@@ -110,7 +138,12 @@ impl History {
         machines.sort_by_key(|(_, reading)| Reverse(reading.rx_bytes + reading.tx_bytes));
         machines.truncate(MACHINES_MAX);
         let duration = now.saturating_duration_since(self.sampled);
-        Sample { end_unix, duration, total, machines: machines.into() }
+        Sample {
+            end_unix,
+            duration,
+            total,
+            machines: machines.into(),
+        }
     }
 }
 
@@ -118,8 +151,14 @@ impl Reading {
     /// The increase of the counters. They start again at zero when a machine gets new keys.
     fn since(self, earlier: Self) -> Self {
         Self {
-            rx_bytes: self.rx_bytes.checked_sub(earlier.rx_bytes).unwrap_or(self.rx_bytes),
-            tx_bytes: self.tx_bytes.checked_sub(earlier.tx_bytes).unwrap_or(self.tx_bytes),
+            rx_bytes: self
+                .rx_bytes
+                .checked_sub(earlier.rx_bytes)
+                .unwrap_or(self.rx_bytes),
+            tx_bytes: self
+                .tx_bytes
+                .checked_sub(earlier.tx_bytes)
+                .unwrap_or(self.tx_bytes),
             round_trip: self.round_trip,
         }
     }
@@ -128,7 +167,11 @@ impl Reading {
 impl Sample {
     /// `None` if busier machines may have displaced this one.
     fn message(&self, machine: Option<IpAddr>) -> Option<api::TrafficSample> {
-        let reading = match self.machines.iter().find(|(address, _)| Some(*address) == machine) {
+        let reading = match self
+            .machines
+            .iter()
+            .find(|(address, _)| Some(*address) == machine)
+        {
             Some((_, reading)) => *reading,
             None if machine.is_none() => self.total,
             None if self.machines.len() < MACHINES_MAX => Reading::default(),
@@ -153,12 +196,23 @@ mod tests {
     }
 
     fn counters(received: impl IntoIterator<Item = u64>) -> Readings {
-        let reading = |rx_bytes| Reading { rx_bytes, ..Reading::default() };
-        (0..).map(address).zip(received.into_iter().map(reading)).collect()
+        let reading = |rx_bytes| Reading {
+            rx_bytes,
+            ..Reading::default()
+        };
+        (0..)
+            .map(address)
+            .zip(received.into_iter().map(reading))
+            .collect()
     }
 
     fn received(history: &History, machine: Option<u16>, unix_s: u64) -> Vec<u64> {
-        let samples = history.samples(machine.map(address), &history.counters, unix_s, history.deadline());
+        let samples = history.samples(
+            machine.map(address),
+            &history.counters,
+            unix_s,
+            history.deadline(),
+        );
         samples.iter().map(|sample| sample.rx_bytes).collect()
     }
 
@@ -171,18 +225,34 @@ mod tests {
         assert_eq!(received(&history, Some(0), 100), [100, 150, 40, 0]);
         assert_eq!(received(&history, Some(1), 100), [1, 0, 2, 0]);
         assert_eq!(received(&history, None, 100), [101, 150, 42, 0]);
-        assert_eq!(received(&history, None, 45), [101, 0], "the clock was set back");
+        assert_eq!(
+            received(&history, None, 45),
+            [101, 0],
+            "the clock was set back"
+        );
     }
 
     #[test]
     fn only_the_last_hour_and_the_busiest_machines_are_kept() {
         let mut history = History::new(platform::clock::now());
         for round in 1..=200 {
-            history.record(counters((1..=100).map(|rate| rate * round)), round * 30, history.deadline());
+            history.record(
+                counters((1..=100).map(|rate| rate * round)),
+                round * 30,
+                history.deadline(),
+            );
         }
         assert_eq!(history.samples.len(), SAMPLES_MAX);
-        assert_eq!(received(&history, None, 6001)[0], 5050, "the total must include all machines");
+        assert_eq!(
+            received(&history, None, 6001)[0],
+            5050,
+            "the total must include all machines"
+        );
         assert_eq!(received(&history, Some(99), 6001)[0], 100);
-        assert_eq!(received(&history, Some(0), 6001), [0], "unknown traffic must not appear as zero");
+        assert_eq!(
+            received(&history, Some(0), 6001),
+            [0],
+            "unknown traffic must not appear as zero"
+        );
     }
 }

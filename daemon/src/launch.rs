@@ -40,7 +40,12 @@ impl LaunchParams {
     fn into_restart(self) -> Self {
         // Read the configuration as at any start. If the file is broken now, use the last one.
         let settings = self.file.read().map_or(self.settings, |read| read.settings);
-        Self { settings, node_name: None, launch: Launch::Up, ..self }
+        Self {
+            settings,
+            node_name: None,
+            launch: Launch::Up,
+            ..self
+        }
     }
 
     /// Whether the node runs with a TUN device.
@@ -57,7 +62,11 @@ impl LaunchParams {
                 true
             }
         };
-        if is_userspace { engine::Mode::Userspace } else { engine::Mode::Tun }
+        if is_userspace {
+            engine::Mode::Userspace
+        } else {
+            engine::Mode::Tun
+        }
     }
 }
 
@@ -84,7 +93,14 @@ pub(crate) fn run(
                 network: params.network.clone().unwrap_or_default(),
                 state_dir: params.state_dir.clone(),
             };
-            daemon::run(started, params.file.clone(), add_ons, inherited, on_ready.take()).await
+            daemon::run(
+                started,
+                params.file.clone(),
+                add_ons,
+                inherited,
+                on_ready.take(),
+            )
+            .await
         })?;
         if shutdown != Shutdown::NewKeys {
             return Ok(());
@@ -135,7 +151,11 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
     // Do this before the invite is used, because it can fail too.
     let socket = paths.bind()?;
     let member = opened.become_member(on_progress).await?;
-    Ok(Started { member, socket, socket_path: paths.socket })
+    Ok(Started {
+        member,
+        socket,
+        socket_path: paths.socket,
+    })
 }
 
 /// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of core files.

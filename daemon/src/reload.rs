@@ -23,7 +23,11 @@ pub(crate) struct Reload {
 
 impl Reload {
     pub(crate) fn new(started: Settings, file: ConfigFile) -> Self {
-        Self { started, file, callers: None }
+        Self {
+            started,
+            file,
+            callers: None,
+        }
     }
 
     /// Requests a reload, which the control loop carries out.
@@ -38,7 +42,9 @@ impl Reload {
         telemetry: &mut Telemetry,
         proxy: &mut LocalProxy,
     ) {
-        let Some(callers) = self.callers.take() else { return };
+        let Some(callers) = self.callers.take() else {
+            return;
+        };
         let outcome = match self.file.read() {
             Ok(read) => Ok(self.apply(read.settings, driver, telemetry).await),
             Err(error) => {
@@ -92,5 +98,8 @@ impl Reload {
 
 /// The names of the keys that take effect at this point, as written in the configuration.
 fn names_of(keys: &[Key], effect: Effect) -> Vec<String> {
-    keys.iter().filter(|key| key.effect() == effect).map(ToString::to_string).collect()
+    keys.iter()
+        .filter(|key| key.effect() == effect)
+        .map(ToString::to_string)
+        .collect()
 }

@@ -15,7 +15,10 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     pub(crate) fn from_environment() -> Self {
         let notifier = Notifier::from_environment();
-        Self { heartbeat: notifier.interval().map(tokio::time::interval), notifier }
+        Self {
+            heartbeat: notifier.interval().map(tokio::time::interval),
+            notifier,
+        }
     }
 
     pub(crate) fn announce_ready(&mut self, node: &Node) {
@@ -44,11 +47,23 @@ impl Supervisor {
 /// The node's state in one line: its name and address, the number of connected peers, and whether there are problems.
 fn state(node: &Node) -> String {
     let view = node.status().view(clock::now());
-    let connected = view.peers.iter().filter(|peer| peer.state == PeerState::Connected).count();
-    let known = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked).count();
+    let connected = view
+        .peers
+        .iter()
+        .filter(|peer| peer.state == PeerState::Connected)
+        .count();
+    let known = view
+        .peers
+        .iter()
+        .filter(|peer| peer.state != PeerState::Revoked)
+        .count();
     let name = &view.own.name;
     let address = view.own.ipv4.addr();
     let network = &view.network_name;
-    let problems = if view.problems.is_empty() { "" } else { "; see `hopmesh status`" };
+    let problems = if view.problems.is_empty() {
+        ""
+    } else {
+        "; see `hopmesh status`"
+    };
     format!("{name} in {network}, {address}, connected to {connected} of {known} peers{problems}")
 }

@@ -45,7 +45,13 @@ enum Endpoint {
 
 impl Telemetry {
     pub(crate) fn new(thread: ControlThread, add_ons: AddOns, now: Instant) -> Self {
-        Self { events: EventCounters::default(), started: now, thread, endpoint: Endpoint::Off, add_ons }
+        Self {
+            events: EventCounters::default(),
+            started: now,
+            thread,
+            endpoint: Endpoint::Off,
+            add_ons,
+        }
     }
 
     pub(crate) fn uptime(&self, now: Instant) -> Duration {
@@ -68,8 +74,13 @@ impl Telemetry {
                     let thread = thread.clone();
                     async move { scrape(&thread).await.ok() }
                 };
-                tokio::spawn(metrics::serve(listener, text, async { drop(stopped.await) }));
-                Endpoint::Listening { address, _stop: stop }
+                tokio::spawn(metrics::serve(listener, text, async {
+                    drop(stopped.await)
+                }));
+                Endpoint::Listening {
+                    address,
+                    _stop: stop,
+                }
             }
             Err(problem) => {
                 tracing::warn!("{problem}");
@@ -90,14 +101,18 @@ impl Telemetry {
 /// The metrics of the node and its add-ons, in the Prometheus text format. The control thread never waits for an add-on.
 pub(crate) async fn scrape(thread: &ControlThread) -> Result<String, Status> {
     let (own, add_ons) = thread
-        .with_daemon(|daemon, driver| Ok((render(daemon, driver), daemon.telemetry.add_ons.clone())))
+        .with_daemon(|daemon, driver| {
+            Ok((render(daemon, driver), daemon.telemetry.add_ons.clone()))
+        })
         .await?;
     let services = sdk::report::gather(&add_ons.network, add_ons.state_dir.as_deref()).await;
     Ok(own + &metrics::render_add_ons(&services))
 }
 
 fn render(daemon: &Daemon, driver: &Driver) -> String {
-    let Daemon { telemetry, vwires, .. } = daemon;
+    let Daemon {
+        telemetry, vwires, ..
+    } = daemon;
     let now = clock::now();
     let view = driver.node.status().view(now);
     let report = driver.report();

@@ -81,17 +81,26 @@ impl Client {
     /// Like [`Client::new`], with a choice of the effort.
     #[must_use]
     pub fn with_effort(seed: [u8; 32], effort: Effort) -> Self {
-        Self { rpc: Rpc::new(seed, effort), tasks: BTreeMap::new(), ready: BTreeSet::new(), operations: 0 }
+        Self {
+            rpc: Rpc::new(seed, effort),
+            tasks: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            operations: 0,
+        }
     }
 
     /// Adds bootstrap nodes. At least one must be honest.
     pub fn add_nodes(&mut self, nodes: &[SocketAddrV4]) {
-        nodes.iter().for_each(|node| self.rpc.table.add_bootstrap(*node));
+        nodes
+            .iter()
+            .for_each(|node| self.rpc.table.add_bootstrap(*node));
     }
 
     /// Adds nodes from untrusted sources. They never displace a bootstrap node.
     pub fn add_hints(&mut self, nodes: &[SocketAddrV4]) {
-        nodes.iter().for_each(|node| admit(&mut self.rpc.table.hints, *node));
+        nodes
+            .iter()
+            .for_each(|node| admit(&mut self.rpc.table.hints, *node));
     }
 
     /// Nodes that answered their last query, longest known first.
@@ -132,7 +141,11 @@ impl Client {
     /// Announces our IP address with this port under an infohash (BEP 5).
     pub fn announce_peer(&mut self, infohash: Id, port: u16) -> Operation {
         let ports = [(infohash, vec![Some(port)])].into();
-        self.start(Store::new(Content::Announcements { base: infohash, ports, closest: None }))
+        self.start(Store::new(Content::Announcements {
+            base: infohash,
+            ports,
+            closest: None,
+        }))
     }
 
     /// Reads the announcements under an infohash (BEP 5). Yields [`Event::Peers`].
@@ -180,13 +193,24 @@ impl Client {
             if let Some(output) = self.rpc.outputs.pop_front() {
                 return output;
             }
-            let timer =
-                self.tasks.iter().filter_map(|(operation, task)| Some((task.deadline()?, *operation))).min();
-            let due = timer.filter(|(due, _)| *due <= now).map(|(_, operation)| operation);
+            let timer = self
+                .tasks
+                .iter()
+                .filter_map(|(operation, task)| Some((task.deadline()?, *operation)))
+                .min();
+            let due = timer
+                .filter(|(due, _)| *due <= now)
+                .map(|(_, operation)| operation);
             if let Some(operation) = self.ready.pop_first().or(due) {
                 self.advance(operation, now);
             } else if self.rpc.deadline().is_none_or(|due| due > now) {
-                return Output::Wait(self.rpc.deadline().into_iter().chain(timer.map(|(due, _)| due)).min());
+                return Output::Wait(
+                    self.rpc
+                        .deadline()
+                        .into_iter()
+                        .chain(timer.map(|(due, _)| due))
+                        .min(),
+                );
             } else if let Some(reply) = self.rpc.handle_deadline(now) {
                 self.deliver(&reply, now);
             }
@@ -203,14 +227,29 @@ impl Client {
 
     fn deliver(&mut self, reply: &Reply, now: Instant) {
         if let Some(task) = self.tasks.get_mut(&reply.operation) {
-            task.handle_reply(reply, &mut Context { rpc: &mut self.rpc, operation: reply.operation, now });
+            task.handle_reply(
+                reply,
+                &mut Context {
+                    rpc: &mut self.rpc,
+                    operation: reply.operation,
+                    now,
+                },
+            );
             self.ready.insert(reply.operation);
         }
     }
 
     fn advance(&mut self, operation: Operation, now: Instant) {
-        let mut context = Context { rpc: &mut self.rpc, operation, now };
-        if let Some(done) = self.tasks.get_mut(&operation).and_then(|task| task.advance(&mut context)) {
+        let mut context = Context {
+            rpc: &mut self.rpc,
+            operation,
+            now,
+        };
+        if let Some(done) = self
+            .tasks
+            .get_mut(&operation)
+            .and_then(|task| task.advance(&mut context))
+        {
             context.emit(done);
             // Slow queries stay until they fail, so that dead nodes leave the table.
             self.tasks.remove(&operation);

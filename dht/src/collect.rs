@@ -19,7 +19,10 @@ pub(crate) struct Versions {
 
 impl Versions {
     pub(crate) fn new(key: &[u8; 32]) -> Self {
-        Self { lookup: Lookup::new(Query::Get(Id::of(&[key]))), seen: BTreeSet::new() }
+        Self {
+            lookup: Lookup::new(Query::Get(Id::of(&[key]))),
+            seen: BTreeSet::new(),
+        }
     }
 }
 
@@ -28,7 +31,9 @@ impl Task for Versions {
         if !self.lookup.handle_reply(reply, context) {
             return;
         }
-        let Some(item) = reply.response().and_then(|response| response.item.as_ref()) else { return };
+        let Some(item) = reply.response().and_then(|response| response.item.as_ref()) else {
+            return;
+        };
 
         let version = (item.sequence, item.value.clone());
         let is_wanted = self.seen.len() < VERSIONS_MAX && !self.seen.contains(&version);
@@ -52,7 +57,10 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(infohash: Id) -> Self {
-        Self { lookup: Lookup::new(Query::Peers(infohash)), seen: BTreeSet::new() }
+        Self {
+            lookup: Lookup::new(Query::Peers(infohash)),
+            seen: BTreeSet::new(),
+        }
     }
 }
 
@@ -61,11 +69,15 @@ impl Task for Peers {
         if !self.lookup.handle_reply(reply, context) {
             return;
         }
-        let Some(response) = reply.response() else { return };
+        let Some(response) = reply.response() else {
+            return;
+        };
 
         let mut new = Vec::new();
         for &peer in &response.peers {
-            if self.seen.len() < COLLECTED_PEERS_MAX && may_refer(reply.node, peer) && self.seen.insert(peer)
+            if self.seen.len() < COLLECTED_PEERS_MAX
+                && may_refer(reply.node, peer)
+                && self.seen.insert(peer)
             {
                 new.push(peer);
             }
@@ -89,7 +101,10 @@ pub(crate) struct Refresh {
 
 impl Refresh {
     pub(crate) fn new(target: Id, known: Vec<SocketAddrV4>) -> Self {
-        Self { lookup: Lookup::new(Query::Peers(target)), unchecked: known }
+        Self {
+            lookup: Lookup::new(Query::Peers(target)),
+            unchecked: known,
+        }
     }
 }
 

@@ -37,7 +37,13 @@ impl Item {
     #[must_use]
     pub fn sign(key: &SigningKey, salt: &[u8], sequence: i64, value: Vec<u8>) -> Self {
         let signature = key.sign(&signed_bytes(salt, sequence, &value)).to_bytes();
-        Self { key: key.verifying_key().to_bytes(), salt: salt.to_vec(), sequence, value, signature }
+        Self {
+            key: key.verifying_key().to_bytes(),
+            salt: salt.to_vec(),
+            sequence,
+            value,
+            signature,
+        }
     }
 
     pub(crate) fn target(&self) -> Id {
@@ -54,7 +60,11 @@ impl Item {
 }
 
 fn signed_bytes(salt: &[u8], sequence: i64, value: &[u8]) -> Vec<u8> {
-    Writer::default().salt(salt).integer("seq", sequence).bytes("v", value).0
+    Writer::default()
+        .salt(salt)
+        .integer("seq", sequence)
+        .bytes("v", value)
+        .0
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,19 +100,36 @@ impl Query {
         let (method, arguments) = match self {
             Self::Peers(infohash) => ("get_peers", head.bytes("info_hash", &infohash.0)),
             Self::Get(target) => ("get", head.bytes("target", &target.0)),
-            Self::Announce { infohash, port, token } => {
-                let head =
-                    head.integer("implied_port", port.is_none().into()).bytes("info_hash", &infohash.0);
-                ("announce_peer", head.integer("port", port.unwrap_or(1).into()).bytes("token", token))
+            Self::Announce {
+                infohash,
+                port,
+                token,
+            } => {
+                let head = head
+                    .integer("implied_port", port.is_none().into())
+                    .bytes("info_hash", &infohash.0);
+                (
+                    "announce_peer",
+                    head.integer("port", port.unwrap_or(1).into())
+                        .bytes("token", token),
+                )
             }
             Self::Put { item, token } => {
-                let head = head.bytes("k", &item.key).salt(&item.salt).integer("seq", item.sequence);
+                let head = head
+                    .bytes("k", &item.key)
+                    .salt(&item.salt)
+                    .integer("seq", item.sequence);
                 // BEP 44 has no target here, but the `mainline` crate requires it.
-                let head = head.bytes("sig", &item.signature).bytes("target", &item.target().0);
+                let head = head
+                    .bytes("sig", &item.signature)
+                    .bytes("target", &item.target().0);
                 ("put", head.bytes("token", token).bytes("v", &item.value))
             }
         };
-        let query = arguments.raw(b"e").bytes("q", method.as_bytes()).integer("ro", 1);
+        let query = arguments
+            .raw(b"e")
+            .bytes("q", method.as_bytes())
+            .integer("ro", 1);
         query.bytes("t", &transaction).bytes("y", b"q").raw(b"e").0
     }
 }
@@ -139,18 +166,32 @@ impl Response {
 
         let body = message.field("r")?;
         let bytes = |name| body.field(name).and_then(Value::bytes);
-        let nodes = bytes("nodes").unwrap_or_default().chunks(26).filter_map(|node| {
-            let (id, rest) = node.split_first_chunk()?;
-            Some((Id(*id), address(rest).filter(|node| may_refer(from, *node))?))
-        });
+        let nodes = bytes("nodes")
+            .unwrap_or_default()
+            .chunks(26)
+            .filter_map(|node| {
+                let (id, rest) = node.split_first_chunk()?;
+                Some((
+                    Id(*id),
+                    address(rest).filter(|node| may_refer(from, *node))?,
+                ))
+            });
         let peers = body.field("values").into_iter().flat_map(Value::list);
         Some(Self {
             id: Id(body.field("id")?.array()?),
             reflexive: message.field("ip").and_then(Value::bytes).and_then(address),
-            is_libtorrent: matches!(message.field("v").and_then(Value::bytes), Some([b'L', b'T', ..])),
-            token: bytes("token").filter(|token| token.len() <= TOKEN_BYTES_MAX).map(<[u8]>::to_vec),
+            is_libtorrent: matches!(
+                message.field("v").and_then(Value::bytes),
+                Some([b'L', b'T', ..])
+            ),
+            token: bytes("token")
+                .filter(|token| token.len() <= TOKEN_BYTES_MAX)
+                .map(<[u8]>::to_vec),
             nodes: nodes.take(CANDIDATES_MAX).collect(),
-            peers: peers.filter_map(|peer| address(peer.bytes()?)).take(PEERS_MAX).collect(),
+            peers: peers
+                .filter_map(|peer| address(peer.bytes()?))
+                .take(PEERS_MAX)
+                .collect(),
             item: item(body),
         })
     }
@@ -168,5 +209,8 @@ pub(crate) fn item(body: Value) -> Option<Item> {
 
 fn address(bytes: &[u8]) -> Option<SocketAddrV4> {
     let (ip, port) = bytes.split_first_chunk::<4>()?;
-    Some(SocketAddrV4::new((*ip).into(), u16::from_be_bytes(port.try_into().ok()?)))
+    Some(SocketAddrV4::new(
+        (*ip).into(),
+        u16::from_be_bytes(port.try_into().ok()?),
+    ))
 }

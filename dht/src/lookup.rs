@@ -32,7 +32,11 @@ enum Progress {
     Queried,
     Slow,
     Failed,
-    Answered { rank: Rank, token: Option<Vec<u8>>, referrals: Vec<Candidate> },
+    Answered {
+        rank: Rank,
+        token: Option<Vec<u8>>,
+        referrals: Vec<Candidate>,
+    },
 }
 
 #[derive(Default)]
@@ -47,7 +51,14 @@ struct Path {
 impl Lookup {
     pub(crate) fn new(query: Query) -> Self {
         let (roots, paths, nodes, ends, replica_subnets) = Default::default();
-        Self { query, roots, paths, nodes, ends, replica_subnets }
+        Self {
+            query,
+            roots,
+            paths,
+            nodes,
+            ends,
+            replica_subnets,
+        }
     }
 
     pub(crate) fn start(&mut self, context: &mut Context) {
@@ -55,13 +66,19 @@ impl Lookup {
             return;
         }
 
-        self.roots = context.rpc.table.roots(context.rpc.effort, &mut context.rpc.random);
+        self.roots = context
+            .rpc
+            .table
+            .roots(context.rpc.effort, &mut context.rpc.random);
         let paths = match context.rpc.effort {
             Effort::Thorough => context.rpc.paths,
             Effort::Light => LIGHT_PATHS.max(self.roots.len()),
         };
         for root in self.roots.clone().into_iter().cycle().take(paths) {
-            self.paths.push(Path { hops: vec![root], ..Path::default() });
+            self.paths.push(Path {
+                hops: vec![root],
+                ..Path::default()
+            });
             self.send(root, context);
         }
     }
@@ -69,7 +86,10 @@ impl Lookup {
     /// Returns false if the reply is for another query.
     pub(crate) fn handle_reply(&mut self, reply: &Reply, context: &mut Context) -> bool {
         if reply.query != self.query
-            || !matches!(self.nodes.get(&reply.node), Some(Progress::Queried | Progress::Slow))
+            || !matches!(
+                self.nodes.get(&reply.node),
+                Some(Progress::Queried | Progress::Slow)
+            )
         {
             return false;
         }
@@ -80,7 +100,11 @@ impl Lookup {
             Outcome::Answered(response) => Progress::Answered {
                 rank: rank(response.id, reply.node),
                 token: response.token.clone(),
-                referrals: response.nodes.iter().map(|(id, node)| (rank(*id, *node), *node)).collect(),
+                referrals: response
+                    .nodes
+                    .iter()
+                    .map(|(id, node)| (rank(*id, *node), *node))
+                    .collect(),
             },
         };
         self.nodes.insert(reply.node, progress);
@@ -102,26 +126,46 @@ impl Lookup {
 
     /// A path whose root is silent moves to another root, once every root has had time to answer.
     fn usable_root(&self, own: SocketAddrV4, path: usize) -> Option<SocketAddrV4> {
-        let answered = |root: &SocketAddrV4| matches!(self.nodes.get(root), Some(Progress::Answered { .. }));
+        let answered =
+            |root: &SocketAddrV4| matches!(self.nodes.get(root), Some(Progress::Answered { .. }));
         if answered(&own) {
             return Some(own);
         }
-        if self.roots.iter().any(|root| matches!(self.nodes.get(root), Some(Progress::Queried))) {
+        if self
+            .roots
+            .iter()
+            .any(|root| matches!(self.nodes.get(root), Some(Progress::Queried)))
+        {
             return None;
         }
-        self.roots.iter().copied().filter(answered).cycle().nth(path)
+        self.roots
+            .iter()
+            .copied()
+            .filter(answered)
+            .cycle()
+            .nth(path)
     }
 
     fn step(&mut self, path: &mut Path, from: SocketAddrV4, context: &mut Context) {
-        if let Some(Progress::Answered { rank, referrals, .. }) = self.nodes.get(&from) {
+        if let Some(Progress::Answered {
+            rank, referrals, ..
+        }) = self.nodes.get(&from)
+        {
             path.learn((*rank, from), referrals);
         }
-        if matches!(path.hops.last().and_then(|last| self.nodes.get(last)), Some(Progress::Queried)) {
+        if matches!(
+            path.hops.last().and_then(|last| self.nodes.get(last)),
+            Some(Progress::Queried)
+        ) {
             return;
         }
-        let next = path.candidates.iter().find(|(_, node)| !self.nodes.contains_key(node));
-        let next =
-            next.filter(|next| path.hops.len() < HOPS_MAX && path.best.is_none_or(|best| **next < best));
+        let next = path
+            .candidates
+            .iter()
+            .find(|(_, node)| !self.nodes.contains_key(node));
+        let next = next.filter(|next| {
+            path.hops.len() < HOPS_MAX && path.best.is_none_or(|best| **next < best)
+        });
         if let Some((_, node)) = next {
             path.hops.push(*node);
             return self.send(*node, context);
@@ -132,9 +176,16 @@ impl Lookup {
             Effort::Light => LIGHT_NEIGHBOURS,
         };
         let candidates = path.candidates.iter().map(|(_, node)| *node);
-        let usable = candidates
-            .filter(|node| !matches!(self.nodes.get(node), Some(Progress::Slow | Progress::Failed)));
-        let ends: Vec<_> = usable.take(neighbours).chain(path.best.map(|(_, node)| node)).collect();
+        let usable = candidates.filter(|node| {
+            !matches!(
+                self.nodes.get(node),
+                Some(Progress::Slow | Progress::Failed)
+            )
+        });
+        let ends: Vec<_> = usable
+            .take(neighbours)
+            .chain(path.best.map(|(_, node)| node))
+            .collect();
         for node in ends {
             self.ends.insert(node);
             self.send(node, context);
@@ -153,7 +204,9 @@ impl Lookup {
     pub(crate) fn take_replicas(&mut self) -> Vec<(SocketAddrV4, Vec<u8>)> {
         let mut replicas = Vec::new();
         self.ends.retain(|node| {
-            let Some(Progress::Answered { token, .. }) = self.nodes.get(node) else { return true };
+            let Some(Progress::Answered { token, .. }) = self.nodes.get(node) else {
+                return true;
+            };
             if self.replica_subnets.insert(subnet(*node)) {
                 replicas.push((*node, token.clone().unwrap_or_default()));
             }
@@ -165,21 +218,36 @@ impl Lookup {
     /// The closest nodes that have answered so far, at most one per subnet.
     pub(crate) fn closest(&self, count: usize) -> Vec<SocketAddrV4> {
         let mut subnets = BTreeSet::new();
-        let sorted = self.answered().collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node);
-        sorted.filter(|node| subnets.insert(subnet(*node))).take(count).collect()
+        let sorted = self
+            .answered()
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(|(_, node)| node);
+        sorted
+            .filter(|node| subnets.insert(subnet(*node)))
+            .take(count)
+            .collect()
     }
 
     fn answered(&self) -> impl Iterator<Item = Candidate> {
-        self.nodes.iter().filter_map(|(node, progress)| match progress {
-            Progress::Answered { rank, .. } => Some((*rank, *node)),
-            Progress::Queried | Progress::Slow | Progress::Failed => None,
-        })
+        self.nodes
+            .iter()
+            .filter_map(|(node, progress)| match progress {
+                Progress::Answered { rank, .. } => Some((*rank, *node)),
+                Progress::Queried | Progress::Slow | Progress::Failed => None,
+            })
     }
 
     /// Slow nodes are usually dead. The lookup waits for them only if they are the majority, as on a slow link.
     pub(crate) fn is_done(&self) -> bool {
-        let slow = self.nodes.values().filter(|progress| matches!(progress, Progress::Slow));
-        !self.nodes.values().any(|progress| matches!(progress, Progress::Queried))
+        let slow = self
+            .nodes
+            .values()
+            .filter(|progress| matches!(progress, Progress::Slow));
+        !self
+            .nodes
+            .values()
+            .any(|progress| matches!(progress, Progress::Queried))
             && slow.count() <= self.answered().count()
     }
 }
@@ -193,7 +261,8 @@ impl Path {
         self.candidates.extend(referrals.iter().chain([&from]));
         self.candidates.sort_unstable();
         let mut subnets = BTreeSet::new();
-        self.candidates.retain(|(_, node)| subnets.insert(subnet(*node)));
+        self.candidates
+            .retain(|(_, node)| subnets.insert(subnet(*node)));
         self.candidates.truncate(CANDIDATES_MAX);
     }
 }

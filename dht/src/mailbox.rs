@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use crate::krpc::Query;
 use crate::limits::{
-    ANNOUNCE_NODES, MAILBOX_NODES, MAILBOX_REFRESH, MAILBOX_RETRY, MAILBOX_SLOT_SECONDS, POLL, POLL_CROWDED,
-    POLL_WRONG_CLOCK, SAMPLE, VISITOR_REPEAT, VISITORS_MAX,
+    ANNOUNCE_NODES, MAILBOX_NODES, MAILBOX_REFRESH, MAILBOX_RETRY, MAILBOX_SLOT_SECONDS, POLL,
+    POLL_CROWDED, POLL_WRONG_CLOCK, SAMPLE, VISITOR_REPEAT, VISITORS_MAX,
 };
 use crate::lookup::Lookup;
 use crate::node::may_refer;
@@ -21,9 +21,17 @@ use crate::{Event, Id};
 
 pub(crate) fn announce(mailbox: Id, unix_seconds: u64) -> Store {
     let earlier = unix_seconds.saturating_sub(MAILBOX_SLOT_SECONDS / 2);
-    let infohashes = [mailbox, slot(mailbox, earlier), slot(mailbox, earlier + MAILBOX_SLOT_SECONDS)];
+    let infohashes = [
+        mailbox,
+        slot(mailbox, earlier),
+        slot(mailbox, earlier + MAILBOX_SLOT_SECONDS),
+    ];
     let ports = infohashes.map(|infohash| (infohash, vec![None])).into();
-    Store::new(Content::Announcements { base: mailbox, ports, closest: Some(ANNOUNCE_NODES) })
+    Store::new(Content::Announcements {
+        base: mailbox,
+        ports,
+        closest: Some(ANNOUNCE_NODES),
+    })
 }
 
 fn slot(mailbox: Id, unix_seconds: u64) -> Id {
@@ -62,21 +70,34 @@ impl Watch {
 
     fn find_nodes(&mut self, context: &mut Context) {
         if self.lookup.is_none() && self.next_lookup <= context.now {
-            self.lookup.insert(Lookup::new(Query::Peers(self.mailbox))).start(context);
+            self.lookup
+                .insert(Lookup::new(Query::Peers(self.mailbox)))
+                .start(context);
         }
         if let Some(lookup) = self.lookup.take_if(|lookup| lookup.is_done()) {
             self.nodes = lookup.closest(MAILBOX_NODES).into();
-            self.next_lookup =
-                context.now + if self.nodes.is_empty() { MAILBOX_RETRY } else { MAILBOX_REFRESH };
+            self.next_lookup = context.now
+                + if self.nodes.is_empty() {
+                    MAILBOX_RETRY
+                } else {
+                    MAILBOX_REFRESH
+                };
         }
     }
 
     fn poll(&mut self, context: &mut Context) {
         let now = context.now;
         self.quick_polls = self.quick_polls.saturating_sub(1);
-        self.next_poll = now + if self.quick_polls > 0 { POLL_CROWDED } else { POLL };
+        self.next_poll = now
+            + if self.quick_polls > 0 {
+                POLL_CROWDED
+            } else {
+                POLL
+            };
         let so_far = || self.lookup.as_ref()?.closest(1).pop();
-        let Some(node) = self.nodes.front().copied().or_else(so_far) else { return };
+        let Some(node) = self.nodes.front().copied().or_else(so_far) else {
+            return;
+        };
         self.nodes.rotate_left(self.nodes.len().min(1));
         let unix_seconds = self.started.0 + now.duration_since(self.started.1).as_secs();
         context.send(node, Query::Peers(slot(self.mailbox, unix_seconds)));
@@ -87,7 +108,10 @@ impl Watch {
     }
 
     fn report(&mut self, visitor: SocketAddrV4, is_current: bool, context: &mut Context) {
-        if self.reported.get(&visitor).is_some_and(|last| !is_current || context.now < *last + VISITOR_REPEAT)
+        if self
+            .reported
+            .get(&visitor)
+            .is_some_and(|last| !is_current || context.now < *last + VISITOR_REPEAT)
         {
             return;
         }
@@ -103,7 +127,11 @@ impl Watch {
 
 impl Task for Watch {
     fn handle_reply(&mut self, reply: &Reply, context: &mut Context) {
-        if self.lookup.as_mut().is_some_and(|lookup| lookup.handle_reply(reply, context)) {
+        if self
+            .lookup
+            .as_mut()
+            .is_some_and(|lookup| lookup.handle_reply(reply, context))
+        {
             return;
         }
         match &reply.outcome {
@@ -115,7 +143,11 @@ impl Task for Watch {
                     self.quick_polls = MAILBOX_NODES / 2;
                     self.next_poll = self.next_poll.min(context.now + POLL_CROWDED);
                 }
-                for visitor in response.peers.iter().filter(|visitor| may_refer(reply.node, **visitor)) {
+                for visitor in response
+                    .peers
+                    .iter()
+                    .filter(|visitor| may_refer(reply.node, **visitor))
+                {
                     self.report(*visitor, is_current, context);
                 }
             }

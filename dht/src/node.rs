@@ -8,7 +8,9 @@ use rand_chacha::rand_core::Rng;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 
 use crate::Effort;
-use crate::limits::{KNOWN_NODES_MAX, LIGHT_KNOWN_MIN, LIGHT_PATHS, ROOTS_BOOTSTRAP, ROOTS_LEARNED, VOTERS};
+use crate::limits::{
+    KNOWN_NODES_MAX, LIGHT_KNOWN_MIN, LIGHT_PATHS, ROOTS_BOOTSTRAP, ROOTS_LEARNED, VOTERS,
+};
 
 /// A node ID, an infohash or the target of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,7 +22,13 @@ impl Id {
     pub fn of(parts: &[&[u8]]) -> Self {
         let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
         parts.iter().for_each(|part| context.update(part));
-        Self(context.finish().as_ref().try_into().expect("SHA-1 has 20 bytes"))
+        Self(
+            context
+                .finish()
+                .as_ref()
+                .try_into()
+                .expect("SHA-1 has 20 bytes"),
+        )
     }
 
     /// Another ID with the same first half, and therefore with the same closest nodes.
@@ -40,7 +48,9 @@ impl Id {
     pub(crate) fn bound_to(mut self, ip: Ipv4Addr) -> Self {
         let masked = (ip.to_bits() & 0x030f_3fff) | (u32::from(self.0[19] & 7) << 29);
         // CRC-32C of four bytes.
-        let crc = !(0..32).fold(!masked.swap_bytes(), |crc, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78));
+        let crc = !(0..32).fold(!masked.swap_bytes(), |crc, _| {
+            (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78)
+        });
         let [a, b, c, _] = crc.to_be_bytes();
         [self.0[0], self.0[1], self.0[2]] = [a, b, (c & 0xf8) | (self.0[2] & 7)];
         self
@@ -57,7 +67,10 @@ pub(crate) struct Rank {
 impl Rank {
     pub(crate) fn new(id: Id, node: SocketAddrV4, target: Id) -> Self {
         let unbound = is_public(node) && id.bound_to(*node.ip()) != id;
-        Self { unbound, distance: id.prefix() ^ target.prefix() }
+        Self {
+            unbound,
+            distance: id.prefix() ^ target.prefix(),
+        }
     }
 }
 
@@ -76,7 +89,11 @@ pub(crate) fn may_refer(node: SocketAddrV4, address: SocketAddrV4) -> bool {
 /// The unit of IP diversity: a /24 on the internet, and a single socket in a local network.
 pub(crate) fn subnet(address: SocketAddrV4) -> (u32, u16) {
     let bits = address.ip().to_bits();
-    if is_public(address) { (bits & !0xff, 0) } else { (bits, address.port()) }
+    if is_public(address) {
+        (bits & !0xff, 0)
+    } else {
+        (bits, address.port())
+    }
 }
 
 /// The nodes at which lookups start, and their vote on our address.
@@ -108,12 +125,22 @@ impl Table {
         }
 
         let mut roots = Vec::new();
-        let answering = self.bootstrap.iter().filter(|node| self.alive.contains(node)).count();
+        let answering = self
+            .bootstrap
+            .iter()
+            .filter(|node| self.alive.contains(node))
+            .count();
         let missing = ROOTS_LEARNED.saturating_sub(answering);
-        for (nodes, count) in
-            [(&self.bootstrap, ROOTS_BOOTSTRAP), (&self.alive, missing), (&self.hints, missing)]
-        {
-            let unused = nodes.iter().copied().filter(|node| !roots.contains(node)).collect();
+        for (nodes, count) in [
+            (&self.bootstrap, ROOTS_BOOTSTRAP),
+            (&self.alive, missing),
+            (&self.hints, missing),
+        ] {
+            let unused = nodes
+                .iter()
+                .copied()
+                .filter(|node| !roots.contains(node))
+                .collect();
             roots.extend(sample(unused, count, random));
         }
         roots
@@ -121,12 +148,17 @@ impl Table {
 
     /// Counts a vote, and returns our address if the majority has changed.
     pub(crate) fn vote(&mut self, voter: SocketAddrV4, vote: SocketAddrV4) -> Option<SocketAddrV4> {
-        self.votes.retain(|(other, _)| subnet(*other) != subnet(voter));
+        self.votes
+            .retain(|(other, _)| subnet(*other) != subnet(voter));
         if self.votes.len() == VOTERS {
             self.votes.pop_front();
         }
         self.votes.push_back((voter, vote));
-        let count = self.votes.iter().filter(|(_, other)| *other == vote).count();
+        let count = self
+            .votes
+            .iter()
+            .filter(|(_, other)| *other == vote)
+            .count();
         // A single vote is enough only if the user has configured a single node.
         let wins = 2 * count > self.votes.len() && (count > 1 || self.bootstrap == [voter]);
         (wins && self.reflexive.replace(vote) != Some(vote)).then_some(vote)
@@ -134,7 +166,11 @@ impl Table {
 }
 
 /// Up to `count` of the nodes, chosen at random.
-fn sample(mut nodes: Vec<SocketAddrV4>, count: usize, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
+fn sample(
+    mut nodes: Vec<SocketAddrV4>,
+    count: usize,
+    random: &mut ChaCha12Rng,
+) -> Vec<SocketAddrV4> {
     nodes.sort_by_cached_key(|_| random.next_u32());
     nodes.truncate(count);
     nodes

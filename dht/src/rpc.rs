@@ -31,7 +31,11 @@ pub(crate) enum Outcome {
 
 impl Reply {
     pub(crate) fn response(&self) -> Option<&Response> {
-        if let Outcome::Answered(response) = &self.outcome { Some(response) } else { None }
+        if let Outcome::Answered(response) = &self.outcome {
+            Some(response)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn is_final(&self) -> bool {
@@ -63,12 +67,20 @@ impl Context<'_> {
         while self.rpc.requests.contains_key(&transaction) {
             transaction = self.rpc.random.next_u32().to_be_bytes();
         }
-        let request = Request { operation: self.operation, node, query, stage: Stage::Queued, due: self.now };
+        let request = Request {
+            operation: self.operation,
+            node,
+            query,
+            stage: Stage::Queued,
+            due: self.now,
+        };
         self.rpc.schedule(transaction, request);
     }
 
     pub(crate) fn emit(&mut self, event: Event) {
-        self.rpc.outputs.push_back(Output::Event(self.operation, event));
+        self.rpc
+            .outputs
+            .push_back(Output::Event(self.operation, event));
     }
 }
 
@@ -88,7 +100,12 @@ enum Stage {
 
 impl Request {
     fn reply(&self, outcome: Outcome) -> Reply {
-        Reply { operation: self.operation, node: self.node, query: self.query.clone(), outcome }
+        Reply {
+            operation: self.operation,
+            node: self.node,
+            query: self.query.clone(),
+            outcome,
+        }
     }
 }
 
@@ -112,12 +129,29 @@ impl Rpc {
         let mut secret = [0; 16];
         random.fill_bytes(&mut secret);
         let (table, outputs, requests, timers, rates) = Default::default();
-        Self { table, random, outputs, effort, paths: PATHS, secret, requests, timers, rates }
+        Self {
+            table,
+            random,
+            outputs,
+            effort,
+            paths: PATHS,
+            secret,
+            requests,
+            timers,
+            rates,
+        }
     }
 
-    pub(crate) fn receive(&mut self, from: SocketAddrV4, datagram: &[u8], now: Instant) -> Option<Reply> {
+    pub(crate) fn receive(
+        &mut self,
+        from: SocketAddrV4,
+        datagram: &[u8],
+        now: Instant,
+    ) -> Option<Reply> {
         let transaction = krpc::transaction(datagram)?;
-        self.requests.get(&transaction).filter(|request| request.node == from)?;
+        self.requests
+            .get(&transaction)
+            .filter(|request| request.node == from)?;
         let request = self.requests.remove(&transaction)?;
         self.timers.remove(&(request.due, transaction));
         let Some(response) = Response::decode(from, datagram) else {
@@ -125,20 +159,27 @@ impl Rpc {
         };
         admit(&mut self.table.alive, from);
         if let Some(vote) = response.reflexive.filter(|vote| may_refer(from, *vote)) {
-            self.outputs.extend(self.table.vote(from, vote).map(Output::Reflexive));
+            self.outputs
+                .extend(self.table.vote(from, vote).map(Output::Reflexive));
         }
         if self.rates.len() == RATE_NODES_MAX {
-            self.rates.retain(|_, (_, times)| times.last().is_some_and(|last| *last + RATE_WINDOW > now));
+            self.rates
+                .retain(|_, (_, times)| times.last().is_some_and(|last| *last + RATE_WINDOW > now));
         }
         if response.is_libtorrent && self.rates.len() < RATE_NODES_MAX {
-            self.rates.entry(from).or_insert_with(|| (response.id, vec![now])).0 = response.id;
+            self.rates
+                .entry(from)
+                .or_insert_with(|| (response.id, vec![now]))
+                .0 = response.id;
         }
         Some(request.reply(Outcome::Answered(Box::new(response))))
     }
 
     pub(crate) fn cancel(&mut self, operation: Operation) {
-        self.requests.retain(|_, request| request.operation != operation);
-        self.timers.retain(|(_, transaction)| self.requests.contains_key(transaction));
+        self.requests
+            .retain(|_, request| request.operation != operation);
+        self.timers
+            .retain(|(_, transaction)| self.requests.contains_key(transaction));
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -150,19 +191,32 @@ impl Rpc {
         let (_, transaction) = self.timers.pop_first()?;
         let request = self.requests.remove(&transaction)?;
         let (stage, wait, reply) = match request.stage {
-            Stage::Queued if self.transmit(transaction, &request, now) => (Stage::Sent, QUERY_SLOW, None),
+            Stage::Queued if self.transmit(transaction, &request, now) => {
+                (Stage::Sent, QUERY_SLOW, None)
+            }
             Stage::Queued if request.query.is_write() => (Stage::Queued, QUERY_SLOW, None),
             Stage::Queued => return Some(request.reply(Outcome::Failed)),
             Stage::Sent => {
                 self.transmit(transaction, &request, now);
-                (Stage::Repeated, QUERY_TIMEOUT, Some(request.reply(Outcome::Slow)))
+                (
+                    Stage::Repeated,
+                    QUERY_TIMEOUT,
+                    Some(request.reply(Outcome::Slow)),
+                )
             }
             Stage::Repeated => {
                 self.table.alive.retain(|node| *node != request.node);
                 return Some(request.reply(Outcome::Failed));
             }
         };
-        self.schedule(transaction, Request { stage, due: now + wait, ..request });
+        self.schedule(
+            transaction,
+            Request {
+                stage,
+                due: now + wait,
+                ..request
+            },
+        );
         reply
     }
 
@@ -175,13 +229,22 @@ impl Rpc {
     fn transmit(&mut self, transaction: Transaction, request: &Request, now: Instant) -> bool {
         if let Some((_, times)) = self.rates.get_mut(&request.node) {
             times.retain(|time| *time + RATE_WINDOW > now);
-            if times.len() >= if request.query.is_write() { RATE_WRITES_MAX } else { RATE_READS_MAX } {
+            if times.len()
+                >= if request.query.is_write() {
+                    RATE_WRITES_MAX
+                } else {
+                    RATE_READS_MAX
+                }
+            {
                 return false;
             }
             times.push(now);
         }
         let datagram = request.query.encode(self.sender(request), transaction);
-        self.outputs.push_back(Output::Send { to: request.node, datagram });
+        self.outputs.push_back(Output::Send {
+            to: request.node,
+            datagram,
+        });
         true
     }
 
@@ -190,11 +253,28 @@ impl Rpc {
     fn sender(&self, request: &Request) -> Id {
         // libtorrent adds even a read-only writer to its routing table, unless the writer has the node's own ID. Visitors
         // would then query the owner's NAT before the punch, after which some NATs change the port.
-        if let Some((id, _)) = self.rates.get(&request.node).filter(|_| request.query.is_write()) {
+        if let Some((id, _)) = self
+            .rates
+            .get(&request.node)
+            .filter(|_| request.query.is_write())
+        {
             return *id;
         }
-        let port = if let Query::Announce { port: Some(port), .. } = request.query { port } else { 0 };
-        let id = Id::of(&[&self.secret, &request.node.ip().octets(), &port.to_be_bytes()]);
-        self.table.reflexive.map_or(id, |own| id.bound_to(*own.ip()))
+        let port = if let Query::Announce {
+            port: Some(port), ..
+        } = request.query
+        {
+            port
+        } else {
+            0
+        };
+        let id = Id::of(&[
+            &self.secret,
+            &request.node.ip().octets(),
+            &port.to_be_bytes(),
+        ]);
+        self.table
+            .reflexive
+            .map_or(id, |own| id.bound_to(*own.ip()))
     }
 }

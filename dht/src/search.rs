@@ -13,7 +13,8 @@ use rand_chacha::rand_core::Rng;
 
 use crate::krpc::Query;
 use crate::limits::{
-    FETCHES_AT_ONCE, FETCHES_MAX, MISSES_MAX, POINTERS_MAX, POINTERS_PER_SUBNET_MAX, SAMPLE, SAMPLES_MAX,
+    FETCHES_AT_ONCE, FETCHES_MAX, MISSES_MAX, POINTERS_MAX, POINTERS_PER_SUBNET_MAX, SAMPLE,
+    SAMPLES_MAX,
 };
 use crate::lookup::Lookup;
 use crate::node::subnet;
@@ -52,11 +53,26 @@ impl Search {
         let list = topic.list(unix_seconds);
         let lookup = Lookup::new(Query::Peers(topic.0));
         let (replicas, fetches, started, missed) = Default::default();
-        Self { topic, list, lookup, replicas, pending: 0, fetches, started, missed }
+        Self {
+            topic,
+            list,
+            lookup,
+            replicas,
+            pending: 0,
+            fetches,
+            started,
+            missed,
+        }
     }
 
     fn sample(&mut self, node: SocketAddrV4, infohash: Id, context: &mut Context) {
-        let samples = self.replicas.entry(node).or_default().samples.entry(infohash).or_default();
+        let samples = self
+            .replicas
+            .entry(node)
+            .or_default()
+            .samples
+            .entry(infohash)
+            .or_default();
         if *samples < SAMPLES_MAX {
             *samples += 1;
             self.pending += 1;
@@ -64,7 +80,12 @@ impl Search {
         }
     }
 
-    fn read_list(&mut self, node: SocketAddrV4, mut owners: Vec<SocketAddrV4>, context: &mut Context) {
+    fn read_list(
+        &mut self,
+        node: SocketAddrV4,
+        mut owners: Vec<SocketAddrV4>,
+        context: &mut Context,
+    ) {
         // Each replica contributes a different part of a long list.
         owners.sort_by_cached_key(|_| context.rpc.random.next_u32());
         for owner in owners {
@@ -77,11 +98,19 @@ impl Search {
     /// Replicas take turns, so that liars cannot use up the fetches.
     fn next_target(&mut self) -> Option<Id> {
         let offers = self.replicas.values_mut().filter_map(|replica| {
-            let target = *replica.targets.iter().find(|target| !self.started.contains(target))?;
-            let misses = replica.targets.iter().filter(|target| self.missed.contains(target)).count();
+            let target = *replica
+                .targets
+                .iter()
+                .find(|target| !self.started.contains(target))?;
+            let misses = replica
+                .targets
+                .iter()
+                .filter(|target| self.missed.contains(target))
+                .count();
             (misses < MISSES_MAX).then_some((misses, replica, target))
         });
-        let (_, replica, target) = offers.min_by_key(|(misses, replica, _)| misses + replica.turns)?;
+        let (_, replica, target) =
+            offers.min_by_key(|(misses, replica, _)| misses + replica.turns)?;
         replica.turns += 1;
         Some(target)
     }
@@ -90,15 +119,20 @@ impl Search {
 impl Task for Search {
     fn handle_reply(&mut self, reply: &Reply, context: &mut Context) {
         if let Query::Get(target) = reply.query {
-            let Some(fetch) = self.fetches.get_mut(&target) else { return };
+            let Some(fetch) = self.fetches.get_mut(&target) else {
+                return;
+            };
             fetch.handle_reply(reply, context);
             if fetch.advance(context).is_some() {
-                self.missed.extend(fetch.sequence.is_none().then_some(target));
+                self.missed
+                    .extend(fetch.sequence.is_none().then_some(target));
                 self.fetches.remove(&target);
             }
         } else if !self.lookup.handle_reply(reply, context) && reply.is_final() {
             self.pending -= 1;
-            let Some(response) = reply.response() else { return };
+            let Some(response) = reply.response() else {
+                return;
+            };
             let infohash = reply.query.target();
             let wants_more = if infohash == self.list {
                 self.read_list(reply.node, response.peers.clone(), context);
@@ -122,7 +156,12 @@ impl Task for Search {
         // nodes.
         let has_lists = self.pending == 0 && self.lookup.is_done();
         while self.fetches.len() < FETCHES_AT_ONCE
-            && self.started.len() < if has_lists { FETCHES_MAX } else { FETCHES_MAX / 2 }
+            && self.started.len()
+                < if has_lists {
+                    FETCHES_MAX
+                } else {
+                    FETCHES_MAX / 2
+                }
             && let Some(target) = self.next_target()
         {
             self.started.insert(target);
@@ -137,10 +176,15 @@ impl Task for Search {
 
 impl Replica {
     fn admit(&mut self, owner: SocketAddrV4) -> bool {
-        let neighbours = self.pointers.keys().filter(|other| subnet(**other) == subnet(owner)).count();
+        let neighbours = self
+            .pointers
+            .keys()
+            .filter(|other| subnet(**other) == subnet(owner))
+            .count();
         let has_room = self.pointers.len() < POINTERS_MAX && neighbours < POINTERS_PER_SUBNET_MAX;
         let is_new = has_room && !self.pointers.contains_key(&owner);
-        self.pointers.extend(is_new.then(|| (owner, Pointer::default())));
+        self.pointers
+            .extend(is_new.then(|| (owner, Pointer::default())));
         is_new
     }
 
@@ -151,7 +195,10 @@ impl Replica {
             let tag = owner.port();
             if pointer.target(tag).is_none() && topic.pointer(tag) == infohash {
                 // The node records the source address, so another host cannot add a part.
-                parts.iter().filter(|part| part.ip() == owner.ip()).for_each(|part| pointer.add(part.port()));
+                parts
+                    .iter()
+                    .filter(|part| part.ip() == owner.ip())
+                    .for_each(|part| pointer.add(part.port()));
                 self.targets.extend(pointer.target(tag));
                 is_complete &= pointer.target(tag).is_some();
             }

@@ -28,7 +28,11 @@ pub(crate) enum Content {
     /// An item for all replicas.
     Item(Box<Item>),
     /// Announcements under `base` or its siblings, at all replicas or only at the closest ones.
-    Announcements { base: Id, ports: Announcements, closest: Option<usize> },
+    Announcements {
+        base: Id,
+        ports: Announcements,
+        closest: Option<usize>,
+    },
 }
 
 impl Store {
@@ -37,26 +41,52 @@ impl Store {
             Content::Item(item) => Query::Get(item.target()),
             Content::Announcements { base, .. } => Query::Peers(*base),
         };
-        Self { lookup: Lookup::new(query), content, pending: 0, replicas: BTreeMap::new() }
+        Self {
+            lookup: Lookup::new(query),
+            content,
+            pending: 0,
+            replicas: BTreeMap::new(),
+        }
     }
 
     fn first_queries(&self, node: SocketAddrV4, token: Vec<u8>) -> Vec<Query> {
         let (base, ports, closest) = match &self.content {
-            Content::Item(item) => return vec![Query::Put { item: item.clone(), token }],
-            Content::Announcements { base, ports, closest } => (*base, ports, closest),
+            Content::Item(item) => {
+                return vec![Query::Put {
+                    item: item.clone(),
+                    token,
+                }];
+            }
+            Content::Announcements {
+                base,
+                ports,
+                closest,
+            } => (*base, ports, closest),
         };
         if closest.is_some_and(|count| !self.lookup.closest(count).contains(&node)) {
             return Vec::new();
         }
         // libtorrent's tokens are valid for one infohash.
-        let others = ports.keys().filter(|infohash| **infohash != base).copied().map(Query::Peers);
+        let others = ports
+            .keys()
+            .filter(|infohash| **infohash != base)
+            .copied()
+            .map(Query::Peers);
         others.chain(self.announce(base, &token)).collect()
     }
 
     fn announce(&self, infohash: Id, token: &[u8]) -> Vec<Query> {
-        let Content::Announcements { ports, .. } = &self.content else { return Vec::new() };
+        let Content::Announcements { ports, .. } = &self.content else {
+            return Vec::new();
+        };
         let ports = ports.get(&infohash).into_iter().flatten();
-        ports.map(|port| Query::Announce { infohash, port: *port, token: token.to_vec() }).collect()
+        ports
+            .map(|port| Query::Announce {
+                infohash,
+                port: *port,
+                token: token.to_vec(),
+            })
+            .collect()
     }
 
     fn send(&mut self, node: SocketAddrV4, queries: Vec<Query>, context: &mut Context) {
@@ -76,7 +106,11 @@ impl Task for Store {
         self.pending -= 1;
         match reply.response().map(|response| &response.token) {
             Some(_) if reply.query.is_write() => {}
-            Some(Some(token)) => self.send(reply.node, self.announce(reply.query.target(), token), context),
+            Some(Some(token)) => self.send(
+                reply.node,
+                self.announce(reply.query.target(), token),
+                context,
+            ),
             Some(None) | None => _ = self.replicas.insert(reply.node, false),
         }
     }
@@ -86,7 +120,12 @@ impl Task for Store {
         for (node, token) in self.lookup.take_replicas() {
             self.send(node, self.first_queries(node, token), context);
         }
-        let stored = || self.replicas.values().filter(|succeeded| **succeeded).count();
+        let stored = || {
+            self.replicas
+                .values()
+                .filter(|succeeded| **succeeded)
+                .count()
+        };
         (self.pending == 0 && self.lookup.is_done()).then(|| Event::Done { stored: stored() })
     }
 }
@@ -101,7 +140,11 @@ pub(crate) struct Fetch {
 
 impl Fetch {
     pub(crate) fn new(target: Id, salt: &[u8]) -> Self {
-        Self { lookup: Lookup::new(Query::Get(target)), salt: salt.to_vec(), sequence: None }
+        Self {
+            lookup: Lookup::new(Query::Get(target)),
+            salt: salt.to_vec(),
+            sequence: None,
+        }
     }
 }
 
@@ -111,7 +154,10 @@ impl Task for Fetch {
             && let Some(item) = reply.response().and_then(|response| response.item.as_ref())
             && Some(item.sequence) > self.sequence
         {
-            let item = Item { salt: self.salt.clone(), ..item.clone() };
+            let item = Item {
+                salt: self.salt.clone(),
+                ..item.clone()
+            };
             if item.is_valid_at(reply.query.target()) {
                 self.sequence = Some(item.sequence);
                 context.emit(Event::Item(item));

@@ -25,10 +25,16 @@ fn key(number: u8) -> SigningKey {
 
 #[test]
 fn ids_match_the_vectors_of_bep_42() {
-    let vectors =
-        [("124.31.75.21", 1, 0x5f_bfbf), ("21.75.31.124", 86, 0x5a_3ce9), ("43.213.53.83", 90, 0xe5_6f6c)];
+    let vectors = [
+        ("124.31.75.21", 1, 0x5f_bfbf),
+        ("21.75.31.124", 86, 0x5a_3ce9),
+        ("43.213.53.83", 90, 0xe5_6f6c),
+    ];
     for (ip, last, prefix) in vectors {
-        assert_eq!(Id([last; 20]).bound_to(ip.parse().unwrap()).prefix() >> 43, prefix >> 3);
+        assert_eq!(
+            Id([last; 20]).bound_to(ip.parse().unwrap()).prefix() >> 43,
+            prefix >> 3
+        );
     }
 }
 
@@ -51,7 +57,10 @@ fn items_are_found_on_a_slow_link_and_among_dead_nodes() {
         let [owner, reader] = [network.host(), network.host()];
         let item = Item::sign(&key(1), b"", 1, vec![1]);
         network.finish(owner, |client| client.put(item.clone()));
-        assert_eq!(network.finish(reader, |client| client.get(&item.key, b""))[0], Event::Item(item));
+        assert_eq!(
+            network.finish(reader, |client| client.get(&item.key, b""))[0],
+            Event::Item(item)
+        );
         assert_eq!(network.client(reader).reflexive(), Some(reader));
     }
 }
@@ -78,7 +87,13 @@ fn damaged_responses_never_yield_a_wrong_item() {
     for _ in 0..20 {
         let reader = network.host();
         let events = network.finish(reader, |client| client.search(topic, UNIX));
-        assert!(events.iter().rev().skip(1).all(|event| *event == Event::Item(item.clone())));
+        assert!(
+            events
+                .iter()
+                .rev()
+                .skip(1)
+                .all(|event| *event == Event::Item(item.clone()))
+        );
         found += events.len() - 1;
     }
     assert!(found > 15, "{found}");
@@ -89,7 +104,9 @@ fn a_busy_client_stays_below_the_rate_limit_of_libtorrent() {
     let mut network = Network::new(5, 8, 0);
     let owner = network.host();
     for number in 0..10 {
-        network.finish(owner, |client| client.enlist(Topic::new("chess"), &[number; 32], UNIX));
+        network.finish(owner, |client| {
+            client.enlist(Topic::new("chess"), &[number; 32], UNIX)
+        });
     }
     // The simulated nodes panic where libtorrent would ban us.
     assert!(network.now - network.start > RATE_WINDOW);
@@ -146,7 +163,8 @@ fn announce(network: &mut Network, owner: SocketAddrV4, count: usize, skew: i64)
         network.client(*visitor).announce(MAILBOX, clock);
     }
     while !waiting.is_empty() {
-        if let (host, Event::Visitor(visitor)) = network.next_event(started + 20 * SECOND).unwrap() {
+        if let (host, Event::Visitor(visitor)) = network.next_event(started + 20 * SECOND).unwrap()
+        {
             assert_eq!(host, owner);
             waiting.remove(&visitor);
         }

@@ -20,7 +20,10 @@ impl Topic {
     /// The topic of this name. Case and surrounding spaces are ignored.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        Self(Id::of(&[b"hopmesh topic 1:", name.trim().to_lowercase().as_bytes()]))
+        Self(Id::of(&[
+            b"hopmesh topic 1:",
+            name.trim().to_lowercase().as_bytes(),
+        ]))
     }
 
     /// The salt of entries. It is signed, so a stranger cannot list an entry under another topic.
@@ -40,10 +43,20 @@ impl Topic {
         let (tag, ports) = encode_pointer(Id::of(&[key, self.salt()]));
         let ports = Announcements::from([
             (self.pointer(tag), ports.into_iter().map(Some).collect()),
-            (self.list(unix_seconds.saturating_sub(LIST_MARGIN_SECONDS)), vec![Some(tag)]),
-            (self.list(unix_seconds + LIST_MARGIN_SECONDS), vec![Some(tag)]),
+            (
+                self.list(unix_seconds.saturating_sub(LIST_MARGIN_SECONDS)),
+                vec![Some(tag)],
+            ),
+            (
+                self.list(unix_seconds + LIST_MARGIN_SECONDS),
+                vec![Some(tag)],
+            ),
         ]);
-        Store::new(Content::Announcements { base: self.pointer(tag), ports, closest: None })
+        Store::new(Content::Announcements {
+            base: self.pointer(tag),
+            ports,
+            closest: None,
+        })
     }
 }
 
@@ -68,7 +81,9 @@ impl Entry {
     /// The item that holds this entry, or `None` if it is too large.
     #[must_use]
     pub fn sign(&self, key: &SigningKey, topic: Topic, sequence: i64) -> Option<Item> {
-        let value = minicbor::to_vec(self).ok().filter(|value| value.len() <= VALUE_BYTES_MAX)?;
+        let value = minicbor::to_vec(self)
+            .ok()
+            .filter(|value| value.len() <= VALUE_BYTES_MAX)?;
         Some(Item::sign(key, topic.salt(), sequence, value))
     }
 
@@ -87,7 +102,9 @@ impl Entries {
     /// Applies the next item of a search. An expired entry or a tombstone removes its predecessor.
     pub fn update(&mut self, item: &Item, unix_seconds: u64) {
         let entry = minicbor::decode::<Entry>(&item.value).ok();
-        match entry.filter(|entry| entry.expires > unix_seconds && entry.title.len() <= NAME_BYTES_MAX) {
+        match entry
+            .filter(|entry| entry.expires > unix_seconds && entry.title.len() <= NAME_BYTES_MAX)
+        {
             Some(entry) => self.0.insert(item.key, entry),
             None => self.0.remove(&item.key),
         };
@@ -97,9 +114,16 @@ impl Entries {
 /// The tag and the ports of the pointer to `target`.
 pub(crate) fn encode_pointer(target: Id) -> (u16, Vec<u16>) {
     let [high, low, rest @ ..] = target.0;
-    let split = |&[a, b, c]: &[u8; 3]| [u16::from_be_bytes([a, b]) >> 4, u16::from_be_bytes([b, c]) & 0xfff];
+    let split = |&[a, b, c]: &[u8; 3]| {
+        [
+            u16::from_be_bytes([a, b]) >> 4,
+            u16::from_be_bytes([b, c]) & 0xfff,
+        ]
+    };
     let parts = rest.as_chunks().0.iter().flat_map(split);
-    let ports = parts.zip(1..).map(|(part, position)| (position << 12) | part);
+    let ports = parts
+        .zip(1..)
+        .map(|(part, position)| (position << 12) | part);
     (u16::from_be_bytes([high, low]), ports.collect())
 }
 
@@ -109,7 +133,10 @@ pub(crate) struct Pointer([Option<u16>; 12]);
 
 impl Pointer {
     pub(crate) fn add(&mut self, port: u16) {
-        if let Some(part) = usize::from(port >> 12).checked_sub(1).and_then(|index| self.0.get_mut(index)) {
+        if let Some(part) = usize::from(port >> 12)
+            .checked_sub(1)
+            .and_then(|index| self.0.get_mut(index))
+        {
             *part = Some(port & 0xfff);
         }
     }

@@ -68,11 +68,27 @@ impl Candidates {
     #[must_use]
     pub fn targets(&self) -> Vec<Candidate> {
         // Start with the most recent and the nearest sources, but leave room for the others.
-        let first = [(&self.remembered, 2), (&self.lan, 2), (&self.name, 4), (&self.address_record, 4)];
-        let first = first.into_iter().flat_map(|(list, count)| list.iter().take(count));
-        let others =
-            [&self.record, &self.invite, &self.remembered, &self.lan, &self.address_record, &self.name];
-        distinct(first.chain(others.into_iter().flatten()).copied(), DIALLED_MAX)
+        let first = [
+            (&self.remembered, 2),
+            (&self.lan, 2),
+            (&self.name, 4),
+            (&self.address_record, 4),
+        ];
+        let first = first
+            .into_iter()
+            .flat_map(|(list, count)| list.iter().take(count));
+        let others = [
+            &self.record,
+            &self.invite,
+            &self.remembered,
+            &self.lan,
+            &self.address_record,
+            &self.name,
+        ];
+        distinct(
+            first.chain(others.into_iter().flatten()).copied(),
+            DIALLED_MAX,
+        )
     }
 }
 
@@ -114,7 +130,11 @@ mod tests {
     fn discovered_candidates_precede_records_and_leave_room_for_them() {
         let mut candidates = Candidates::default();
         let many = |from: u8| (from..from + 8).map(candidate).collect::<Vec<_>>();
-        for (source, from) in [(Source::Record, 10), (Source::Lan, 20), (Source::AddressRecord, 30)] {
+        for (source, from) in [
+            (Source::Record, 10),
+            (Source::Lan, 20),
+            (Source::AddressRecord, 30),
+        ] {
             candidates.replace(source, &many(from));
         }
         candidates.remember(candidate(1));

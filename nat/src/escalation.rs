@@ -4,7 +4,8 @@
 //! and knows nothing about packets. The caller decides whether a hard attempt is worth its cost.
 
 use crate::limits::{
-    ANSWER_PAUSE, ANSWER_SLACK, EASY_PAUSE, EASY_PAUSE_IN_USE, EASY_PAUSES, HARD_PAUSES, HISTORY_MAX,
+    ANSWER_PAUSE, ANSWER_SLACK, EASY_PAUSE, EASY_PAUSE_IN_USE, EASY_PAUSES, HARD_PAUSES,
+    HISTORY_MAX,
 };
 use crate::punch::{EscalationLevel, PunchResult, Side, Strategy, strategy_on};
 use std::collections::VecDeque;
@@ -71,16 +72,30 @@ struct Fingerprint {
 impl Fingerprint {
     fn new(side: &Side) -> Self {
         // Behind a NAT that assigns a port per destination, the port changes all the time and means nothing.
-        let has_stable_port =
-            matches!(side.profile.mapping, Dependence::Unknown | Dependence::EndpointIndependent);
+        let has_stable_port = matches!(
+            side.profile.mapping,
+            Dependence::Unknown | Dependence::EndpointIndependent
+        );
         let address = |candidate: &wire::Candidate| {
             let address = candidate.socket_address();
-            if has_stable_port { address } else { SocketAddr::new(address.ip(), 0) }
+            if has_stable_port {
+                address
+            } else {
+                SocketAddr::new(address.ip(), 0)
+            }
         };
-        let mut addresses: Vec<_> = side.public.iter().chain(&side.candidates).map(address).collect();
+        let mut addresses: Vec<_> = side
+            .public
+            .iter()
+            .chain(&side.candidates)
+            .map(address)
+            .collect();
         addresses.sort_unstable();
         addresses.dedup();
-        Self { profile: side.profile, addresses }
+        Self {
+            profile: side.profile,
+            addresses,
+        }
     }
 }
 
@@ -88,7 +103,11 @@ impl Escalation {
     /// Updates both sides. If either has changed, the escalation restarts.
     pub fn handle_sides(&mut self, ours: &Side, theirs: &Side, now: Instant) {
         let strategies = EscalationLevel::ALL.map(|level| strategy_on(level, ours, theirs));
-        let known = Baseline { ours: Fingerprint::new(ours), theirs: Fingerprint::new(theirs), strategies };
+        let known = Baseline {
+            ours: Fingerprint::new(ours),
+            theirs: Fingerprint::new(theirs),
+            strategies,
+        };
         if self.known.as_ref() != Some(&known) {
             self.known = Some(known);
             self.restart(now);
@@ -98,14 +117,19 @@ impl Escalation {
     /// Packets to this peer are being relayed, so the next search for a direct path starts sooner.
     pub fn handle_use(&mut self) {
         let soon = self.last_easy.map(|last| last + EASY_PAUSE_IN_USE);
-        self.next_easy = self.next_easy.map(|next| soon.map_or(next, |soon| next.min(soon)));
+        self.next_easy = self
+            .next_easy
+            .map(|next| soon.map_or(next, |soon| next.min(soon)));
     }
 
     /// The next attempt; `None` if the sides are unknown or cannot meet.
     #[must_use]
     pub fn step(&self) -> Option<Step> {
         let level = self.level?;
-        Some(Step { level, strategy: self.strategy(level)? })
+        Some(Step {
+            level,
+            strategy: self.strategy(level)?,
+        })
     }
 
     /// Whether the next attempt is a hard one. A node runs only one hard attempt at a time.
@@ -118,7 +142,11 @@ impl Escalation {
     #[must_use]
     pub fn next_try(&self) -> Option<Instant> {
         let step = self.step()?;
-        if step.strategy.is_hard() { self.next_hard } else { self.next_easy }
+        if step.strategy.is_hard() {
+            self.next_hard
+        } else {
+            self.next_easy
+        }
     }
 
     /// The strategy for an attempt that the peer requests; `None` if it requests too often or the sides cannot meet.
@@ -129,7 +157,8 @@ impl Escalation {
             return None;
         }
         let due = if strategy.is_hard() {
-            self.next_hard.and_then(|next| next.checked_sub(ANSWER_SLACK))
+            self.next_hard
+                .and_then(|next| next.checked_sub(ANSWER_SLACK))
         } else {
             self.last_easy.map(|last| last + ANSWER_PAUSE)
         };
@@ -177,7 +206,10 @@ impl Escalation {
             self.next_hard = Some(now + pause);
         }
         // A failed attempt that the peer requested on another level does not affect our level.
-        if self.step().is_none_or(|step| step.strategy != attempt.strategy) {
+        if self
+            .step()
+            .is_none_or(|step| step.strategy != attempt.strategy)
+        {
             return;
         }
         let higher = self.higher(attempt);
@@ -194,7 +226,8 @@ impl Escalation {
 
     /// The next higher level with a different strategy.
     fn higher(&self, attempt: Attempt) -> Option<EscalationLevel> {
-        let is_other = |strategy| strategy != attempt.strategy && !matches!(strategy, Strategy::Hopeless(_));
+        let is_other =
+            |strategy| strategy != attempt.strategy && !matches!(strategy, Strategy::Hopeless(_));
         let is_higher = |level: &EscalationLevel| {
             Some(*level) > self.level && self.strategy(*level).is_some_and(is_other)
         };
@@ -202,19 +235,28 @@ impl Escalation {
     }
 
     fn strategy(&self, level: EscalationLevel) -> Option<Strategy> {
-        self.known.as_ref().map(|known| known.strategies[usize::from(level.number())])
+        self.known
+            .as_ref()
+            .map(|known| known.strategies[usize::from(level.number())])
     }
 
     /// Restarts at the first usable level. The pause after the last attempt still applies, because the addresses of a
     /// side may change continuously.
     pub fn restart(&mut self, now: Instant) {
-        let is_viable =
-            |level: &EscalationLevel| !matches!(self.strategy(*level), None | Some(Strategy::Hopeless(_)));
+        let is_viable = |level: &EscalationLevel| {
+            !matches!(self.strategy(*level), None | Some(Strategy::Hopeless(_)))
+        };
         self.level = EscalationLevel::ALL.into_iter().find(is_viable);
         self.hard_failures = 0;
         self.easy_failures = 0;
-        self.next_easy = Some(self.last_easy.map_or(now, |last| now.max(last + EASY_PAUSE)));
-        self.next_hard = Some(self.last_hard.map_or(now, |last| now.max(last + HARD_PAUSES[0])));
+        self.next_easy = Some(
+            self.last_easy
+                .map_or(now, |last| now.max(last + EASY_PAUSE)),
+        );
+        self.next_hard = Some(
+            self.last_hard
+                .map_or(now, |last| now.max(last + HARD_PAUSES[0])),
+        );
     }
 }
 

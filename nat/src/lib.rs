@@ -20,14 +20,17 @@ pub use candidates::{Candidates, Source, distinct};
 pub use escalation::{Attempt, Escalation, Step};
 pub use lifetime::{Lifetime, LifetimeOutput};
 pub use limits::{
-    CHALLENGE_TIME, HOPS_MAX, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN,
-    PROBE_TRIES, TRAFFIC_CHECK_SLACK, UPLINKS_MAX,
+    CHALLENGE_TIME, HOPS_MAX, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBE_TIMEOUT,
+    PROBE_TIMEOUT_MIN, PROBE_TRIES, TRAFFIC_CHECK_SLACK, UPLINKS_MAX,
 };
 pub use observe::{Observations, Observer};
-pub use path_mtu::{MTU_ASSUMED, MTU_MAX, MTU_MIN, Measured, Mtu, PathMtu, PathSnapshot, SizeProbe};
+pub use path_mtu::{
+    MTU_ASSUMED, MTU_MAX, MTU_MIN, Measured, Mtu, PathMtu, PathSnapshot, SizeProbe,
+};
 pub use paths::{Announcement, Diversion, Output, Paths, Traffic, WaitReason};
 pub use punch::{
-    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy, strategy_on,
+    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy,
+    strategy_on,
 };
 pub use remote::Remote;
 pub use topology::{Route, Topology, prefix_of};

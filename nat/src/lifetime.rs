@@ -35,7 +35,11 @@ enum LifetimeState {
     /// There is no spare socket.
     Idle { until: Instant },
     /// Pings are sent from the spare socket; `answered` counts the answers.
-    Priming { answered: u32, tries: u32, next: Instant },
+    Priming {
+        answered: u32,
+        tries: u32,
+        next: Instant,
+    },
     /// The spare socket is idle.
     Silent { until: Instant },
     /// The anchor has been asked to dial back; `tries` counts the requests.
@@ -77,18 +81,30 @@ impl Lifetime {
     /// We have moved to another network, so the measurement starts again.
     pub fn handle_local_change(&mut self, now: Instant) {
         let is_idle = matches!(self.state, LifetimeState::Idle { .. });
-        let state =
-            if is_idle { LifetimeState::Idle { until: now } } else { LifetimeState::Closing { until: now } };
-        *self = Self { state, ..Self::new(now) };
+        let state = if is_idle {
+            LifetimeState::Idle { until: now }
+        } else {
+            LifetimeState::Closing { until: now }
+        };
+        *self = Self {
+            state,
+            ..Self::new(now)
+        };
     }
 
     /// The anchor answered a ping from the spare socket.
     pub fn handle_primed(&mut self, now: Instant) {
         if let LifetimeState::Priming { answered, .. } = self.state {
             self.state = if answered == 0 {
-                LifetimeState::Priming { answered: 1, tries: 0, next: now + PRIME_GAP }
+                LifetimeState::Priming {
+                    answered: 1,
+                    tries: 0,
+                    next: now + PRIME_GAP,
+                }
             } else {
-                LifetimeState::Silent { until: now + silence(self.tested) }
+                LifetimeState::Silent {
+                    until: now + silence(self.tested),
+                }
             };
         }
     }
@@ -96,7 +112,9 @@ impl Lifetime {
     /// The dial-back reached the spare socket, so the interval holds. The next one is tested on a new socket, because this
     /// mapping has just been refreshed.
     pub fn handle_dial_back(&mut self, now: Instant) {
-        let LifetimeState::Asking { .. } = self.state else { return };
+        let LifetimeState::Asking { .. } = self.state else {
+            return;
+        };
         self.held = self.tested;
         self.is_proved = true;
         if self.tested + 1 < KEEPALIVES.len() {
@@ -112,24 +130,41 @@ impl Lifetime {
         match self.state {
             LifetimeState::Idle { until } if now < until => LifetimeOutput::Wait(until),
             LifetimeState::Idle { .. } => {
-                self.state = LifetimeState::Priming { answered: 0, tries: 0, next: now };
+                self.state = LifetimeState::Priming {
+                    answered: 0,
+                    tries: 0,
+                    next: now,
+                };
                 LifetimeOutput::OpenSocket
             }
             LifetimeState::Priming { next, .. } if now < next => LifetimeOutput::Wait(next),
-            LifetimeState::Priming { tries: MEASURE_TRIES, .. } => {
+            LifetimeState::Priming {
+                tries: MEASURE_TRIES,
+                ..
+            } => {
                 // The anchor does not answer, so the measurement is repeated later.
-                self.state = LifetimeState::Closing { until: now + MEASURE_RETRY };
+                self.state = LifetimeState::Closing {
+                    until: now + MEASURE_RETRY,
+                };
                 self.poll_output(now)
             }
-            LifetimeState::Priming { answered, tries, .. } => {
-                self.state =
-                    LifetimeState::Priming { answered, tries: tries + 1, next: now + MEASURE_TIMEOUT };
+            LifetimeState::Priming {
+                answered, tries, ..
+            } => {
+                self.state = LifetimeState::Priming {
+                    answered,
+                    tries: tries + 1,
+                    next: now + MEASURE_TIMEOUT,
+                };
                 LifetimeOutput::Prime
             }
             LifetimeState::Silent { until } if now < until => LifetimeOutput::Wait(until),
             LifetimeState::Silent { .. } => self.ask(1, now),
             LifetimeState::Asking { next, .. } if now < next => LifetimeOutput::Wait(next),
-            LifetimeState::Asking { tries: MEASURE_TRIES, .. } => {
+            LifetimeState::Asking {
+                tries: MEASURE_TRIES,
+                ..
+            } => {
                 self.handle_dead(now);
                 self.poll_output(now)
             }
@@ -142,7 +177,10 @@ impl Lifetime {
     }
 
     fn ask(&mut self, tries: u32, now: Instant) -> LifetimeOutput {
-        self.state = LifetimeState::Asking { tries, next: now + MEASURE_TIMEOUT };
+        self.state = LifetimeState::Asking {
+            tries,
+            next: now + MEASURE_TIMEOUT,
+        };
         LifetimeOutput::AskDialBack
     }
 
@@ -164,7 +202,9 @@ impl Lifetime {
     fn rest(&mut self, now: Instant) {
         self.tested = self.held;
         self.is_proved = false;
-        self.state = LifetimeState::Closing { until: now + MEASURE_PAUSE };
+        self.state = LifetimeState::Closing {
+            until: now + MEASURE_PAUSE,
+        };
     }
 }
 

@@ -195,8 +195,11 @@ pub(crate) const OPENER_GAP: Duration = Duration::from_millis(1);
 /// Number of rounds to all targets at each of the three paces.
 pub(crate) const ROUNDS_PER_PACE: u32 = 10;
 /// Interval between rounds: short around the start, longer for late answers.
-pub(crate) const PACES: [Duration; 3] =
-    [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(200)];
+pub(crate) const PACES: [Duration; 3] = [
+    Duration::from_millis(50),
+    Duration::from_millis(100),
+    Duration::from_millis(200),
+];
 /// Interval between probes of many ports: 400 a second, which home routers can handle.
 pub(crate) const SPRAY_GAP: Duration = Duration::from_micros(2500);
 /// A caller that polls late may catch up on probes of at most this time.

@@ -76,21 +76,41 @@ impl Observations {
         now: Instant,
     ) {
         let asked = SocketAddr::new(asked.ip().to_canonical(), asked.port());
-        let Some(observed) = Candidate::new(observed) else { return };
+        let Some(observed) = Candidate::new(observed) else {
+            return;
+        };
         if asked.is_ipv4() != observed.socket_address().is_ipv4() {
             return;
         }
-        let family = if asked.is_ipv4() { &mut self.v4 } else { &mut self.v6 };
-        let list = if socket == SocketId::MAIN { &mut family.main } else { &mut family.samples };
-        let is_same =
-            |known: &Observation| (known.observer, known.asked, known.socket) == (observer, asked, socket);
-        let before = list.iter().find(|known| is_same(known) && known.observed == observed);
+        let family = if asked.is_ipv4() {
+            &mut self.v4
+        } else {
+            &mut self.v6
+        };
+        let list = if socket == SocketId::MAIN {
+            &mut family.main
+        } else {
+            &mut family.samples
+        };
+        let is_same = |known: &Observation| {
+            (known.observer, known.asked, known.socket) == (observer, asked, socket)
+        };
+        let before = list
+            .iter()
+            .find(|known| is_same(known) && known.observed == observed);
         let since = before.map_or(now, |known| known.since);
         list.retain(|known| !is_same(known) && now < known.at + OBSERVATION_LIFE);
         if list.len() == OBSERVATIONS_MAX {
             list.pop_front();
         }
-        list.push_back(Observation { observer, asked, socket, observed, at: now, since });
+        list.push_back(Observation {
+            observer,
+            asked,
+            socket,
+            observed,
+            at: now,
+            since,
+        });
         family.agreed = agreed(family, now);
     }
 
@@ -111,7 +131,10 @@ impl Observations {
     /// in different networks. Behind a NAT that assigns a port per destination, there is none.
     #[must_use]
     pub fn reflexive(&self, now: Instant) -> Vec<Candidate> {
-        [&self.v6, &self.v4].into_iter().filter_map(|family| agreed(family, now)).collect()
+        [&self.v6, &self.v4]
+            .into_iter()
+            .filter_map(|family| agreed(family, now))
+            .collect()
     }
 
     /// The same, plus addresses reported by single observers, latest first. Use these only in requests to a particular
@@ -120,8 +143,13 @@ impl Observations {
     pub fn tentative(&self, now: Instant) -> Vec<Candidate> {
         let mut candidates = self.reflexive(now);
         for family in [&self.v6, &self.v4] {
-            let reported = live(&family.main, now).rev().map(|observation| observation.observed);
-            candidates.extend(distinct(reported.filter(|it| !candidates.contains(it)), TENTATIVE_MAX));
+            let reported = live(&family.main, now)
+                .rev()
+                .map(|observation| observation.observed);
+            candidates.extend(distinct(
+                reported.filter(|it| !candidates.contains(it)),
+                TENTATIVE_MAX,
+            ));
         }
         candidates
     }
@@ -132,7 +160,8 @@ impl Observations {
     pub fn public(&self, now: Instant) -> Option<Candidate> {
         let family = self.profiled(now);
         let ip = agreed_ip(family, now)?;
-        agreed(family, now).or_else(|| latest_mapping(family, ip, now).map(|latest| latest.observed))
+        agreed(family, now)
+            .or_else(|| latest_mapping(family, ip, now).map(|latest| latest.observed))
     }
 
     /// The latest port of a sequential NAT; `None` for other NATs.
@@ -140,15 +169,26 @@ impl Observations {
     pub fn predicted(&self, now: Instant) -> Option<u16> {
         let family = self.profiled(now);
         let ip = likely_public_ip(family, now)?;
-        let Ports::Sequential { step } = self.ports(family, now) else { return None };
+        let Ports::Sequential { step } = self.ports(family, now) else {
+            return None;
+        };
         let latest = latest_mapping(family, ip, now)?;
         // Answers within one round of samples may have been reordered.
-        let round = all(family, ip, now).filter(|other| other.since + SAMPLES_ROUND >= latest.since);
+        let round =
+            all(family, ip, now).filter(|other| other.since + SAMPLES_ROUND >= latest.since);
         let farther = |best: u16, port: u16| {
             let ahead = port.wrapping_sub(best).cast_signed();
-            if ahead.signum() == step.signum() { port } else { best }
+            if ahead.signum() == step.signum() {
+                port
+            } else {
+                best
+            }
         };
-        Some(round.map(|observation| observation.address().port()).fold(latest.address().port(), farther))
+        Some(
+            round
+                .map(|observation| observation.address().port())
+                .fold(latest.address().port(), farther),
+        )
     }
 
     /// The behaviour of our NAT. `local` lists our own addresses with the port of the main socket.
@@ -162,13 +202,27 @@ impl Observations {
             Dependence::Unknown => Ports::Unknown,
             Dependence::EndpointIndependent => {
                 let port = only_observer(family, now).map(|seen| seen.address().port());
-                let port = port.or(majority(votes(family, now).map(|vote| vote.address().port())));
-                let is_preserved = port.is_some_and(|port| local.iter().any(|local| local.port() == port));
-                if is_preserved { Ports::Preserved } else { Ports::Fixed }
+                let port = port.or(majority(
+                    votes(family, now).map(|vote| vote.address().port()),
+                ));
+                let is_preserved =
+                    port.is_some_and(|port| local.iter().any(|local| local.port() == port));
+                if is_preserved {
+                    Ports::Preserved
+                } else {
+                    Ports::Fixed
+                }
             }
-            Dependence::AddressDependent | Dependence::AddressAndPortDependent => self.ports(family, now),
+            Dependence::AddressDependent | Dependence::AddressAndPortDependent => {
+                self.ports(family, now)
+            }
         };
-        NatProfile { translates, mapping, filtering: self.filtering(now), ports }
+        NatProfile {
+            translates,
+            mapping,
+            filtering: self.filtering(now),
+            ports,
+        }
     }
 
     /// Returns how many fresh sockets should query two observers each, one after the other in the order of their
@@ -181,7 +235,8 @@ impl Observations {
             Dependence::AddressDependent | Dependence::AddressAndPortDependent
         );
         let asked_within = |time: Duration| {
-            self.samples_asked.is_some_and(|asked| now.saturating_duration_since(asked) < time)
+            self.samples_asked
+                .is_some_and(|asked| now.saturating_duration_since(asked) < time)
         };
         let ports = self.ports(family, now);
         if let Ports::Sequential { .. } = ports {
@@ -194,10 +249,15 @@ impl Observations {
         }
         let is_known = ports != Ports::Unknown;
         let was_asked = asked_within(SAMPLES_INTERVAL);
-        let sockets: BTreeSet<_> = live(&family.samples, now).map(|sample| sample.socket).collect();
+        let sockets: BTreeSet<_> = live(&family.samples, now)
+            .map(|sample| sample.socket)
+            .collect();
         let has_few = sockets.len() >= usize::from(SAMPLES_FEW);
         // After the answers to the few sockets, the many follow at once.
-        if !varies || is_known || (was_asked && !(has_few && sockets.len() < usize::from(SAMPLES_MANY) / 2)) {
+        if !varies
+            || is_known
+            || (was_asked && !(has_few && sockets.len() < usize::from(SAMPLES_MANY) / 2))
+        {
             return None;
         }
         self.samples_asked = Some(now);
@@ -206,14 +266,23 @@ impl Observations {
 
     /// The address family that the profile describes.
     fn profiled(&self, now: Instant) -> &Family {
-        if live(&self.v4.main, now).next().is_some() { &self.v4 } else { &self.v6 }
+        if live(&self.v4.main, now).next().is_some() {
+            &self.v4
+        } else {
+            &self.v6
+        }
     }
 
     fn ports(&self, family: &Family, now: Instant) -> Ports {
-        let Some(ip) = likely_public_ip(family, now) else { return Ports::Unknown };
+        let Some(ip) = likely_public_ip(family, now) else {
+            return Ports::Unknown;
+        };
         let ports = |list| -> Vec<u16> {
             let addresses = live(list, now).map(Observation::address);
-            addresses.filter(|seen| seen.ip() == ip).map(|seen| seen.port()).collect()
+            addresses
+                .filter(|seen| seen.ip() == ip)
+                .map(|seen| seen.port())
+                .collect()
         };
         ports::allocation(&ports(&family.main), &ports(&family.samples))
     }
@@ -233,8 +302,12 @@ fn all(family: &Family, ip: IpAddr, now: Instant) -> impl Iterator<Item = &Obser
     all.filter(move |observation| observation.address().ip() == ip)
 }
 
-fn live(list: &VecDeque<Observation>, now: Instant) -> impl DoubleEndedIterator<Item = &Observation> {
-    list.iter().filter(move |observation| now < observation.at + OBSERVATION_LIFE)
+fn live(
+    list: &VecDeque<Observation>,
+    now: Instant,
+) -> impl DoubleEndedIterator<Item = &Observation> {
+    list.iter()
+        .filter(move |observation| now < observation.at + OBSERVATION_LIFE)
 }
 
 /// The latest mapping of any of our sockets at this address.
@@ -247,7 +320,8 @@ fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
     let mut votes: Vec<&Observation> = Vec::new();
     for observation in live(&family.main, now).rev() {
         let is_counted = |vote: &&Observation| {
-            vote.observer == observation.observer || network(vote.asked) == network(observation.asked)
+            vote.observer == observation.observer
+                || network(vote.asked) == network(observation.asked)
         };
         if votes.len() < VOTES_MAX && !votes.iter().any(is_counted) {
             votes.push(observation);
@@ -260,23 +334,31 @@ fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
 fn majority<T: Ord + Copy>(votes: impl Iterator<Item = T>) -> Option<T> {
     let votes: Vec<T> = votes.collect();
     let count = |reported: &T| votes.iter().filter(|vote| *vote == reported).count();
-    votes.iter().copied().find(|reported| count(reported) >= VOTES_MIN && 2 * count(reported) > votes.len())
+    votes
+        .iter()
+        .copied()
+        .find(|reported| count(reported) >= VOTES_MIN && 2 * count(reported) > votes.len())
 }
 
 /// The address on which the majority agrees. An earlier result remains valid while enough observers still confirm it,
 /// even if the votes are divided or a new majority has appeared. Otherwise, a NAT that assigns a separate port for some
 /// observers would change the result with each of their observations.
 fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
-    let reports = |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
+    let reports =
+        |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
     let is_reported_since = |reported: &Candidate, since: Option<Instant>| {
-        let reports = || reports(*reported).filter(|seen| since.is_none_or(|since| seen.at > since));
+        let reports =
+            || reports(*reported).filter(|seen| since.is_none_or(|since| seen.at > since));
         let observers: BTreeSet<_> = reports().map(|seen| seen.observer).collect();
         let networks: BTreeSet<_> = reports().map(|seen| network(seen.asked)).collect();
         observers.len().min(networks.len()) >= VOTES_MIN
     };
     let most = majority(votes(family, now).map(|vote| vote.observed));
     let first_reported = most.and_then(|most| reports(most).map(|seen| seen.since).min());
-    family.agreed.filter(|before| most == Some(*before) || is_reported_since(before, first_reported)).or(most)
+    family
+        .agreed
+        .filter(|before| most == Some(*before) || is_reported_since(before, first_reported))
+        .or(most)
 }
 
 fn agreed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
@@ -287,7 +369,9 @@ fn agreed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
 /// contact.
 fn only_observer(family: &Family, now: Instant) -> Option<&Observation> {
     let latest = live(&family.main, now).next_back()?;
-    live(&family.main, now).all(|other| other.observer == latest.observer).then_some(latest)
+    live(&family.main, now)
+        .all(|other| other.observer == latest.observer)
+        .then_some(latest)
 }
 
 /// The address that the majority sees, or the only observer if there is just one.
@@ -327,7 +411,10 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
     }
     // A single deviating observation changes nothing, since its observer may lie.
     let count = |reported: &SocketAddr| asked.values().filter(|seen| *seen == reported).count();
-    if asked.values().any(|reported| 2 * count(reported) > asked.len() && is_shared(reported, family, now)) {
+    if asked
+        .values()
+        .any(|reported| 2 * count(reported) > asked.len() && is_shared(reported, family, now))
+    {
         return Dependence::EndpointIndependent;
     }
     let mut by_ip: BTreeMap<IpAddr, Vec<SocketAddr>> = BTreeMap::new();
@@ -335,7 +422,10 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
         by_ip.entry(asked.ip()).or_default().push(*seen);
     }
     let twice: Vec<_> = by_ip.values().filter(|seen| seen.len() > 1).collect();
-    let same = twice.iter().filter(|seen| seen.iter().all(|address| *address == seen[0])).count();
+    let same = twice
+        .iter()
+        .filter(|seen| seen.iter().all(|address| *address == seen[0]))
+        .count();
     if 2 * same > twice.len() {
         return Dependence::AddressDependent;
     }
@@ -345,7 +435,8 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
 /// Whether two observers at different addresses saw this address. Two ports of the same observer prove nothing about
 /// others.
 fn is_shared(reported: &SocketAddr, family: &Family, now: Instant) -> bool {
-    let reports = || live(&family.main, now).filter(|observation| observation.address() == *reported);
+    let reports =
+        || live(&family.main, now).filter(|observation| observation.address() == *reported);
     reports().any(|one| {
         reports().any(|other| other.observer != one.observer && other.asked.ip() != one.asked.ip())
     })

@@ -12,8 +12,8 @@
 //! If a path cannot even carry [`MTU_MIN`], its packets are split into two datagrams.
 
 use crate::limits::{
-    MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN, MTU_PROBE_TIMEOUT_MAX, MTU_PROBES_MAX,
-    MTU_RAISE_INTERVAL, MTU_SILENCE, MTU_STEP,
+    MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN, MTU_PROBE_TIMEOUT_MAX,
+    MTU_PROBES_MAX, MTU_RAISE_INTERVAL, MTU_SILENCE, MTU_STEP,
 };
 use crate::paths::Traffic;
 use crate::remote::Remote;
@@ -50,11 +50,19 @@ impl Mtu {
     /// The maximum length that fits one datagram, in bytes.
     #[must_use]
     pub fn whole(&self) -> u16 {
-        if self.is_narrow { self.length.min(WHOLE) } else { self.length }
+        if self.is_narrow {
+            self.length.min(WHOLE)
+        } else {
+            self.length
+        }
     }
 
     fn assumed(ceiling: u16) -> Self {
-        Self { length: MTU_ASSUMED.min(ceiling), is_measured: false, is_narrow: false }
+        Self {
+            length: MTU_ASSUMED.min(ceiling),
+            is_measured: false,
+            is_narrow: false,
+        }
     }
 }
 
@@ -162,7 +170,9 @@ impl PathMtu {
     /// The latest time for the next call of [`PathMtu::poll`]; `None` if the regular polls of the path are enough.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.trial.map(|trial| trial.next).or_else(|| self.black_hole_check())
+        self.trial
+            .map(|trial| trial.next)
+            .or_else(|| self.black_hole_check())
     }
 
     /// Returns the next probe to send. Call it until it returns `None`.
@@ -177,7 +187,9 @@ impl PathMtu {
         let path = self.path?;
         let sends = self.note_traffic(snapshot.traffic, now);
         match self.state {
-            MtuState::Unknown if sends => self.continue_search(Range::new(path.overhead, self.ceiling), now),
+            MtuState::Unknown if sends => {
+                self.continue_search(Range::new(path.overhead, self.ceiling), now)
+            }
             MtuState::Settled { raise } if sends && self.trial.is_none() && now >= raise => {
                 self.continue_search(Range::above(self.mtu, path.overhead, self.ceiling), now);
             }
@@ -192,7 +204,9 @@ impl PathMtu {
 
     /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
-        let Some(trial) = self.trial.take_if(|trial| trial.probe.token == token) else { return };
+        let Some(trial) = self.trial.take_if(|trial| trial.probe.token == token) else {
+            return;
+        };
         self.confirmed = Some(now);
         if let MtuState::Searching(range) = self.state {
             self.continue_search(range.fits(trial.probe.length), now);
@@ -229,7 +243,9 @@ impl PathMtu {
     /// The time `interval` after the last confirmation; `None` while probing, or if the MTU cannot be any lower.
     fn next_confirmation(&self, interval: Duration) -> Option<Instant> {
         let is_settled = matches!(self.state, MtuState::Settled { .. }) && self.trial.is_none();
-        self.confirmed.filter(|_| is_settled && !self.mtu.is_narrow).map(|confirmed| confirmed + interval)
+        self.confirmed
+            .filter(|_| is_settled && !self.mtu.is_narrow)
+            .map(|confirmed| confirmed + interval)
     }
 
     /// When to confirm the MTU because long packets have paused or get no replies (RFC 8899 section 4.3). This must not
@@ -253,8 +269,14 @@ impl PathMtu {
 
     /// Sends the next probe of the current trial if it is due, or gives up its length.
     fn next_probe(&mut self, snapshot: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
-        let timeout = snapshot.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
-        if let Some(trial) = self.trial.as_mut().filter(|trial| snapshot.is_overdue && !trial.has_restarted) {
+        let timeout = snapshot
+            .round_trip
+            .map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
+        if let Some(trial) = self
+            .trial
+            .as_mut()
+            .filter(|trial| snapshot.is_overdue && !trial.has_restarted)
+        {
             (trial.sent, trial.has_restarted) = (0, true);
         }
         loop {
@@ -266,7 +288,10 @@ impl PathMtu {
             }
             if trial.sent < MTU_PROBES_MAX {
                 trial.sent += 1;
-                return Some(SizeProbe { is_retry: trial.sent > 1, ..trial.probe });
+                return Some(SizeProbe {
+                    is_retry: trial.sent > 1,
+                    ..trial.probe
+                });
             }
             let length = trial.probe.length;
             self.give_up(length, now);
@@ -277,12 +302,20 @@ impl PathMtu {
     fn give_up(&mut self, length: u16, now: Instant) {
         let Some(path) = self.path else { return };
         let (range, is_above) = match self.state {
-            MtuState::Searching(range) => (range, self.mtu.is_measured || range.has_working_length()),
-            MtuState::Unknown | MtuState::Settled { .. } => (Range::new(path.overhead, self.ceiling), false),
+            MtuState::Searching(range) => {
+                (range, self.mtu.is_measured || range.has_working_length())
+            }
+            MtuState::Unknown | MtuState::Settled { .. } => {
+                (Range::new(path.overhead, self.ceiling), false)
+            }
         };
         if !is_above {
             // Split packets that may be too long until the search is complete, so that none is lost meanwhile.
-            self.mtu = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
+            self.mtu = Mtu {
+                length: MTU_MIN,
+                is_measured: false,
+                is_narrow: true,
+            };
         }
         self.continue_search(range.too_long(length), now);
     }
@@ -294,9 +327,14 @@ impl PathMtu {
                 self.start_trial(length, now);
             }
             Step::Found(length) => {
-                self.state = MtuState::Settled { raise: now + MTU_RAISE_INTERVAL };
-                self.mtu =
-                    Mtu { length: length.unwrap_or(MTU_MIN), is_measured: true, is_narrow: length.is_none() };
+                self.state = MtuState::Settled {
+                    raise: now + MTU_RAISE_INTERVAL,
+                };
+                self.mtu = Mtu {
+                    length: length.unwrap_or(MTU_MIN),
+                    is_measured: true,
+                    is_narrow: length.is_none(),
+                };
                 self.trial = None;
             }
         }
@@ -304,8 +342,17 @@ impl PathMtu {
 
     fn start_trial(&mut self, length: u16, now: Instant) {
         self.tokens = self.tokens.wrapping_add(1);
-        let probe = SizeProbe { token: self.tokens, length, is_retry: false };
-        self.trial = Some(Trial { probe, sent: 0, has_restarted: false, next: now });
+        let probe = SizeProbe {
+            token: self.tokens,
+            length,
+            is_retry: false,
+        };
+        self.trial = Some(Trial {
+            probe,
+            sent: 0,
+            has_restarted: false,
+            next: now,
+        });
     }
 }
 
@@ -331,8 +378,17 @@ enum Step {
 impl Range {
     /// Starts without any measurement.
     fn new(overhead: u16, ceiling: u16) -> Self {
-        let range = Self { fits: None, too_long: None, overhead, ceiling, first: 0 };
-        Self { first: range.usual(COMMON_MTUS[ETHERNET]), ..range }
+        let range = Self {
+            fits: None,
+            too_long: None,
+            overhead,
+            ceiling,
+            first: 0,
+        };
+        Self {
+            first: range.usual(COMMON_MTUS[ETHERNET]),
+            ..range
+        }
     }
 
     /// Starts from an earlier result that may have grown. The first probe is only slightly longer, so an unchanged MTU
@@ -340,10 +396,17 @@ impl Range {
     fn above(mtu: Mtu, overhead: u16, ceiling: u16) -> Self {
         let range = Self::new(overhead, ceiling);
         if mtu.is_narrow {
-            return Self { first: MTU_MIN, ..range };
+            return Self {
+                first: MTU_MIN,
+                ..range
+            };
         }
         let first = mtu.length.saturating_add(MTU_STEP).min(ceiling);
-        Self { fits: Some(mtu.length), first, ..range }
+        Self {
+            fits: Some(mtu.length),
+            first,
+            ..range
+        }
     }
 
     fn has_working_length(&self) -> bool {
@@ -351,11 +414,19 @@ impl Range {
     }
 
     fn fits(self, length: u16) -> Self {
-        Self { fits: self.fits.max(Some(length)), first: 0, ..self }
+        Self {
+            fits: self.fits.max(Some(length)),
+            first: 0,
+            ..self
+        }
     }
 
     fn too_long(self, length: u16) -> Self {
-        Self { too_long: Some(self.too_long.map_or(length, |other| other.min(length))), first: 0, ..self }
+        Self {
+            too_long: Some(self.too_long.map_or(length, |other| other.min(length))),
+            first: 0,
+            ..self
+        }
     }
 
     /// The longest inner packet that fits a network with this MTU.
@@ -370,13 +441,22 @@ impl Range {
         }
         let Some(fits) = self.fits else {
             let is_left = self.too_long.is_none_or(|too_long| MTU_MIN < too_long);
-            return if is_left { Step::Try(MTU_MIN) } else { Step::Found(None) };
+            return if is_left {
+                Step::Try(MTU_MIN)
+            } else {
+                Step::Found(None)
+            };
         };
-        let mut usual = COMMON_MTUS.into_iter().map(|mtu| self.usual(mtu)).filter(|length| *length > fits);
+        let mut usual = COMMON_MTUS
+            .into_iter()
+            .map(|mtu| self.usual(mtu))
+            .filter(|length| *length > fits);
         let next = match self.too_long {
             None => usual.next(),
             Some(too_long) if too_long - fits <= MTU_STEP => None,
-            Some(too_long) => usual.rfind(|length| *length < too_long).or(Some(fits.midpoint(too_long))),
+            Some(too_long) => usual
+                .rfind(|length| *length < too_long)
+                .or(Some(fits.midpoint(too_long))),
         };
         next.map_or(Step::Found(Some(fits)), Step::Try)
     }

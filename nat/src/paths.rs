@@ -130,7 +130,10 @@ impl Paths {
     /// Starts without a path. Probe tokens count up from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { tokens: seed, ..Self::default() }
+        Self {
+            tokens: seed,
+            ..Self::default()
+        }
     }
 
     /// The far end of the primary path.
@@ -164,7 +167,8 @@ impl Paths {
     /// Whether an answer from the primary path is outstanding, overdue or not.
     #[must_use]
     pub fn awaits_answer(&self) -> bool {
-        self.primary.is_some_and(|primary| matches!(primary.liveness, Liveness::Suspect { .. }))
+        self.primary
+            .is_some_and(|primary| matches!(primary.liveness, Liveness::Suspect { .. }))
     }
 
     /// Whether at least one answer from the primary path is overdue.
@@ -177,7 +181,12 @@ impl Paths {
     /// after all retries that a lossy path gets.
     #[must_use]
     pub fn is_circuit_silent(&self) -> bool {
-        self.overdue_answers() > if self.has_circuit_answered { PATIENT_RETRIES } else { 1 }
+        self.overdue_answers()
+            > if self.has_circuit_answered {
+                PATIENT_RETRIES
+            } else {
+                1
+            }
     }
 
     fn overdue_answers(&self) -> u32 {
@@ -196,29 +205,44 @@ impl Paths {
     /// Destinations for a handshake, the primary path first.
     #[must_use]
     pub fn targets(&self) -> Vec<Remote> {
-        let direct = self.candidates.targets().into_iter().map(|c| Remote::udp(c.socket_address()));
+        let direct = self
+            .candidates
+            .targets()
+            .into_iter()
+            .map(|c| Remote::udp(c.socket_address()));
         let others = self.circuit.into_iter().chain(self.stream).chain(direct);
         let primary = self.primary();
-        primary.into_iter().chain(others.filter(|other| Some(*other) != primary)).collect()
+        primary
+            .into_iter()
+            .chain(others.filter(|other| Some(*other) != primary))
+            .collect()
     }
 
     /// Removes targets that the peer has only announced and that did not answer often enough. The remaining ones are
     /// charged with `times` datagrams.
-    pub fn limit_unverified(&mut self, targets: &mut Vec<Remote>, times: u32, is_alone: bool, now: Instant) {
+    pub fn limit_unverified(
+        &mut self,
+        targets: &mut Vec<Remote>,
+        times: u32,
+        is_alone: bool,
+        now: Instant,
+    ) {
         let primary = self.primary();
         let remembered = self.candidates.remembered();
         targets.retain(|remote| match remote.candidate() {
-            Some(candidate) if Some(*remote) != primary && !remembered.contains(&candidate) => {
-                self.unverified.take(candidate.socket_address().ip(), times, is_alone, now)
-            }
+            Some(candidate) if Some(*remote) != primary && !remembered.contains(&candidate) => self
+                .unverified
+                .take(candidate.socket_address().ip(), times, is_alone, now),
             Some(_) | None => true,
         });
     }
 
     /// A hop observes the peer at these addresses.
     pub fn handle_observed(&mut self, addresses: &[Candidate]) {
-        self.observed =
-            addresses.iter().map(|address| BlockSize::SITE.block_of(address.socket_address().ip())).collect();
+        self.observed = addresses
+            .iter()
+            .map(|address| BlockSize::SITE.block_of(address.socket_address().ip()))
+            .collect();
     }
 
     /// Whether a probe that opens a direct path may be sent to an address. Few probes may go to a network that only the
@@ -274,8 +298,14 @@ impl Paths {
     /// Whether this is the primary path, the path for packets, or a fallback of either side.
     #[must_use]
     pub fn uses(&self, remote: Remote) -> bool {
-        [self.primary(), self.data_path(), self.circuit, self.peer_circuit, self.stream]
-            .contains(&Some(remote))
+        [
+            self.primary(),
+            self.data_path(),
+            self.circuit,
+            self.peer_circuit,
+            self.stream,
+        ]
+        .contains(&Some(remote))
     }
 
     /// A stream to a possible address of the peer is open.
@@ -297,20 +327,30 @@ impl Paths {
         self.peer_circuit.take_if(|circuit| *circuit == remote);
         self.stream.take_if(|stream| *stream == remote);
         self.queue.retain(|queued| *queued != remote);
-        self.challenge.take_if(|challenge| challenge.remote == remote);
+        self.challenge
+            .take_if(|challenge| challenge.remote == remote);
         self.choice.forget(remote);
-        self.primary.take_if(|primary| primary.remote == remote).is_some()
+        self.primary
+            .take_if(|primary| primary.remote == remote)
+            .is_some()
     }
 
     /// A handshake succeeded on this path. It is probed at once, and becomes primary unless a path of higher rank
     /// works.
     pub fn handle_handshake(&mut self, remote: Remote, now: Instant) {
         self.record_incoming_path(remote);
-        if self.primary.is_some_and(|primary| primary.remote.rank() > remote.rank()) && !self.is_overdue() {
+        if self
+            .primary
+            .is_some_and(|primary| primary.remote.rank() > remote.rank())
+            && !self.is_overdue()
+        {
             self.queue.push_back(remote);
             return;
         }
-        let round_trip = self.primary.filter(|p| p.remote == remote).and_then(|p| p.round_trip);
+        let round_trip = self
+            .primary
+            .filter(|p| p.remote == remote)
+            .and_then(|p| p.round_trip);
         self.promote(remote, round_trip, now);
         self.queue.push_back(remote);
     }
@@ -318,18 +358,28 @@ impl Paths {
     /// Handles an authenticated answer to a probe. Returns whether it changed the primary path; `None` if it does not
     /// match a probe of ours.
     pub fn handle_pong(&mut self, token: u64, remote: Remote, now: Instant) -> Option<bool> {
-        let position = self.probes.iter().position(|probe| probe.token == token && probe.remote == remote)?;
+        let position = self
+            .probes
+            .iter()
+            .position(|probe| probe.token == token && probe.remote == remote)?;
         let probe = self.probes.remove(position)?;
         let round_trip = now.saturating_duration_since(probe.sent);
         let is_primary = self.primary() == Some(remote);
-        let is_better = self.primary.is_none_or(|primary| remote.rank() > primary.remote.rank());
-        let is_needed = is_better || self.overdue_answers() >= self.retries_before_switch_to(remote);
+        let is_better = self
+            .primary
+            .is_none_or(|primary| remote.rank() > primary.remote.rank());
+        let is_needed =
+            is_better || self.overdue_answers() >= self.retries_before_switch_to(remote);
         let was_awaited = self.awaits_answer();
         self.has_circuit_answered |= self.circuit == Some(remote);
         if is_primary || is_needed {
             self.promote(remote, Some(round_trip), now);
         }
-        if let Some(primary) = self.primary.as_mut().filter(|primary| primary.remote == remote) {
+        if let Some(primary) = self
+            .primary
+            .as_mut()
+            .filter(|primary| primary.remote == remote)
+        {
             primary.quality.note_round_trip(round_trip);
             // An answer counts if one was awaited, or if it ends an outage. Other probes, as for upgrades, are lost
             // unnoticed, so their answers would hide losses.
@@ -345,7 +395,9 @@ impl Paths {
     /// How many answers of the primary path must be overdue before `remote` replaces it. With only one, a lossy path
     /// would alternate with the others, and a short pause would move it to an address that may be metered.
     fn retries_before_switch_to(&self, remote: Remote) -> u32 {
-        let is_lossy = self.primary.is_some_and(|primary| primary.quality.is_lossy());
+        let is_lossy = self
+            .primary
+            .is_some_and(|primary| primary.quality.is_lossy());
         let is_patient = (self.choice.is_enabled && is_lossy)
             || self.outranks_despite_loss(remote)
             || self.is_stall_fallback(remote);
@@ -369,7 +421,11 @@ impl Paths {
         if let Some(primary) = &mut self.primary {
             if matches!(primary.liveness, Liveness::Alive { .. }) {
                 let next = now + primary.silence_timeout().min(CHALLENGE_TIME);
-                primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
+                primary.liveness = Liveness::Suspect {
+                    unanswered: 0,
+                    next,
+                    urgency: RetryUrgency::InUse,
+                };
             }
             self.queue.push_back(primary.remote);
         }
@@ -392,19 +448,34 @@ impl Paths {
         if same.is_none() {
             self.failed_challengers.clear();
         }
-        let former = self.primary.filter(|_| same.is_none() && self.choice.is_enabled);
+        let former = self
+            .primary
+            .filter(|_| same.is_none() && self.choice.is_enabled);
         let quality = match former {
             Some(former) => self.choice.hand_over_quality(former, remote, now),
             None => self.quality(remote).unwrap_or_default(),
         };
-        let check = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
+        let check = if self.is_flowing {
+            TRAFFIC_CHECK_ACTIVE
+        } else {
+            PROBE_ACTIVE_INTERVAL
+        };
         let liveness = Liveness::Alive { next: now + check };
-        self.primary = Some(Primary { remote, round_trip, liveness, last_probe, quality });
+        self.primary = Some(Primary {
+            remote,
+            round_trip,
+            liveness,
+            last_probe,
+            quality,
+        });
         if former.is_some_and(|former| !former.remote.is_direct()) && remote.is_direct() {
             self.keep_detour(remote, now);
         }
         // An address reached from a spare socket is no use to the main one.
-        if let Remote::Udp { socket: SocketId::MAIN, address } = remote
+        if let Remote::Udp {
+            socket: SocketId::MAIN,
+            address,
+        } = remote
             && let Some(candidate) = Candidate::new(address)
         {
             self.candidates.remember(candidate);
@@ -416,7 +487,11 @@ impl Paths {
         if self.probes.len() == PROBES_MAX {
             self.probes.pop_front();
         }
-        self.probes.push_back(Probe { token: self.tokens, remote, sent: now });
+        self.probes.push_back(Probe {
+            token: self.tokens,
+            remote,
+            sent: now,
+        });
         Output::Probe(self.tokens, remote)
     }
 }

@@ -124,7 +124,11 @@ impl Punch {
         let plan = PunchPlan::new(params);
         let is_hopeless = matches!(params.strategy, Strategy::Hopeless(_));
         Self {
-            state: if is_hopeless { PunchPhase::Over(PunchResult::Failed) } else { PunchPhase::Begun },
+            state: if is_hopeless {
+                PunchPhase::Over(PunchResult::Failed)
+            } else {
+                PunchPhase::Begun
+            },
             end: params.start + plan.lasts + LINGER,
             sequences: plan.sequences,
             answered: Vec::new(),
@@ -147,7 +151,12 @@ impl Punch {
         let is_known = |known: &Answered| known.socket == socket && known.address == address;
         let is_over = matches!(self.state, PunchPhase::Over(_));
         if !is_over && self.answered.len() < ANSWERED_MAX && !self.answered.iter().any(is_known) {
-            self.answered.push(Answered { socket, address, sent: 0, due: now });
+            self.answered.push(Answered {
+                socket,
+                address,
+                sent: 0,
+                due: now,
+            });
         }
     }
 
@@ -169,7 +178,10 @@ impl Punch {
             PunchPhase::Begun => {
                 self.state = PunchPhase::Probing;
                 if self.sockets > 0 {
-                    return PunchOutput::OpenSockets { first: self.first_socket, count: self.sockets };
+                    return PunchOutput::OpenSockets {
+                        first: self.first_socket,
+                        count: self.sockets,
+                    };
                 }
             }
             PunchPhase::Probing => {}
@@ -178,7 +190,9 @@ impl Punch {
             self.finish(PunchResult::Failed);
             return self.poll_output(now);
         }
-        self.probe_back(now).or_else(|| self.probe(now)).unwrap_or_else(|| PunchOutput::Wait(self.next(now)))
+        self.probe_back(now)
+            .or_else(|| self.probe(now))
+            .unwrap_or_else(|| PunchOutput::Wait(self.next(now)))
     }
 
     fn probe_back(&mut self, now: Instant) -> Option<PunchOutput> {
@@ -187,22 +201,41 @@ impl Punch {
         source.sent += 1;
         source.due = now + ANSWERED_GAP;
         self.probes += 1;
-        Some(PunchOutput::Probe { socket: source.socket, address: source.address, ttl: None })
+        Some(PunchOutput::Probe {
+            socket: source.socket,
+            address: source.address,
+            ttl: None,
+        })
     }
 
     /// The probe that has been due for the longest time.
     fn probe(&mut self, now: Instant) -> Option<PunchOutput> {
-        let scheduled = self.sequences.iter_mut().filter_map(|sequence| Some((sequence.due(now)?, sequence)));
-        let (_, sequence) = scheduled.min_by_key(|(due, _)| *due).filter(|(due, _)| *due <= now)?;
+        let scheduled = self
+            .sequences
+            .iter_mut()
+            .filter_map(|sequence| Some((sequence.due(now)?, sequence)));
+        let (_, sequence) = scheduled
+            .min_by_key(|(due, _)| *due)
+            .filter(|(due, _)| *due <= now)?;
         let (socket, address, ttl) = sequence.next(now);
         self.probes += 1;
-        Some(PunchOutput::Probe { socket, address, ttl })
+        Some(PunchOutput::Probe {
+            socket,
+            address,
+            ttl,
+        })
     }
 
     fn next(&self, now: Instant) -> Instant {
-        let backs =
-            self.answered.iter().filter(|source| source.sent < ANSWERED_PROBES).map(|source| source.due);
-        let sequences = self.sequences.iter().filter_map(|sequence| sequence.due(now));
+        let backs = self
+            .answered
+            .iter()
+            .filter(|source| source.sent < ANSWERED_PROBES)
+            .map(|source| source.due);
+        let sequences = self
+            .sequences
+            .iter()
+            .filter_map(|sequence| sequence.due(now));
         backs.chain(sequences).fold(self.end, Instant::min)
     }
 
@@ -221,7 +254,8 @@ impl Punch {
             None => [(0, self.sockets), (0, 0)],
         };
         for (before, count) in ranges.into_iter().filter(|(_, count)| *count > 0) {
-            self.closing.push_back((later(self.first_socket, before), count));
+            self.closing
+                .push_back((later(self.first_socket, before), count));
         }
     }
 }

@@ -24,7 +24,10 @@ impl Remote {
     /// UDP from the main socket.
     #[must_use]
     pub fn udp(address: SocketAddr) -> Self {
-        Self::Udp { socket: SocketId::MAIN, address }
+        Self::Udp {
+            socket: SocketId::MAIN,
+            address,
+        }
     }
 
     /// The UDP address; `None` for other transports.
@@ -39,7 +42,11 @@ impl Remote {
     /// The label of a circuit; `None` for other transports.
     #[must_use]
     pub fn label(&self) -> Option<u64> {
-        if let Self::Circuit(label) = self { Some(*label) } else { None }
+        if let Self::Circuit(label) = self {
+            Some(*label)
+        } else {
+            None
+        }
     }
 
     /// The UDP address as a candidate that others may dial.

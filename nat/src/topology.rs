@@ -29,7 +29,12 @@ pub struct Topology {
 /// The first bytes of a node id, which identify the node in link states.
 #[must_use]
 pub fn prefix_of(node: &NodeId) -> u64 {
-    u64::from_be_bytes(*node.0.first_chunk().expect("an id is longer than its prefix"))
+    u64::from_be_bytes(
+        *node
+            .0
+            .first_chunk()
+            .expect("an id is longer than its prefix"),
+    )
 }
 
 impl Topology {
@@ -67,7 +72,8 @@ impl Topology {
     /// A circuit through these hops failed.
     pub fn handle_failure(&mut self, hops: &[NodeId], now: Instant) {
         self.penalties.retain(|_, until| now < *until);
-        self.penalties.extend(hops.iter().map(|hop| (*hop, now + PENALTY_TIME)));
+        self.penalties
+            .extend(hops.iter().map(|hop| (*hop, now + PENALTY_TIME)));
     }
 
     /// The fastest route to every node that can be reached over hops. `own` are our direct links, with round trips in
@@ -76,20 +82,38 @@ impl Topology {
     pub fn routes(&self, own: &[(NodeId, u32)], now: Instant) -> BTreeMap<NodeId, Route> {
         let edges = self.edges();
         // Nodes whose route improved in the last round. After round n, all routes with up to n hops are known.
-        let mut best: BTreeMap<NodeId, Route> =
-            own.iter().map(|(node, ms)| (*node, Route { hops: vec![], cost_ms: *ms })).collect();
+        let mut best: BTreeMap<NodeId, Route> = own
+            .iter()
+            .map(|(node, ms)| {
+                (
+                    *node,
+                    Route {
+                        hops: vec![],
+                        cost_ms: *ms,
+                    },
+                )
+            })
+            .collect();
         let mut frontier: Vec<NodeId> = best.keys().copied().collect();
         for _ in 0..HOPS_MAX {
             let mut reached = BTreeMap::new();
             for hop in frontier {
                 let is_hop = self.state(&hop).is_some_and(|state| state.is_hop);
-                let Some(route) = best.get(&hop).filter(|_| is_hop) else { continue };
-                let penalty =
-                    if self.penalties.get(&hop).is_some_and(|until| now < *until) { PENALTY_MS } else { 0 };
+                let Some(route) = best.get(&hop).filter(|_| is_hop) else {
+                    continue;
+                };
+                let penalty = if self.penalties.get(&hop).is_some_and(|until| now < *until) {
+                    PENALTY_MS
+                } else {
+                    0
+                };
                 let base = route.cost_ms + HOP_COST_MS + penalty;
                 for (next, ms) in edges.get(&hop).into_iter().flatten() {
                     let cost_ms = base.saturating_add(*ms);
-                    let known = reached.get(next).or(best.get(next)).map_or(u32::MAX, |r: &Route| r.cost_ms);
+                    let known = reached
+                        .get(next)
+                        .or(best.get(next))
+                        .map_or(u32::MAX, |r: &Route| r.cost_ms);
                     if cost_ms < known && !route.hops.contains(next) {
                         let hops = route.hops.iter().copied().chain([hop]).collect();
                         reached.insert(*next, Route { hops, cost_ms });
@@ -118,18 +142,27 @@ impl Topology {
         let mut frontier: Vec<NodeId> = start.iter().copied().collect();
         let mut reached = start;
         while let Some(node) = frontier.pop() {
-            let linked = edges.get(&node).into_iter().flatten().map(|(next, _)| *next);
+            let linked = edges
+                .get(&node)
+                .into_iter()
+                .flatten()
+                .map(|(next, _)| *next);
             frontier.extend(linked.filter(|next| !gone.contains(next) && reached.insert(*next)));
         }
-        let unlinked =
-            self.states.iter().filter(|(node, state)| state.links.is_empty() && !gone.contains(node));
+        let unlinked = self
+            .states
+            .iter()
+            .filter(|(node, state)| state.links.is_empty() && !gone.contains(node));
         reached.extend(unlinked.map(|(node, _)| *node));
         reached
     }
 
     fn edges(&self) -> BTreeMap<NodeId, Vec<(NodeId, u32)>> {
-        let by_prefix: BTreeMap<u64, NodeId> =
-            self.states.keys().map(|node| (prefix_of(node), *node)).collect();
+        let by_prefix: BTreeMap<u64, NodeId> = self
+            .states
+            .keys()
+            .map(|node| (prefix_of(node), *node))
+            .collect();
         let mut edges: BTreeMap<NodeId, Vec<(NodeId, u32)>> = BTreeMap::new();
         for (node, state) in &self.states {
             for link in &state.links {
@@ -155,15 +188,23 @@ mod tests {
     }
 
     fn now() -> Instant {
-        #[expect(clippy::disallowed_methods, reason = "a test needs some instant to begin with")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a test needs some instant to begin with"
+        )]
         Instant::now()
     }
 
     fn topology(links: &[(u8, &[(u8, u16)])]) -> Topology {
         let mut topology = Topology::default();
         for (from, to) in links {
-            let mut links: Vec<_> =
-                to.iter().map(|(n, ms)| Link { node: prefix_of(&node(*n)), round_trip_ms: *ms }).collect();
+            let mut links: Vec<_> = to
+                .iter()
+                .map(|(n, ms)| Link {
+                    node: prefix_of(&node(*n)),
+                    round_trip_ms: *ms,
+                })
+                .collect();
             links.sort();
             let profile = NatProfile::default();
             let state = LinkState {
@@ -181,7 +222,15 @@ mod tests {
 
     fn hops(topology: &Topology, own: &[(u8, u32)], to: u8) -> Option<Vec<u8>> {
         let own: Vec<_> = own.iter().map(|(n, ms)| (node(*n), *ms)).collect();
-        Some(topology.routes(&own, now()).get(&node(to))?.hops.iter().map(|hop| hop.0[0]).collect())
+        Some(
+            topology
+                .routes(&own, now())
+                .get(&node(to))?
+                .hops
+                .iter()
+                .map(|hop| hop.0[0])
+                .collect(),
+        )
     }
 
     #[test]
@@ -189,7 +238,11 @@ mod tests {
         let line: Vec<_> = (1..=7).map(|n| (n, vec![(n + 1, 10)])).collect();
         let line: Vec<_> = line.iter().map(|(n, links)| (*n, &links[..])).collect();
         let topology = topology(&line);
-        assert_eq!(hops(&topology, &[(1, 10)], 1), None, "a direct peer must not get a relayed route");
+        assert_eq!(
+            hops(&topology, &[(1, 10)], 1),
+            None,
+            "a direct peer must not get a relayed route"
+        );
         assert_eq!(hops(&topology, &[(1, 10)], 2), Some(vec![1]));
         assert_eq!(hops(&topology, &[(1, 10)], 5), Some(vec![1, 2, 3, 4]));
         assert_eq!(hops(&topology, &[(1, 10)], 6), None);
@@ -216,9 +269,18 @@ mod tests {
     fn a_node_that_does_not_relay_is_only_an_endpoint() {
         let mut topology = topology(&[(1, &[(9, 5)]), (9, &[(8, 5)]), (8, &[])]);
         assert_eq!(hops(&topology, &[(1, 10)], 8), Some(vec![1, 9]));
-        let refusing = LinkState { is_hop: false, ..topology.state(&node(9)).unwrap().clone() };
+        let refusing = LinkState {
+            is_hop: false,
+            ..topology.state(&node(9)).unwrap().clone()
+        };
         topology.handle_state(node(9), Some(refusing));
-        assert_eq!((hops(&topology, &[(1, 10)], 8), hops(&topology, &[(1, 10)], 9)), (None, Some(vec![1])));
+        assert_eq!(
+            (
+                hops(&topology, &[(1, 10)], 8),
+                hops(&topology, &[(1, 10)], 9)
+            ),
+            (None, Some(vec![1]))
+        );
     }
 
     #[test]
@@ -233,6 +295,9 @@ mod tests {
     fn finds_a_relayed_route_to_a_direct_peer() {
         let topology = topology(&[(1, &[(2, 5)]), (2, &[])]);
         let own = [(node(1), 10), (node(2), 1)];
-        assert_eq!(topology.route_around(&own, &node(2), now()).unwrap().hops, [node(1)]);
+        assert_eq!(
+            topology.route_around(&own, &node(2), now()).unwrap().hops,
+            [node(1)]
+        );
     }
 }

@@ -31,12 +31,26 @@ struct ProbedNetwork {
 impl UnverifiedAddressBudget {
     /// Returns whether this number of datagrams may be sent to an address now, and counts them. A node without other
     /// peers has a higher limit, because no other node can help it find the peer.
-    pub(crate) fn take(&mut self, ip: IpAddr, datagrams: u32, is_alone: bool, now: Instant) -> bool {
+    pub(crate) fn take(
+        &mut self,
+        ip: IpAddr,
+        datagrams: u32,
+        is_alone: bool,
+        now: Instant,
+    ) -> bool {
         let network = BlockSize::SITE.block_of(ip);
-        let at_once = if is_alone { UNVERIFIED_BURST_ISOLATED } else { UNVERIFIED_BURST };
+        let at_once = if is_alone {
+            UNVERIFIED_BURST_ISOLATED
+        } else {
+            UNVERIFIED_BURST
+        };
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
             self.asked.truncate(UNVERIFIED_NETWORKS_MAX - 1);
-            self.asked.push_front(ProbedNetwork { network, datagrams, last: now });
+            self.asked.push_front(ProbedNetwork {
+                network,
+                datagrams,
+                last: now,
+            });
             return true;
         };
         if asked.datagrams >= at_once {
@@ -53,7 +67,10 @@ impl UnverifiedAddressBudget {
     /// The peer has just published a new address record. This resets the counters, at most once per
     /// [`UNVERIFIED_RENEW_AFTER`].
     pub(crate) fn renew(&mut self, now: Instant) {
-        if self.renewed.is_none_or(|renewed| now >= renewed + UNVERIFIED_RENEW_AFTER) {
+        if self
+            .renewed
+            .is_none_or(|renewed| now >= renewed + UNVERIFIED_RENEW_AFTER)
+        {
             self.renewed = Some(now);
             self.asked.clear();
         }
@@ -72,12 +89,19 @@ mod tests {
 
     /// Number of datagrams permitted to one network in each minute, with two requests a second.
     fn minutes(budget: &mut UnverifiedAddressBudget, is_alone: bool, count: u64) -> Vec<usize> {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let start = Instant::now();
         let mut minute = |minute: u64| {
-            let at = |half: u64| start + Duration::from_secs(minute * 60) + Duration::from_millis(half * 500);
+            let at = |half: u64| {
+                start + Duration::from_secs(minute * 60) + Duration::from_millis(half * 500)
+            };
             let ip = |half: u64| IpAddr::from([192, 0, 2, half as u8]);
-            (0..120).filter(|half| budget.take(ip(*half), 1, is_alone, at(*half))).count()
+            (0..120)
+                .filter(|half| budget.take(ip(*half), 1, is_alone, at(*half)))
+                .count()
         };
         (0..count).map(&mut minute).collect()
     }
@@ -87,7 +111,10 @@ mod tests {
         let all = minutes(&mut UnverifiedAddressBudget::default(), false, 24 * 60);
         assert_eq!(all[0], 5);
         assert!(all[1..].iter().all(|count| *count <= 1));
-        assert_eq!(all.iter().sum::<usize>() as u32, UNVERIFIED_BURST + UNVERIFIED_TRIES_MAX);
+        assert_eq!(
+            all.iter().sum::<usize>() as u32,
+            UNVERIFIED_BURST + UNVERIFIED_TRIES_MAX
+        );
         assert_eq!(all[12 * 60..].iter().sum::<usize>(), 0);
         assert!(minutes(&mut UnverifiedAddressBudget::default(), true, 1)[0] <= 40);
     }
@@ -95,7 +122,10 @@ mod tests {
     #[test]
     fn a_peers_own_announcement_counts_once_a_minute() {
         let mut budget = UnverifiedAddressBudget::default();
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let start = Instant::now();
         let ip = IpAddr::from([192, 0, 2, 1]);
         let mut sent = 0;

@@ -30,16 +30,27 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-fn drain(udp: &Udp, founder: SocketAddr, other: &mut Option<SocketAddr>, buffers: &mut ReceiveBuffers) {
+fn drain(
+    udp: &Udp,
+    founder: SocketAddr,
+    other: &mut Option<SocketAddr>,
+    buffers: &mut ReceiveBuffers,
+) {
     for _ in 0..BATCHES_MAX {
         // An error only reports the failure of an earlier send.
-        let batches = udp.receive_batch(SocketId::MAIN, Family::V4, buffers).unwrap_or(0);
+        let batches = udp
+            .receive_batch(SocketId::MAIN, Family::V4, buffers)
+            .unwrap_or(0);
         if batches == 0 {
             return;
         }
         for position in 0..batches {
             let segment_batch = buffers.segment_batch(position);
-            let to = if segment_batch.remote == founder { *other } else { Some(founder) };
+            let to = if segment_batch.remote == founder {
+                *other
+            } else {
+                Some(founder)
+            };
             if segment_batch.remote != founder {
                 *other = Some(segment_batch.remote);
             }

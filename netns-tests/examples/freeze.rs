@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 use share_netns_tests::{Share, Visitor};
 use work_netns_tests::Work;
 
-const MACHINES: [&str; 9] =
-    ["admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger"];
+const MACHINES: [&str; 9] = [
+    "admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger",
+];
 const SUBNET: &str = "192.168.9.0/24";
 const DOMAIN: &str = "share.example.org";
 const POLICY: &str = r#"default = "deny"
@@ -43,7 +44,17 @@ fn main() {
     fs::create_dir(&folder).expect("samples are never replaced, so the folder must be new");
     let internet = Internet::new();
     let machines = MACHINES.map(|name| internet.public(name));
-    let [admin, member, gateway, laptop, revoked, phone, friend, founder, stranger] = &machines;
+    let [
+        admin,
+        member,
+        gateway,
+        laptop,
+        revoked,
+        phone,
+        friend,
+        founder,
+        stranger,
+    ] = &machines;
 
     let mut facts = json!({"policy": POLICY});
     enrol(admin, [member, gateway, laptop, revoked], &mut facts);
@@ -57,8 +68,13 @@ fn main() {
     founder.json(&["publish", "chess", "--port", "3000", "--health", "none"]);
     facts["nodes"]["founder"] = describe(&open);
     facts["open_link"] = json!(open.invite);
-    facts["nodes"]["stranger"] =
-        describe(&stranger.join(open.invite.as_ref().expect("an open network must have a link")));
+    facts["nodes"]["stranger"] = describe(
+        &stranger.join(
+            open.invite
+                .as_ref()
+                .expect("an open network must have a link"),
+        ),
+    );
     stranger.await_ping(open.v4.into(), DEADLINE);
 
     freeze_host(&internet, &Path::new(&folder).join("host"));
@@ -68,13 +84,24 @@ fn main() {
     for machine in [laptop, gateway, member, admin, stranger, founder] {
         machine.stop();
     }
-    for machine in [admin, member, gateway, laptop, revoked, friend, founder, stranger] {
-        copy(&machine.state_dir(), &Path::new(&folder).join(machine.name()));
+    for machine in [
+        admin, member, gateway, laptop, revoked, friend, founder, stranger,
+    ] {
+        copy(
+            &machine.state_dir(),
+            &Path::new(&folder).join(machine.name()),
+        );
     }
-    facts["unix_s"] =
-        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock must be after 1970").as_secs().into();
-    fs::write(Path::new(&folder).join("facts.json"), format!("{facts:#}\n"))
-        .expect("the test's folder must be writable");
+    facts["unix_s"] = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("the clock must be after 1970")
+        .as_secs()
+        .into();
+    fs::write(
+        Path::new(&folder).join("facts.json"),
+        format!("{facts:#}\n"),
+    )
+    .expect("the test's folder must be writable");
 }
 
 /// Creates the private network, with a service, a record, two versions of the policy and a revocation.
@@ -86,7 +113,16 @@ fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
         facts["nodes"][machine.name()] = describe(&machine.join(&invite));
         facts["used_invite"] = invite.into();
     }
-    member.json(&["publish", "git", "--port", "3000", "--health", "none", "--label", "zone=home"]);
+    member.json(&[
+        "publish",
+        "git",
+        "--port",
+        "3000",
+        "--health",
+        "none",
+        "--label",
+        "zone=home",
+    ]);
     member.json(&["record", "put", "notes/door", "open"]);
     retry(admin, &["resolve", "git"]);
     retry(admin, &["tag", laptop.name(), "staff"]);
@@ -97,12 +133,16 @@ fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
         (peer(&member.everybody(), revoked.name())["state"] == "revoked").then_some(())
     });
     for text in ["default = \"allow\"\n", POLICY] {
-        let _ = admin.launch(&[], &["policy", "set", "-"], Some(text.as_bytes())).done(DEADLINE).ok();
+        let _ = admin
+            .launch(&[], &["policy", "set", "-"], Some(text.as_bytes()))
+            .done(DEADLINE)
+            .ok();
     }
 }
 
 fn route(admin: &Machine, gateway: &Machine, laptop: &Machine) {
-    gateway.ip("link add office type veth peer name printer\nlink set printer up\nlink set office up");
+    gateway
+        .ip("link add office type veth peer name printer\nlink set printer up\nlink set office up");
     gateway.ip("address add 192.168.9.1/24 dev office");
     gateway.json(&["route", "advertise", SUBNET]);
     gateway.json(&["exit", "offer"]);
@@ -114,7 +154,12 @@ fn route(admin: &Machine, gateway: &Machine, laptop: &Machine) {
 /// Returns the guest's configuration.
 fn add_guest(gateway: &Machine, phone: &Machine) -> Value {
     let configuration = gateway.json(&["guest", "add", phone.name()])["configuration"].take();
-    let guest = Guest::up(phone, configuration.as_str().expect("the configuration must be a string"));
+    let guest = Guest::up(
+        phone,
+        configuration
+            .as_str()
+            .expect("the configuration must be a string"),
+    );
     wait_until("the guest has a session", DEADLINE, || {
         let _denied = phone.run(&["ping", "-c1", "-W0.2", &guest.dns[0].to_string()]);
         guest.last_handshake()
@@ -126,25 +171,51 @@ fn add_guest(gateway: &Machine, phone: &Machine) -> Value {
 fn fill_hub(member: &Machine, facts: &mut Value) {
     let hub = Hub::start(member);
     facts["token"] = hub.token("server").into();
-    let _ = member.hopmesh(&["topic", "publish", "--retain", "garden/temperature", "21.5"]).ok();
-    let _ = member.run(&["mosquitto_sub", "-E", "-c", "-i", "pump", "-q", "1", "-t", "garden/pump"]).ok();
-    let _ = member.hopmesh(&["topic", "publish", "garden/pump", "on"]).ok();
+    let _ = member
+        .hopmesh(&["topic", "publish", "--retain", "garden/temperature", "21.5"])
+        .ok();
+    let _ = member
+        .run(&[
+            "mosquitto_sub",
+            "-E",
+            "-c",
+            "-i",
+            "pump",
+            "-q",
+            "1",
+            "-t",
+            "garden/pump",
+        ])
+        .ok();
+    let _ = member
+        .hopmesh(&["topic", "publish", "garden/pump", "on"])
+        .ok();
 }
 
 /// The manager's keys, and the addresses of two clients.
 fn fill_nsm(member: &Machine, facts: &mut Value) {
     let _nsm = Nsm::start(member);
-    let _offer = AddOn::start(member, &[], &["wire", "offer", "lab", "--vl3", "--foreground"]);
+    let _offer = AddOn::start(
+        member,
+        &[],
+        &["wire", "offer", "lab", "--vl3", "--foreground"],
+    );
     let clients = ["web", "db"].map(|name| member.container(name));
     let _wires = clients.each_ref().map(|client| {
-        let line = format!("wire connect lab --foreground --label name={} --netns", client.name());
+        let line = format!(
+            "wire connect lab --foreground --label name={} --netns",
+            client.name()
+        );
         let words: Vec<_> = line.split(' ').chain([client.namespace()]).collect();
         AddOn::start(member, &[], &words)
     });
-    let listed = clients[1].run(&["ip", "-json", "-4", "address", "show", "scope", "global"]).ok();
+    let listed = clients[1]
+        .run(&["ip", "-json", "-4", "address", "show", "scope", "global"])
+        .ok();
     let listed: Value = listed.parse().expect("the output must be JSON");
     let mut interfaces = listed.as_array().into_iter().flatten();
-    facts["db_address"] = json!(interfaces.find_map(|interface| interface["addr_info"][0]["local"].as_str()));
+    facts["db_address"] =
+        json!(interfaces.find_map(|interface| interface["addr_info"][0]["local"].as_str()));
 }
 
 /// A workload, and a deleted one.
@@ -167,11 +238,16 @@ fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
         "cd {folder}; echo {} {DOMAIN} >hosts
         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
             -addext subjectAltName=DNS:{DOMAIN} -out chain.pem -keyout key.pem",
-        member.underlay4().expect("the machine must have an IPv4 address")
+        member
+            .underlay4()
+            .expect("the machine must have an IPv4 address")
     );
     let _ = member.run(&["sh", "-ec", &script]).ok();
     let mount = format!(r#"mount --bind {folder}/hosts /etc/hosts; exec "$0" "$@""#);
-    member.install(&["unshare", "--mount", "sh", "-ec", &mount].map(String::from), &hopmesh());
+    member.install(
+        &["unshare", "--mount", "sh", "-ec", &mount].map(String::from),
+        &hopmesh(),
+    );
 
     let agent = Share::start(member, &[], &[]);
     let _echo = Echo::start(member, 8000);
@@ -182,8 +258,17 @@ fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
     facts["stopped_link"] = agent.create(&["stopped", "--port", "8000"]).into();
     member.json(&["share", "stop", "stopped"]);
     let [chain, key] = ["chain", "key"].map(|name| format!("{folder}/{name}.pem"));
-    member.json(&["share", "certificate", DOMAIN, "--chain", &chain, "--key", &key]);
-    facts["share_url"] = retry(member, &["share", "page", "--port", "8080", "--https"])["url"].take();
+    member.json(&[
+        "share",
+        "certificate",
+        DOMAIN,
+        "--chain",
+        &chain,
+        "--key",
+        &key,
+    ]);
+    facts["share_url"] =
+        retry(member, &["share", "page", "--port", "8080", "--https"])["url"].take();
 }
 
 /// Runs a workload with an etcd on three booted machines, and copies the state of the first one.
@@ -198,7 +283,9 @@ fn freeze_host(internet: &Internet, to: &Path) {
     });
     wait_until("its etcd member has answered", 10 * DEADLINE, || {
         std::thread::sleep(DEADLINE / 30);
-        host.run(&["grep", "-rq", "Answered", "/var/lib/hopmesh-work/home"]).code.filter(|code| *code == 0)
+        host.run(&["grep", "-rq", "Answered", "/var/lib/hopmesh-work/home"])
+            .code
+            .filter(|code| *code == 0)
     });
     host.shell("systemctl stop hopmesh-work@home hopmesh@home");
     copy(&host.path("var/lib/hopmesh/home"), to);
@@ -222,13 +309,17 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).expect("the test's folder must be writable");
     for entry in fs::read_dir(from).expect("the machine has state").flatten() {
         let path = entry.path();
-        if ["lock", "hopmesh-wire"].iter().any(|end| path.to_string_lossy().ends_with(end)) {
+        if ["lock", "hopmesh-wire"]
+            .iter()
+            .any(|end| path.to_string_lossy().ends_with(end))
+        {
             continue;
         }
         if path.is_dir() {
             copy(&path, &to.join(entry.file_name()));
         } else if path.is_file() {
-            fs::copy(&path, to.join(entry.file_name())).expect("the test's folder must be writable");
+            fs::copy(&path, to.join(entry.file_name()))
+                .expect("the test's folder must be writable");
         }
     }
 }

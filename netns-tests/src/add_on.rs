@@ -22,20 +22,34 @@ impl<'m> AddOn<'m> {
     pub fn start(machine: &'m Machine, wrap: &'static [&'static str], arguments: &[&str]) -> Self {
         let process = machine.launch(wrap, arguments, None);
         let ready = process.wait_stderr(DEADLINE, |log| log.find(" is ready"));
-        assert!(ready.is_some(), "{} did not start: {}", process.what(), process.stderr());
-        Self { process, machine, wrap, arguments: arguments.iter().map(|&word| word.into()).collect() }
+        assert!(
+            ready.is_some(),
+            "{} did not start: {}",
+            process.what(),
+            process.stderr()
+        );
+        Self {
+            process,
+            machine,
+            wrap,
+            arguments: arguments.iter().map(|&word| word.into()).collect(),
+        }
     }
 
     /// Kills it with SIGKILL.
     pub fn kill(&mut self) {
         self.process.signal(Signal::KILL);
-        wait_until("the service has ended", DEADLINE, || (!self.process.runs()).then_some(()));
+        wait_until("the service has ended", DEADLINE, || {
+            (!self.process.runs()).then_some(())
+        });
     }
 
     /// Stops it with SIGTERM and starts it again.
     pub fn restart_gracefully(&mut self) {
         self.process.signal(Signal::TERM);
-        wait_until("the service has ended", DEADLINE, || (!self.process.runs()).then_some(()));
+        wait_until("the service has ended", DEADLINE, || {
+            (!self.process.runs()).then_some(())
+        });
         self.restart();
     }
 
@@ -45,7 +59,11 @@ impl<'m> AddOn<'m> {
         *self = Self::start(
             self.machine,
             self.wrap,
-            &self.arguments.iter().map(String::as_str).collect::<Vec<_>>(),
+            &self
+                .arguments
+                .iter()
+                .map(String::as_str)
+                .collect::<Vec<_>>(),
         );
     }
 }

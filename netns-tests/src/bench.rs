@@ -23,7 +23,11 @@ pub struct Options {
 
 impl Options {
     /// The defaults of most benchmarks.
-    pub const USUAL: Self = Self { rounds: 3, seconds: 5, writes: false };
+    pub const USUAL: Self = Self {
+        rounds: 3,
+        seconds: 5,
+        writes: false,
+    };
 
     /// Applies the words of a command line. Returns `None` if one is invalid.
     fn with(mut self, mut words: impl Iterator<Item = String>) -> Option<Self> {
@@ -67,5 +71,9 @@ pub fn p50_p95(values: &[f64], decimals: usize) -> String {
     if values.is_empty() {
         return "– | –".to_owned();
     }
-    format!("{:.decimals$} | {:.decimals$}", quantile(values, 0.5), quantile(values, 0.95))
+    format!(
+        "{:.decimals$} | {:.decimals$}",
+        quantile(values, 0.5),
+        quantile(values, 0.95)
+    )
 }

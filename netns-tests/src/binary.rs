@@ -10,15 +10,26 @@ use std::path::PathBuf;
 pub fn hopmesh() -> PathBuf {
     if let Some(named) = std::env::var_os("HOPMESH_BIN") {
         let named = PathBuf::from(named);
-        assert!(named.is_file(), "HOPMESH_BIN is {}, which is not a file", named.display());
+        assert!(
+            named.is_file(),
+            "HOPMESH_BIN is {}, which is not a file",
+            named.display()
+        );
         return named;
     }
     let own = std::env::current_exe().expect("Linux tells a process its own path");
     // Our programs run from target/<profile>/deps/walk-0123 or target/<profile>/bench.
-    let found =
-        own.ancestors().skip(1).take(2).map(|folder| folder.join("hopmesh")).find(|path| path.is_file());
+    let found = own
+        .ancestors()
+        .skip(1)
+        .take(2)
+        .map(|folder| folder.join("hopmesh"))
+        .find(|path| path.is_file());
     found.unwrap_or_else(|| {
-        panic!("no hopmesh binary near {}: run `cargo xtask test`, which builds it first", own.display())
+        panic!(
+            "no hopmesh binary near {}: run `cargo xtask test`, which builds it first",
+            own.display()
+        )
     })
 }
 
@@ -36,7 +47,11 @@ pub(crate) fn programs() -> Vec<PathBuf> {
 #[must_use]
 pub fn portable_hopmesh() -> PathBuf {
     let path = hopmesh().with_file_name("portable").join("hopmesh");
-    assert!(path.is_file(), "there is no {}: run `cargo xtask test netns`, which builds it", path.display());
+    assert!(
+        path.is_file(),
+        "there is no {}: run `cargo xtask test netns`, which builds it",
+        path.display()
+    );
     path
 }
 
@@ -47,8 +62,16 @@ pub fn portable_hopmesh() -> PathBuf {
 /// If there is none.
 #[must_use]
 pub fn oldest_hopmesh() -> PathBuf {
-    let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/oldest/target/debug/hopmesh");
-    let path = PathBuf::from(std::env::var_os("HOPMESH_OLDEST_BIN").unwrap_or_else(|| built.into()));
-    assert!(path.is_file(), "there is no {}: run `cargo xtask test long`, which builds it", path.display());
+    let built = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../target/oldest/target/debug/hopmesh"
+    );
+    let path =
+        PathBuf::from(std::env::var_os("HOPMESH_OLDEST_BIN").unwrap_or_else(|| built.into()));
+    assert!(
+        path.is_file(),
+        "there is no {}: run `cargo xtask test long`, which builds it",
+        path.display()
+    );
     path
 }

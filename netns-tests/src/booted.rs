@@ -37,8 +37,12 @@ const LAYERED: &str = r#"mkdir -p "$0" "$0.work"
     echo "$0.upper:$1" | tr : '\n' | tac | xargs -I{} cp --archive {}/. "$0"
 shift; exec "$@""#;
 /// The complete environment of a command.
-const ENVIRONMENT: [&str; 4] =
-    ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"];
+const ENVIRONMENT: [&str; 4] = [
+    "PATH=/usr/sbin:/usr/bin:/sbin:/bin",
+    "HOME=/root",
+    "LANG=C.UTF-8",
+    "DEBIAN_FRONTEND=noninteractive",
+];
 
 /// A Debian system that has booted on the network of a [`Machine`]. It uses nothing else of that machine.
 pub struct Booted {
@@ -82,7 +86,8 @@ impl Booted {
     pub fn launch(machine: &Machine, layers: &[&Path], has_controllers: bool) -> Self {
         let tree = machine.folder().join("root");
         let etc = machine.folder().join("root.upper/etc");
-        let named = fs::create_dir_all(&etc).and_then(|()| fs::write(etc.join("hostname"), machine.name()));
+        let named =
+            fs::create_dir_all(&etc).and_then(|()| fs::write(etc.join("hostname"), machine.name()));
         named.expect("the lab's folder is ours");
         let layers = std::env::join_paths(layers).expect("the paths have no colon");
         let layered = ["unshare", "--mount", "sh", "-ec", LAYERED].map(OsString::from);
@@ -97,7 +102,10 @@ impl Booted {
             format!("--directory={}", tree.display()),
             format!("--machine={}", machine.namespace()),
             format!("--hostname={}", machine.name()),
-            format!("--network-namespace-path=/run/netns/{}", machine.namespace()),
+            format!(
+                "--network-namespace-path=/run/netns/{}",
+                machine.namespace()
+            ),
             // Do not use machined or a separate unit, because the host may not run systemd.
             "--register=no".to_owned(),
             "--keep-unit".to_owned(),
@@ -107,9 +115,24 @@ impl Booted {
         ]
         .map(OsString::from);
         let controllers = ["sh", "-ec", CONTROLLERS, machine.namespace()].map(OsString::from);
-        let controllers = if has_controllers { &controllers[..] } else { &[] };
-        let words = [controllers, &layered, &[tree.clone().into(), layers], &words].concat();
-        Self { tree, group: machine.namespace().to_owned(), process: Process::start(&words, None), words }
+        let controllers = if has_controllers {
+            &controllers[..]
+        } else {
+            &[]
+        };
+        let words = [
+            controllers,
+            &layered,
+            &[tree.clone().into(), layers],
+            &words,
+        ]
+        .concat();
+        Self {
+            tree,
+            group: machine.namespace().to_owned(),
+            process: Process::start(&words, None),
+            words,
+        }
     }
 
     /// Waits until systemd has started all units.
@@ -143,7 +166,9 @@ impl Booted {
             .and_then(|pid| Pid::from_raw(pid.parse().ok()?))
             .expect("the system must be running");
         kill_process(init, Signal::KILL).expect("the test must be able to kill init");
-        wait_until("the system is off", BOOT, || self.leader().is_none().then_some(()));
+        wait_until("the system is off", BOOT, || {
+            self.leader().is_none().then_some(())
+        });
     }
 
     /// Boots the system again after [`Self::power_off`].
@@ -164,7 +189,8 @@ impl Booted {
     /// If the system is not running.
     #[must_use]
     pub fn run(&self, words: &[&str]) -> Done {
-        self.try_run(words).unwrap_or_else(|| panic!("{} is not running", self.tree.display()))
+        self.try_run(words)
+            .unwrap_or_else(|| panic!("{} is not running", self.tree.display()))
     }
 
     /// Runs a line of shell in the system and returns its output.
@@ -189,15 +215,20 @@ impl Booted {
     /// If the system is not running.
     #[must_use]
     pub fn path(&self, inside: &str) -> PathBuf {
-        format!("/proc/{}/root/{inside}", self.leader().expect("the system must be running")).into()
+        format!(
+            "/proc/{}/root/{inside}",
+            self.leader().expect("the system must be running")
+        )
+        .into()
     }
 
     /// The process ID of the system's init, a grandchild of this process. `None` between two boots.
     fn leader(&self) -> Option<String> {
         let pid = self.process.pid();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-        let is_init =
-            |pid: &&str| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"systemd\n");
+        let is_init = |pid: &&str| {
+            fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"systemd\n")
+        };
         children.split_whitespace().find(is_init).map(str::to_owned)
     }
 
@@ -209,8 +240,16 @@ impl Booted {
     #[must_use]
     pub fn spawn(&self, words: &[&str]) -> Option<Process> {
         let enter = ["nsenter", "--target", &self.leader()?];
-        let spaces = ["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root", "--wd"];
-        let parts: [&[&str]; 5] = [&enter, &spaces, &["env", "--ignore-environment"], &ENVIRONMENT, words];
+        let spaces = [
+            "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root", "--wd",
+        ];
+        let parts: [&[&str]; 5] = [
+            &enter,
+            &spaces,
+            &["env", "--ignore-environment"],
+            &ENVIRONMENT,
+            words,
+        ];
         let words: Vec<OsString> = parts.concat().into_iter().map(OsString::from).collect();
         Some(Process::start(&words, None))
     }
@@ -220,11 +259,16 @@ impl Drop for Booted {
     /// Shuts the system down, because killing it would leave mounts behind.
     fn drop(&mut self) {
         let journal = ["journalctl", "--no-pager", "--lines=60", "--unit=hopmesh*"];
-        if let Some(done) = std::thread::panicking().then(|| self.try_run(&journal)).flatten() {
+        if let Some(done) = std::thread::panicking()
+            .then(|| self.try_run(&journal))
+            .flatten()
+        {
             eprintln!("{}", done.stdout);
         }
         self.process.signal(Signal::TERM);
         let _ended = crate::wait_for(BOOT, || (!self.process.runs()).then_some(()));
-        let _removed = Command::new("sh").args(["-c", REMOVE_CGROUPS, &self.group]).status();
+        let _removed = Command::new("sh")
+            .args(["-c", REMOVE_CGROUPS, &self.group])
+            .status();
     }
 }

@@ -25,7 +25,10 @@ pub(crate) fn once(
         }
 
         // The stamp is written last, so an interrupted attempt starts again.
-        run(Command::new("rm").args(["-rf", "--one-file-system"]).arg(&stamp).arg(&folder))?;
+        run(Command::new("rm")
+            .args(["-rf", "--one-file-system"])
+            .arg(&stamp)
+            .arg(&folder))?;
         create(&folder)?;
         fs::write(stamp, recipe)
     });
@@ -36,7 +39,9 @@ pub(crate) fn once(
 /// Runs a step of a recipe. An error contains its output.
 pub(crate) fn run(command: &mut Command) -> io::Result<()> {
     let failed = format!("{} has failed", command.get_program().display());
-    let output = command.output().map_err(|error| io::Error::other(format!("{failed}: {error}")))?;
+    let output = command
+        .output()
+        .map_err(|error| io::Error::other(format!("{failed}: {error}")))?;
     if output.status.success() {
         return Ok(());
     }

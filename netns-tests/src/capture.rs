@@ -31,12 +31,31 @@ impl Machine {
         let path = self.folder().join("capture.pcap");
         let filter = format!("({filter}) or udp port {END_PORT}");
         let text = path.to_str().expect("the path must be UTF-8");
-        let words = ["tcpdump", "-i", "eth0", "-Z", "root", "-U", "--immediate-mode", "-w", text, &filter];
+        let words = [
+            "tcpdump",
+            "-i",
+            "eth0",
+            "-Z",
+            "root",
+            "-U",
+            "--immediate-mode",
+            "-w",
+            text,
+            &filter,
+        ];
         let process = self.start(&words);
         let listening = |said: &str| said.contains("listening on").then_some(());
         let ready = process.wait_stderr(Duration::from_secs(20), listening);
-        assert!(ready.is_some(), "tcpdump did not start: {}", process.stderr());
-        Capture { machine: self, process, path }
+        assert!(
+            ready.is_some(),
+            "tcpdump did not start: {}",
+            process.stderr()
+        );
+        Capture {
+            machine: self,
+            process,
+            path,
+        }
     }
 }
 
@@ -48,12 +67,23 @@ impl Capture<'_> {
     #[must_use]
     pub fn stop(mut self) -> Vec<u8> {
         let router: IpAddr = self.machine.router();
-        let any = if router.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-        let sent = self.machine.enter(|| UdpSocket::bind(any)?.send_to(END, (router, END_PORT)));
-        assert!(sent.is_ok(), "the end of the capture cannot be marked: {sent:?}");
+        let any = if router.is_ipv4() {
+            "0.0.0.0:0"
+        } else {
+            "[::]:0"
+        };
+        let sent = self
+            .machine
+            .enter(|| UdpSocket::bind(any)?.send_to(END, (router, END_PORT)));
+        assert!(
+            sent.is_ok(),
+            "the end of the capture cannot be marked: {sent:?}"
+        );
         wait_until("the capture has ended", Duration::from_secs(10), || {
             let seen = fs::read(&self.path).ok()?;
-            seen.windows(END.len()).any(|window| window == END).then_some(())
+            seen.windows(END.len())
+                .any(|window| window == END)
+                .then_some(())
         });
         self.process.signal(Signal::INT);
         let _said = self.process.done(Duration::from_secs(20)).ok();
@@ -67,9 +97,16 @@ pub fn captured_udp(pcap: &[u8]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     let mut rest = pcap.get(24..).unwrap_or_default();
     while let Some((header, after)) = rest.split_at_checked(16) {
-        let size = u32::from_ne_bytes(header[8..12].try_into().expect("the slice has four bytes")) as usize;
-        let Some((frame, after)) = after.split_at_checked(size) else { break };
-        found.extend(udp_payload(frame).filter(|payload| *payload != END).map(<[u8]>::to_vec));
+        let size = u32::from_ne_bytes(header[8..12].try_into().expect("the slice has four bytes"))
+            as usize;
+        let Some((frame, after)) = after.split_at_checked(size) else {
+            break;
+        };
+        found.extend(
+            udp_payload(frame)
+                .filter(|payload| *payload != END)
+                .map(<[u8]>::to_vec),
+        );
         rest = after;
     }
     found

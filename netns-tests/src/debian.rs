@@ -38,11 +38,20 @@ chroot "$0" sh -ec "$1""#;
 pub fn debian() -> PathBuf {
     let tree = once("debian", &recipe(), |tree| {
         let include = format!("--include={PACKAGES}");
-        run(Command::new("debootstrap").args(["--variant=minbase", &include, release()]).arg(tree))?;
+        run(Command::new("debootstrap")
+            .args(["--variant=minbase", &include, release()])
+            .arg(tree))?;
         // nspawn makes the device accessible to root only, but Debian's default mode permits all users.
-        fs::write(tree.join("etc/tmpfiles.d/tun.conf"), "z /dev/net/tun 0666\n")?;
+        fs::write(
+            tree.join("etc/tmpfiles.d/tun.conf"),
+            "z /dev/net/tun 0666\n",
+        )?;
         fs::write(tree.join("etc/machine-id"), "")?;
-        run(Command::new("systemctl").arg("--root").arg(tree).arg("disable").args(OFF))?;
+        run(Command::new("systemctl")
+            .arg("--root")
+            .arg(tree)
+            .arg("disable")
+            .args(OFF))?;
         run(Command::new("sh").args(["-ec", FINISH]).arg(tree))
     });
     tree.unwrap_or_else(|why| panic!("{why}"))
@@ -62,7 +71,11 @@ pub fn layer(name: &str, script: &str) -> PathBuf {
     let tree = debian();
     let layer = once(name, &(recipe() + script), |layer| {
         let mut create = Command::new("unshare");
-        run(create.args(["--mount", "sh", "-ec", NEW_LAYER]).arg(layer).arg(tree).args([INSIDE, script]))
+        run(create
+            .args(["--mount", "sh", "-ec", NEW_LAYER])
+            .arg(layer)
+            .arg(tree)
+            .args([INSIDE, script]))
     });
     layer.unwrap_or_else(|why| panic!("{why}"))
 }
@@ -75,5 +88,9 @@ fn recipe() -> String {
 /// The release of the tree. Programs that were built on a newer system than Debian 12 need a newer C library.
 fn release() -> &'static str {
     let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    if system.contains("VERSION_CODENAME=bookworm") { "bookworm" } else { "trixie" }
+    if system.contains("VERSION_CODENAME=bookworm") {
+        "bookworm"
+    } else {
+        "trixie"
+    }
 }

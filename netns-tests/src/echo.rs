@@ -36,7 +36,9 @@ impl Echo {
     pub fn start(machine: &Machine, port: u16) -> Self {
         let process = machine.start(&["/usr/bin/python3", "-c", ECHO, &port.to_string()]);
         assert!(
-            process.wait_stdout(DEADLINE, |text| text.find("listening")).is_some(),
+            process
+                .wait_stdout(DEADLINE, |text| text.find("listening"))
+                .is_some(),
             "{}",
             process.stderr()
         );
@@ -48,12 +50,18 @@ impl Echo {
     /// # Panics
     /// If the same data does not return.
     pub fn check(mut stream: &TcpStream, data: &[u8]) {
-        stream.set_read_timeout(Some(2 * DEADLINE)).expect("the timeout is not zero");
-        stream.set_write_timeout(Some(2 * DEADLINE)).expect("the timeout is not zero");
+        stream
+            .set_read_timeout(Some(2 * DEADLINE))
+            .expect("the timeout is not zero");
+        stream
+            .set_write_timeout(Some(2 * DEADLINE))
+            .expect("the timeout is not zero");
         let mut returned = vec![0; data.len()];
         std::thread::scope(|scope| {
             scope.spawn(move || stream.write_all(data).expect("the service reads"));
-            stream.read_exact(&mut returned).expect("the service answers");
+            stream
+                .read_exact(&mut returned)
+                .expect("the service answers");
         });
         assert!(returned == data, "the data must return unchanged");
     }

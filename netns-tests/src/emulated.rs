@@ -120,8 +120,12 @@ impl Emulated {
         let computer = Self::with(&PC, machine, &[]);
         let layers = std::env::join_paths([layer, debian()]).expect("the paths have no colon");
         let mut install = Command::new("unshare");
-        install.args(["--mount", "sh", "-ec", DEBIAN]).arg(layers).arg(crate::package::build(package));
-        run(install.current_dir(computer.machine.folder())).expect("cannot write Debian to the disk");
+        install
+            .args(["--mount", "sh", "-ec", DEBIAN])
+            .arg(layers)
+            .arg(crate::package::build(package));
+        run(install.current_dir(computer.machine.folder()))
+            .expect("cannot write Debian to the disk");
         computer
     }
 
@@ -135,15 +139,27 @@ impl Emulated {
         });
         let tree = tree.unwrap_or_else(|why| panic!("{why}"));
         let mut prepare = Command::new("sh");
-        prepare.args(["-ec", PREPARE]).arg(&tree).args(programs).current_dir(machine.folder());
+        prepare
+            .args(["-ec", PREPARE])
+            .arg(&tree)
+            .args(programs)
+            .current_dir(machine.folder());
         run(&mut prepare).expect("cannot prepare the guest's files");
         let address = machine.underlay4().expect("the machine has IPv4");
         machine.ip("address flush dev eth0\ntuntap add tap0 mode tap\nlink add br0 up type bridge");
         machine.ip("link set eth0 master br0\nlink set tap0 up master br0");
-        let listener =
-            UnixListener::bind(machine.folder().join("shell")).expect("the test's folder must be writable");
-        listener.set_nonblocking(true).expect("the socket must accept the option");
-        Self { machine, model, tree, address, listener }
+        let listener = UnixListener::bind(machine.folder().join("shell"))
+            .expect("the test's folder must be writable");
+        listener
+            .set_nonblocking(true)
+            .expect("the socket must accept the option");
+        Self {
+            machine,
+            model,
+            tree,
+            address,
+            listener,
+        }
     }
 
     /// Switches the computer on, and waits for its shell.
@@ -155,14 +171,32 @@ impl Emulated {
         let folder = self.machine.folder().display().to_string();
         let tree = self.tree.display().to_string();
         let kernel = format!("{} address={}/24", self.model.ports, self.address);
-        let qemu =
-            self.machine.start(&["env", "-C", &folder, "sh", "-c", QEMU, &tree, self.model.qemu, &kernel]);
+        let qemu = self.machine.start(&[
+            "env",
+            "-C",
+            &folder,
+            "sh",
+            "-c",
+            QEMU,
+            &tree,
+            self.model.qemu,
+            &kernel,
+        ]);
         let accepted = wait_for(EMULATED_DEADLINE, || self.listener.accept().ok());
-        let (stream, _) = accepted.unwrap_or_else(|| panic!("QEMU does not start: {}", qemu.stderr()));
-        stream.set_read_timeout(Some(EMULATED_DEADLINE)).expect("the socket must accept the option");
+        let (stream, _) =
+            accepted.unwrap_or_else(|| panic!("QEMU does not start: {}", qemu.stderr()));
+        stream
+            .set_read_timeout(Some(EMULATED_DEADLINE))
+            .expect("the socket must accept the option");
         let shell = BufReader::new(stream);
-        let running = Running { qemu: qemu.into(), shell: shell.into() };
-        let _ = running.read_result("mounting the disk").unwrap_or_else(|| running.fail("the boot")).ok();
+        let running = Running {
+            qemu: qemu.into(),
+            shell: shell.into(),
+        };
+        let _ = running
+            .read_result("mounting the disk")
+            .unwrap_or_else(|| running.fail("the boot"))
+            .ok();
         running
     }
 
@@ -202,7 +236,10 @@ impl Running {
     #[must_use]
     pub fn try_json(&self, arguments: &str) -> Option<Value> {
         let text = self.try_shell(&format!("{HOPMESH} {arguments}"))?.ok();
-        Some(serde_json::from_str(&text).unwrap_or_else(|error| panic!("{arguments}: {error}\n{text}")))
+        Some(
+            serde_json::from_str(&text)
+                .unwrap_or_else(|error| panic!("{arguments}: {error}\n{text}")),
+        )
     }
 
     /// Like [`Running::try_json`].
@@ -210,7 +247,8 @@ impl Running {
     /// # Panics
     /// Also if the computer does not answer.
     pub fn json(&self, arguments: &str) -> Value {
-        self.try_json(arguments).unwrap_or_else(|| self.fail(arguments))
+        self.try_json(arguments)
+            .unwrap_or_else(|| self.fail(arguments))
     }
 
     /// Runs `up` or `join`, and waits until the node is up. Its log is in `/tmp/log`.
@@ -220,7 +258,9 @@ impl Running {
     pub fn run_node(&self, arguments: &str) -> Up {
         self.shell("rm -f /tmp/out; mkfifo /tmp/out");
         let start = format!("{HOPMESH} {arguments} >/tmp/out 2>/tmp/log & exec 3</tmp/out");
-        let text = self.shell(&format!("{start}; grep -m 1 '\"listen\"' <&3 || cat /tmp/log"));
+        let text = self.shell(&format!(
+            "{start}; grep -m 1 '\"listen\"' <&3 || cat /tmp/log"
+        ));
         Up::parse(&text).unwrap_or_else(|| panic!("the node does not start: {text}"))
     }
 

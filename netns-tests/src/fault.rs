@@ -9,7 +9,14 @@ use crate::{DEADLINE, Done, Machine};
 /// Runs a command as Debian's user `nobody`, without any privilege.
 #[must_use]
 pub fn as_nobody() -> [&'static str; 6] {
-    ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"]
+    [
+        "setpriv",
+        "--reuid",
+        "65534",
+        "--regid",
+        "65534",
+        "--clear-groups",
+    ]
 }
 
 /// Runs a command in a separate mount namespace, after the shell command `mount`.
@@ -22,7 +29,14 @@ pub fn with_mount(mount: &str) -> [String; 6] {
 /// Runs a command as if nftables were not installed. Changing `PATH` would not do: the daemon sets its own.
 #[must_use]
 pub fn without_nftables() -> [&'static str; 6] {
-    ["unshare", "-m", "sh", "-c", "mount -t tmpfs empty /usr/sbin && exec \"$@\"", "sh"]
+    [
+        "unshare",
+        "-m",
+        "sh",
+        "-c",
+        "mount -t tmpfs empty /usr/sbin && exec \"$@\"",
+        "sh",
+    ]
 }
 
 impl Machine {
@@ -32,7 +46,8 @@ impl Machine {
         let binary = self.public_binary().display().to_string();
         let state_dir = state_dir.display().to_string();
         let command = [binary.as_str(), "--state-dir", &state_dir, "--json"];
-        self.start(&[&as_nobody()[..], &command, args].concat()).done(DEADLINE)
+        self.start(&[&as_nobody()[..], &command, args].concat())
+            .done(DEADLINE)
     }
 
     /// A copy of the binary that all users may execute, with the daemon beside it.
@@ -45,8 +60,15 @@ impl Machine {
         // starts at that moment would inherit the descriptor, and the kernel refuses to execute files that are open for
         // writing.
         let mut install = Command::new("install");
-        let copied = install.args(programs()).arg(self.folder()).status().expect("every machine has install");
-        assert!(copied.success(), "the lab's folder has room for the binaries");
+        let copied = install
+            .args(programs())
+            .arg(self.folder())
+            .status()
+            .expect("every machine has install");
+        assert!(
+            copied.success(),
+            "the lab's folder has room for the binaries"
+        );
         self.folder().join("hopmesh")
     }
 }

@@ -41,8 +41,8 @@ impl<'a> Firewall<'a> {
     #[must_use]
     pub fn firewalld(machine: &'a Machine) -> Self {
         let mut firewall = Self::unpack(machine);
-        let bus =
-            firewall.start("exec dbus-daemon --config-file=/run/dbus/bus.conf --nofork --print-address");
+        let bus = firewall
+            .start("exec dbus-daemon --config-file=/run/dbus/bus.conf --nofork --print-address");
         bus.wait_stdout(DEADLINE, |text| text.find("unix:"));
         let firewalld = firewall.start("exec firewalld --nofork --nopid");
         firewall.services = vec![firewalld, bus];
@@ -62,11 +62,26 @@ impl<'a> Firewall<'a> {
 
     fn unpack(machine: &'a Machine) -> Self {
         let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-        let namespace =
-            machine.start(&["unshare", "--mount", "--propagation=private", "sh", "-ec", UNPACK, repository]);
+        let namespace = machine.start(&[
+            "unshare",
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-ec",
+            UNPACK,
+            repository,
+        ]);
         let ready = namespace.wait_stdout(DEADLINE, |text| text.find("ready"));
-        assert!(ready.is_some(), "`cargo xtask test` downloads the packages: {}", namespace.stderr());
-        Self { machine, services: vec![], namespace }
+        assert!(
+            ready.is_some(),
+            "`cargo xtask test` downloads the packages: {}",
+            namespace.stderr()
+        );
+        Self {
+            machine,
+            services: vec![],
+            namespace,
+        }
     }
 
     fn start(&self, line: &str) -> Process {

@@ -36,7 +36,9 @@ impl Machine {
             (peer(&self.status(), other.name())["state"] == "connected").then_some(())
         });
         let sent = captured_udp(&capture.stop());
-        let begun = sent.into_iter().find(|datagram| datagram.first() == Some(&INITIATION));
+        let begun = sent
+            .into_iter()
+            .find(|datagram| datagram.first() == Some(&INITIATION));
         begun.expect("the capture must contain an initiation")
     }
 
@@ -47,7 +49,8 @@ impl Machine {
     #[must_use]
     pub fn flood(&self, target: SocketAddr, datagram: Vec<u8>, per_second: u32) -> Flood {
         // A socket remains in the namespace in which it was opened.
-        let socket = self.enter(|| UdpSocket::bind("0.0.0.0:0").expect("binding a free port must succeed"));
+        let socket =
+            self.enter(|| UdpSocket::bind("0.0.0.0:0").expect("binding a free port must succeed"));
         let is_over = Arc::new(AtomicBool::new(false));
         let until = is_over.clone();
         let sender = std::thread::spawn(move || {
@@ -64,7 +67,10 @@ impl Machine {
             }
             sent / begun.elapsed().as_secs_f64()
         });
-        Flood { is_over, sender: Some(sender) }
+        Flood {
+            is_over,
+            sender: Some(sender),
+        }
     }
 }
 
@@ -77,7 +83,11 @@ impl Flood {
     #[must_use]
     pub fn end(mut self) -> f64 {
         self.is_over.store(true, Relaxed);
-        self.sender.take().expect("only this method takes the sender").join().expect("sending does not fail")
+        self.sender
+            .take()
+            .expect("only this method takes the sender")
+            .join()
+            .expect("sending does not fail")
     }
 }
 

@@ -30,18 +30,29 @@ pub(crate) fn udp_payload(frame: &[u8]) -> Option<&[u8]> {
 /// Flips bits of one payload byte and corrects the checksum, so that no network stack notices. Does nothing to frames
 /// without UDP payload. `position` wraps around at the end of the payload.
 pub(crate) fn alter_udp(frame: &mut [u8], position: usize, flip: u8) {
-    let Some((header, payload)) = udp(frame) else { return };
+    let Some((header, payload)) = udp(frame) else {
+        return;
+    };
     if payload.is_empty() {
         return;
     }
     let at = payload.start + position % payload.len();
     // The checksum covers 16-bit words, starting at the UDP header.
     let word = at - (at - header) % 2;
-    let read = |frame: &[u8], at: usize| u16::from_be_bytes([frame[at], *frame.get(at + 1).unwrap_or(&0)]);
+    let read =
+        |frame: &[u8], at: usize| u16::from_be_bytes([frame[at], *frame.get(at + 1).unwrap_or(&0)]);
     let last = payload.end == word + 1;
-    let old = if last { u16::from(frame[word]) << 8 } else { read(frame, word) };
+    let old = if last {
+        u16::from(frame[word]) << 8
+    } else {
+        read(frame, word)
+    };
     frame[at] ^= flip;
-    let new = if last { u16::from(frame[word]) << 8 } else { read(frame, word) };
+    let new = if last {
+        u16::from(frame[word]) << 8
+    } else {
+        read(frame, word)
+    };
     let sum = read(frame, header + 6);
     // Zero means that there is no checksum.
     if sum != 0 {

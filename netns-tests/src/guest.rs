@@ -46,13 +46,19 @@ impl<'a> Guest<'a> {
             }
             (machine.run(&["wg", "show", &interface]).code == Some(0)).then_some(())
         });
-        let script = format!("wg-quick strip {} | wg setconf {interface} /dev/stdin", path.display());
+        let script = format!(
+            "wg-quick strip {} | wg setconf {interface} /dev/stdin",
+            path.display()
+        );
         let _ = machine.run(&["bash", "-o", "pipefail", "-c", &script]).ok();
         let list = |key: &str| values(configuration, key);
         for address in list("Address") {
             machine.ip(&format!("address add {address} dev {interface}"));
         }
-        machine.ip(&format!("link set {interface} mtu {} up", list("MTU").join("")));
+        machine.ip(&format!(
+            "link set {interface} mtu {} up",
+            list("MTU").join("")
+        ));
         for prefix in list("AllowedIPs") {
             match prefix.as_str() {
                 "0.0.0.0/0" => lead_all(machine, &interface, "-4"),
@@ -63,7 +69,13 @@ impl<'a> Guest<'a> {
         let ip = |text: &String| text.split('/').next().and_then(|ip| ip.parse().ok());
         let addresses = list("Address").iter().filter_map(ip).collect();
         let dns = list("DNS").iter().filter_map(ip).collect();
-        Self { machine, interface, addresses, dns, _process: process }
+        Self {
+            machine,
+            interface,
+            addresses,
+            dns,
+            _process: process,
+        }
     }
 
     /// Like [`Guest::up`], and waits until `member` answers a ping. Also returns the tunnel's initiation. Its MAC stays
@@ -72,13 +84,22 @@ impl<'a> Guest<'a> {
     /// # Panics
     /// Also if no ping is answered.
     #[must_use]
-    pub fn up_with_initiation(machine: &'a Machine, configuration: &str, member: IpAddr) -> (Self, Vec<u8>) {
+    pub fn up_with_initiation(
+        machine: &'a Machine,
+        configuration: &str,
+        member: IpAddr,
+    ) -> (Self, Vec<u8>) {
         let capture = machine.capture("udp");
         let guest = Self::up(machine, configuration);
         machine.await_ping(member, DEADLINE);
         let sent = captured_udp(&capture.stop());
-        let initiation = sent.into_iter().find(|datagram| datagram.starts_with(&INITIATION));
-        (guest, initiation.expect("the capture must contain an initiation"))
+        let initiation = sent
+            .into_iter()
+            .find(|datagram| datagram.starts_with(&INITIATION));
+        (
+            guest,
+            initiation.expect("the capture must contain an initiation"),
+        )
     }
 
     /// The machine that the tunnel runs on.
@@ -90,9 +111,14 @@ impl<'a> Guest<'a> {
     /// Age of the latest handshake; `None` before the first.
     #[must_use]
     pub fn last_handshake(&self) -> Option<Duration> {
-        let shown = self.machine.run(&["wg", "show", &self.interface, "latest-handshakes"]).ok();
+        let shown = self
+            .machine
+            .run(&["wg", "show", &self.interface, "latest-handshakes"])
+            .ok();
         let at: u64 = shown.split_whitespace().last()?.parse().ok()?;
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).ok()?;
+        let now = std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .ok()?;
         (at > 0).then(|| now.saturating_sub(Duration::from_secs(at)))
     }
 }
@@ -110,9 +136,16 @@ fn lead_all(machine: &Machine, interface: &str, family: &str) {
 
 /// The values of a key in the configuration.
 fn values(configuration: &str, key: &str) -> Vec<String> {
-    let pairs = configuration.lines().filter_map(|line| line.split_once(" = "));
-    let lists = pairs.filter(|(known, _)| *known == key).map(|(_, list)| list);
-    lists.flat_map(|list| list.split(", ")).map(str::to_owned).collect()
+    let pairs = configuration
+        .lines()
+        .filter_map(|line| line.split_once(" = "));
+    let lists = pairs
+        .filter(|(known, _)| *known == key)
+        .map(|(_, list)| list);
+    lists
+        .flat_map(|list| list.split(", "))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Writes a file that only its owner can read. wg-quick warns about other modes.

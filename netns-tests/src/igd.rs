@@ -47,21 +47,45 @@ impl Router {
     #[must_use]
     pub fn map_ports(&self, asked: Asked) -> Process {
         let (keys, listens) = match asked {
-            Asked::ByPcp => ("enable_upnp=no\nenable_natpmp=yes\n", "Listening for NAT-PMP/PCP traffic"),
-            Asked::ByUpnp => ("enable_upnp=yes\nenable_natpmp=no\n", "HTTP listening on port"),
+            Asked::ByPcp => (
+                "enable_upnp=no\nenable_natpmp=yes\n",
+                "Listening for NAT-PMP/PCP traffic",
+            ),
+            Asked::ByUpnp => (
+                "enable_upnp=yes\nenable_natpmp=no\n",
+                "HTTP listening on port",
+            ),
         };
         let namespace = self.namespace();
         namespace.nft(CHAINS);
-        let path = |name: &str| namespace.ground().folder.join(format!("{}.{name}", namespace.name()));
+        let path = |name: &str| {
+            namespace
+                .ground()
+                .folder
+                .join(format!("{}.{name}", namespace.name()))
+        };
         let configuration = path("conf");
         let pid = path("pid");
         fs::write(&configuration, [CONFIGURATION, keys].concat())
             .expect("the test's folder must be writable");
-        let words = ["ip", "netns", "exec", namespace.name(), "miniupnpd", "-d", "-f"].map(OsString::from);
+        let words = [
+            "ip",
+            "netns",
+            "exec",
+            namespace.name(),
+            "miniupnpd",
+            "-d",
+            "-f",
+        ]
+        .map(OsString::from);
         let words = [&words[..], &[configuration.into(), "-P".into(), pid.into()]].concat();
         let daemon = Process::start(&words, None);
         let said = daemon.wait_stderr(PATIENCE, |text| text.contains(listens).then_some(()));
-        assert!(said.is_some(), "miniupnpd is not listening: {}", daemon.stderr());
+        assert!(
+            said.is_some(),
+            "miniupnpd is not listening: {}",
+            daemon.stderr()
+        );
         daemon
     }
 }

@@ -55,7 +55,11 @@ impl Internet {
                 }}
             }}"
         ));
-        Self { core, networks: AtomicU32::new(0), routers: Arc::default() }
+        Self {
+            core,
+            networks: AtomicU32::new(0),
+            routers: Arc::default(),
+        }
     }
 
     /// Adds a machine with a public IPv4 address.
@@ -66,7 +70,12 @@ impl Internet {
 
     /// Adds a machine with public addresses of the given IP versions, and optionally with link conditions.
     #[must_use]
-    pub fn public_on(&self, name: &str, underlay: Underlay, conditions: Option<&LinkConditions>) -> Machine {
+    pub fn public_on(
+        &self,
+        name: &str,
+        underlay: Underlay,
+        conditions: Option<&LinkConditions>,
+    ) -> Machine {
         let network = self.network();
         Machine::new(name, &network, network.new_host(), underlay, conditions)
     }
@@ -103,7 +112,9 @@ impl Internet {
     /// fragmented, and all other packets above `mtu` bytes are lost.
     pub fn narrow(&self, mtu: u16) {
         let networks = 1..=self.networks.load(Ordering::Relaxed);
-        self.core.ip(&networks.map(|n| format!("link set net{n} mtu {mtu}\n")).collect::<String>());
+        self.core.ip(&networks
+            .map(|n| format!("link set net{n} mtu {mtu}\n"))
+            .collect::<String>());
         self.core.nft(
             "table inet silent {
                 chain output {
@@ -118,7 +129,11 @@ impl Internet {
     fn change(&self, verb: &str, one: &impl Public, other: &impl Public) {
         let mut lines = String::new();
         for a in one.public_addresses() {
-            for b in other.public_addresses().into_iter().filter(|b| b.is_ipv4() == a.is_ipv4()) {
+            for b in other
+                .public_addresses()
+                .into_iter()
+                .filter(|b| b.is_ipv4() == a.is_ipv4())
+            {
                 let set = if a.is_ipv4() { "dead4" } else { "dead6" };
                 lines += &format!("{verb} element inet core {set} {{ {a} . {b}, {b} . {a} }}\n");
             }
@@ -131,10 +146,21 @@ impl Internet {
         let turn = FIRST_OCTETS.len() as u32;
         let first = FIRST_OCTETS[(number % turn) as usize];
         let second = u8::try_from(10 + number / turn).expect("a lab has few networks");
-        let v4 = Subnet4 { router: Ipv4Addr::new(first, second, 0, 1), bits: 16 };
+        let v4 = Subnet4 {
+            router: Ipv4Addr::new(first, second, 0, 1),
+            bits: 16,
+        };
         let number = u16::try_from(number + 1).expect("a lab has few networks");
-        let v6 = Subnet6 { router: Ipv6Addr::new(0x2a11, number, 0, 0, 0, 0, 0, 1), bits: 64 };
-        Arc::new(Segment::new(&self.core, &format!("net{number}"), v4, Some(v6)))
+        let v6 = Subnet6 {
+            router: Ipv6Addr::new(0x2a11, number, 0, 0, 0, 0, 0, 1),
+            bits: 64,
+        };
+        Arc::new(Segment::new(
+            &self.core,
+            &format!("net{number}"),
+            v4,
+            Some(v6),
+        ))
     }
 }
 

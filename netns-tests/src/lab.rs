@@ -38,11 +38,20 @@ impl Lab {
         let switch = Arc::new(Namespace::new(&LabFolder::new(), "switch"));
         switch.forward();
         let subnet = |net: [u8; 3], third| {
-            let v4 = Subnet4 { router: Ipv4Addr::new(net[0], net[1], net[2], 254), bits: 24 };
-            let v6 = Subnet6 { router: Ipv6Addr::new(0x2001, 0xdb8, third, 0, 0, 0, 0, 0xfe), bits: 64 };
+            let v4 = Subnet4 {
+                router: Ipv4Addr::new(net[0], net[1], net[2], 254),
+                bits: 24,
+            };
+            let v6 = Subnet6 {
+                router: Ipv6Addr::new(0x2001, 0xdb8, third, 0, 0, 0, 0, 0xfe),
+                bits: 64,
+            };
             Arc::new(Segment::new(&switch, "br0", v4, Some(v6)))
         };
-        Self { subnets: [subnet([192, 0, 2], 0), subnet([198, 51, 100], 1)], machines: AtomicU32::new(0) }
+        Self {
+            subnets: [subnet([192, 0, 2], 0), subnet([198, 51, 100], 1)],
+            machines: AtomicU32::new(0),
+        }
     }
 
     /// Adds a machine with IPv4 and IPv6.

@@ -73,7 +73,8 @@ pub use lab::{Lab, Underlay};
 pub use machine::Machine;
 pub use mainline::{Implementation, Mainline};
 pub use meter::{
-    anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_rss_kib, quantile, rss_kib, stat_ticks,
+    anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_rss_kib, quantile, rss_kib,
+    stat_ticks,
 };
 pub use nat_kind::NatKind;
 pub use node::{DEADLINE, Up, drops, peer};
@@ -106,7 +107,8 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// # Panics
 /// If this takes longer than `patience`. The message contains `what`.
 pub fn wait_until<T>(what: &str, patience: Duration, look: impl FnMut() -> Option<T>) -> T {
-    wait_for(patience, look).unwrap_or_else(|| panic!("timed out after {patience:?} waiting until {what}"))
+    wait_for(patience, look)
+        .unwrap_or_else(|| panic!("timed out after {patience:?} waiting until {what}"))
 }
 
 /// Calls `look` until it returns a value, and returns that value, or `None` if this takes longer than `patience`.

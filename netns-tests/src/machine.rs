@@ -46,7 +46,8 @@ impl Machine {
     ) -> Self {
         let ground = segment.namespace.ground();
         let folder = ground.folder.join(name);
-        fs::create_dir(&folder).expect("the lab's folder is ours, and machines have different names");
+        fs::create_dir(&folder)
+            .expect("the lab's folder is ours, and machines have different names");
         let namespace = Namespace::new(ground, name);
         let (plug, wire) = Plug::connect(&namespace, "eth0", segment, number, underlay, conditions);
         Self {
@@ -78,11 +79,17 @@ impl Machine {
     }
 
     /// Two machines with IPv4 addresses of a segment, but with a direct cable between their `eth0` interfaces.
-    pub(crate) fn crossover(names: [&str; 2], segment: &Arc<Segment>, number: impl Fn() -> u32) -> [Self; 2] {
+    pub(crate) fn crossover(
+        names: [&str; 2],
+        segment: &Arc<Segment>,
+        number: impl Fn() -> u32,
+    ) -> [Self; 2] {
         let pair = names.map(|name| Self::new(name, segment, number(), Underlay::V4, None));
         pair[1].ip("link del eth0");
         let far = pair[1].namespace();
-        pair[0].ip(&format!("link del eth0\nlink add eth0 type veth peer name eth0 netns {far}"));
+        pair[0].ip(&format!(
+            "link del eth0\nlink add eth0 type veth peer name eth0 netns {far}"
+        ));
         for machine in &pair {
             machine.plug.borrow().address(&machine.namespace, "eth0");
         }
@@ -92,9 +99,14 @@ impl Machine {
     /// Replaces the cable of a crossover with a wire, which belongs to the first machine.
     pub(crate) fn rewire(pair: &[Self; 2], conditions: &LinkConditions) {
         pair[0].ip("link del eth0");
-        let wire = Wire::new((&pair[0].namespace, "eth0"), (&pair[1].namespace, "eth0"), conditions.clone());
+        let wire = Wire::new(
+            (&pair[0].namespace, "eth0"),
+            (&pair[1].namespace, "eth0"),
+            conditions.clone(),
+        );
         pair[0].wire.replace(Some(wire));
-        pair.iter().for_each(|machine| machine.plug.borrow().address(&machine.namespace, "eth0"));
+        pair.iter()
+            .for_each(|machine| machine.plug.borrow().address(&machine.namespace, "eth0"));
     }
 
     /// Adds a direct wire to another machine. Both get the interface `ethNUMBER`: this one with 10.200.NUMBER.1, and the
@@ -102,17 +114,29 @@ impl Machine {
     #[must_use]
     pub fn link_to(&self, other: &Self, number: u8, conditions: &LinkConditions) -> Wire {
         let link = format!("eth{number}");
-        let wire = Wire::new((&self.namespace, &link), (&other.namespace, &link), conditions.clone());
+        let wire = Wire::new(
+            (&self.namespace, &link),
+            (&other.namespace, &link),
+            conditions.clone(),
+        );
         for (machine, host) in [(self, 1), (other, 2)] {
-            machine.ip(&format!("addr add 10.200.{number}.{host}/24 dev {link}\nlink set {link} up"));
+            machine.ip(&format!(
+                "addr add 10.200.{number}.{host}/24 dev {link}\nlink set {link} up"
+            ));
         }
         wire
     }
 
     /// Drops the incoming packets that match an expression of nftables.
     pub fn drop_incoming(&self, matching: &str) {
-        let chain = "add table inet lab; add chain inet lab in { type filter hook input priority -300; }";
-        let _said = self.run(&["nft", &format!("{chain}; add rule inet lab in {matching} drop")]).ok();
+        let chain =
+            "add table inet lab; add chain inet lab in { type filter hook input priority -300; }";
+        let _said = self
+            .run(&[
+                "nft",
+                &format!("{chain}; add rule inet lab in {matching} drop"),
+            ])
+            .ok();
     }
 
     /// The name in the lab, which [`Machine::up`] and [`Machine::join`] also request as node name.
@@ -130,7 +154,10 @@ impl Machine {
     /// Waits until duplicate address detection has ended, up to two seconds after `eth0` came up. The link-local
     /// address appears only then, and Chromium aborts the connections that it is opening when an address appears.
     pub fn await_stable_addresses(&self) {
-        let show = |filter: &str| self.run(&["sh", "-c", &format!("ip -6 address show {filter}")]).ok();
+        let show = |filter: &str| {
+            self.run(&["sh", "-c", &format!("ip -6 address show {filter}")])
+                .ok()
+        };
         wait_until("the addresses are stable", DEADLINE, || {
             (!show("dev eth0 scope link").is_empty() && show("tentative").is_empty()).then_some(())
         });
@@ -167,7 +194,11 @@ impl Machine {
     /// # Panics
     /// If the machine has no link conditions.
     pub fn on_wire<T>(&self, ask: impl FnOnce(&Wire) -> T) -> T {
-        ask(self.wire.borrow().as_ref().expect("this machine was plugged in by a wire"))
+        ask(self
+            .wire
+            .borrow()
+            .as_ref()
+            .expect("this machine was plugged in by a wire"))
     }
 
     /// Moves a machine of a simple lab to the other subnet, which replaces its addresses and default routes.
@@ -177,7 +208,9 @@ impl Machine {
     pub fn roam(&self) {
         let mut plug = self.plug.borrow_mut();
         let mut there = self.elsewhere.borrow_mut();
-        let there = there.as_mut().expect("only machines of a plain lab can roam: move others to a router");
+        let there = there
+            .as_mut()
+            .expect("only machines of a plain lab can roam: move others to a router");
         std::mem::swap(&mut plug.segment, there);
         plug.address(&self.namespace, "eth0");
     }
@@ -187,8 +220,17 @@ impl Machine {
         self.ip("link del eth0");
         self.wire.replace(None);
         let lan = router.lan();
-        self.plug
-            .replace(Plug::connect(&self.namespace, "eth0", lan, lan.new_host(), router.underlay(), None).0);
+        self.plug.replace(
+            Plug::connect(
+                &self.namespace,
+                "eth0",
+                lan,
+                lan.new_host(),
+                router.underlay(),
+                None,
+            )
+            .0,
+        );
     }
 
     /// Interrupts the connection without changing the carrier, so that neither end notices.
@@ -263,7 +305,11 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        let drops = if std::thread::panicking() { self.drops() } else { String::new() };
+        let drops = if std::thread::panicking() {
+            self.drops()
+        } else {
+            String::new()
+        };
         self.bury();
         if std::thread::panicking() {
             eprintln!("==== {} ====\n{}{drops}", self.name, self.logs.borrow());

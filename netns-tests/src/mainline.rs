@@ -45,8 +45,9 @@ impl Internet {
     /// If a node does not start, or if the libtorrent nodes do not find each other.
     #[must_use]
     pub fn mainline(&self) -> Mainline {
-        let machines: Vec<Machine> =
-            (0..LIBTORRENTS).map(|number| self.public(&format!("lt{number}"))).collect();
+        let machines: Vec<Machine> = (0..LIBTORRENTS)
+            .map(|number| self.public(&format!("lt{number}")))
+            .collect();
         let listen: Vec<String> = machines.iter().map(listen).collect();
         let started = machines.into_iter().enumerate().map(|(own, machine)| {
             let process = libtorrent(&machine, own, &listen);
@@ -54,7 +55,9 @@ impl Internet {
         });
         let libtorrents: Vec<(Machine, Process)> = started.collect();
         for (_, process) in &libtorrents {
-            said(process, |text| text.lines().filter_map(known).next_back() >= Some(KNOWN));
+            said(process, |text| {
+                text.lines().filter_map(known).next_back() >= Some(KNOWN)
+            });
         }
         let mut ours: Vec<(Machine, Process)> = Vec::new();
         for number in 0..OURS {
@@ -87,11 +90,18 @@ impl Mainline {
 }
 
 fn entries(nodes: &[(Machine, Process)]) -> Vec<String> {
-    nodes.iter().take(ENTRIES).map(|(machine, _)| listen(machine)).collect()
+    nodes
+        .iter()
+        .take(ENTRIES)
+        .map(|(machine, _)| listen(machine))
+        .collect()
 }
 
 fn listen(machine: &Machine) -> String {
-    format!("{}:{PORT}", machine.underlay4().expect("public machines have IPv4"))
+    format!(
+        "{}:{PORT}",
+        machine.underlay4().expect("public machines have IPv4")
+    )
 }
 
 fn dht_node(machine: &Machine, entries: &[String]) -> Process {
@@ -118,5 +128,11 @@ fn known(line: &str) -> Option<usize> {
 
 fn said(process: &Process, enough: impl Fn(&str) -> bool) {
     let found = process.wait_stdout(PATIENCE, |text| enough(text).then_some(()));
-    assert!(found.is_some(), "{} did not start: {}{}", process.what(), process.stdout(), process.stderr());
+    assert!(
+        found.is_some(),
+        "{} did not start: {}{}",
+        process.what(),
+        process.stdout(),
+        process.stderr()
+    );
 }

@@ -14,18 +14,33 @@ pub fn cpu_seconds(pid: u32) -> f64 {
 pub fn stat_ticks(stat: &str, fields: usize) -> f64 {
     // The second field is the name in parentheses, which may contain spaces. utime is field 14.
     let after_name = stat.rsplit(')').next().unwrap_or_default();
-    after_name.split_whitespace().skip(11).take(fields).filter_map(|n| n.parse::<f64>().ok()).sum()
+    after_name
+        .split_whitespace()
+        .skip(11)
+        .take(fields)
+        .filter_map(|n| n.parse::<f64>().ok())
+        .sum()
 }
 
 /// User and system time of all current threads of a process, in seconds. It comes from the scheduler and is exact,
 /// whereas [`cpu_seconds`] counts clock ticks. 0 if the process has ended.
 #[must_use]
 pub fn cpu_seconds_exact(pid: u32) -> f64 {
-    let Ok(threads) = read_dir(format!("/proc/{pid}/task")) else { return 0.0 };
-    let ran_ns = |path: std::path::PathBuf| -> Option<f64> {
-        read_to_string(path.join("schedstat")).ok()?.split_whitespace().next()?.parse().ok()
+    let Ok(threads) = read_dir(format!("/proc/{pid}/task")) else {
+        return 0.0;
     };
-    threads.filter_map(|thread| ran_ns(thread.ok()?.path())).sum::<f64>() / 1e9
+    let ran_ns = |path: std::path::PathBuf| -> Option<f64> {
+        read_to_string(path.join("schedstat"))
+            .ok()?
+            .split_whitespace()
+            .next()?
+            .parse()
+            .ok()
+    };
+    threads
+        .filter_map(|thread| ran_ns(thread.ok()?.path()))
+        .sum::<f64>()
+        / 1e9
 }
 
 /// Resident memory of a process in KiB; 0 if it has ended.
@@ -49,7 +64,8 @@ pub fn peak_rss_kib(pid: u32) -> u64 {
 fn status_kib(pid: u32, field: &str) -> u64 {
     let status = read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(field));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    line.and_then(|line| line.split_whitespace().next()?.parse().ok())
+        .unwrap_or(0)
 }
 
 /// The median. For an even number of values, the mean of the two middle values.
@@ -62,7 +78,11 @@ pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let middle = sorted.len() / 2;
-    if sorted.len() % 2 == 1 { sorted[middle] } else { f64::midpoint(sorted[middle - 1], sorted[middle]) }
+    if sorted.len() % 2 == 1 {
+        sorted[middle]
+    } else {
+        f64::midpoint(sorted[middle - 1], sorted[middle])
+    }
 }
 
 /// The smallest value that is not exceeded by a `share` of the values, from 0 to 1. There is no interpolation.
@@ -85,7 +105,10 @@ mod tests {
     #[test]
     fn a_quantile_is_the_nearest_rank() {
         let values: Vec<f64> = (1..=20).rev().map(f64::from).collect();
-        assert_eq!([0.0, 0.5, 0.95, 1.0].map(|share| quantile(&values, share)), [1.0, 10.0, 19.0, 20.0]);
+        assert_eq!(
+            [0.0, 0.5, 0.95, 1.0].map(|share| quantile(&values, share)),
+            [1.0, 10.0, 19.0, 20.0]
+        );
         assert_eq!(quantile(&[7.0], 0.95), 7.0);
     }
 

@@ -128,7 +128,10 @@ impl NatKind {
 /// The elements of a map from 0, 1, 2 and so on to ports. NAT cannot take the result of `numgen` or `jhash` directly:
 /// nft 1.0 passes it in the wrong byte order, and nft 1.1 refuses it.
 fn port_map(ports: impl Iterator<Item = u32>) -> String {
-    let elements: Vec<String> = ports.enumerate().map(|(key, port)| format!("{key} : {port}")).collect();
+    let elements: Vec<String> = ports
+        .enumerate()
+        .map(|(key, port)| format!("{key} : {port}"))
+        .collect();
     elements.join(", ")
 }
 

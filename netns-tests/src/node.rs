@@ -47,8 +47,12 @@ impl Up {
     fn read(json: Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let addresses = json["node"]["addresses"].as_array()?.clone();
-        let mut addresses = addresses.iter().filter_map(|address| address.as_str()?.parse::<IpAddr>().ok());
-        let (IpAddr::V4(v4), IpAddr::V6(v6)) = (addresses.next()?, addresses.next()?) else { return None };
+        let mut addresses = addresses
+            .iter()
+            .filter_map(|address| address.as_str()?.parse::<IpAddr>().ok());
+        let (IpAddr::V4(v4), IpAddr::V6(v6)) = (addresses.next()?, addresses.next()?) else {
+            return None;
+        };
         Some(Self {
             v4,
             v6,
@@ -56,7 +60,12 @@ impl Up {
             name: text(&json["node"]["name"])?,
             network: text(&json["network"]["id"])?,
             interface: text(&json["interface"]["name"])?,
-            port: json["listen"][0].as_str()?.rsplit(':').next()?.parse().ok()?,
+            port: json["listen"][0]
+                .as_str()?
+                .rsplit(':')
+                .next()?
+                .parse()
+                .ok()?,
             invite: text(&json["invite"]),
             json,
         })
@@ -102,7 +111,9 @@ impl Internet {
                 continue;
             }
             let joined = machine.join(&machines[0].invite(&[]));
-            machines[..i].iter().for_each(|earlier| earlier.await_ping(joined.v4.into(), DEADLINE));
+            machines[..i]
+                .iter()
+                .for_each(|earlier| earlier.await_ping(joined.v4.into(), DEADLINE));
         }
         machines
     }
@@ -121,8 +132,14 @@ impl Machine {
     /// # Panics
     /// If the file cannot be written.
     pub fn configure(&self, toml: &str) {
-        let dns = if toml.contains("[dns]") { "" } else { "\n[dns]\n" };
-        self.configure_resolver(&format!("{toml}{dns}").replace("[dns]\n", "[dns]\nhost = 'off'\n"));
+        let dns = if toml.contains("[dns]") {
+            ""
+        } else {
+            "\n[dns]\n"
+        };
+        self.configure_resolver(
+            &format!("{toml}{dns}").replace("[dns]\n", "[dns]\nhost = 'off'\n"),
+        );
     }
 
     /// Like [`Machine::configure`], but for daemons that have their own `/etc` and `/run`, so they may change the
@@ -165,7 +182,10 @@ impl Machine {
     /// Starts `hopmesh` with `args` for an additional network.
     #[must_use]
     pub fn launch_in(&self, network: &str, args: &[&str]) -> Process {
-        self.launch_at(&self.folder.join(network), &[&["--network", network], args].concat())
+        self.launch_at(
+            &self.folder.join(network),
+            &[&["--network", network], args].concat(),
+        )
     }
 
     /// Runs `up` or `join` for an additional network. The daemon runs until the process is dropped.
@@ -182,7 +202,11 @@ impl Machine {
         if self.config.borrow().is_none() {
             self.configure("");
         }
-        let mut words = self.command.borrow().clone().unwrap_or_else(|| vec![hopmesh().into()]);
+        let mut words = self
+            .command
+            .borrow()
+            .clone()
+            .unwrap_or_else(|| vec![hopmesh().into()]);
         words.extend(["--state-dir".into(), state_dir]);
         if let Some(path) = &*self.config.borrow() {
             words.extend(["--config".into(), path.into()]);
@@ -195,11 +219,18 @@ impl Machine {
     /// The drop counters of the daemon, for the output of a failed test; empty if the daemon does not answer.
     pub(crate) fn drops(&self) -> String {
         // The daemon may hang, which must not hide the original failure.
-        let told = self.launch(&["timeout", "2"], &["metrics"], None).done(DEADLINE).stdout;
+        let told = self
+            .launch(&["timeout", "2"], &["metrics"], None)
+            .done(DEADLINE)
+            .stdout;
         let metrics: Value = serde_json::from_str(&told).unwrap_or_default();
         let lines = metrics["text"].as_str().unwrap_or_default().lines();
-        let dropped = |line: &&str| line.starts_with("hopmesh_drops_total") && !line.ends_with(" 0");
-        lines.filter(dropped).map(|line| format!("{line}\n")).collect()
+        let dropped =
+            |line: &&str| line.starts_with("hopmesh_drops_total") && !line.ends_with(" 0");
+        lines
+            .filter(dropped)
+            .map(|line| format!("{line}\n"))
+            .collect()
     }
 
     /// Runs a `hopmesh` command with `--json` and waits for its end.
@@ -230,15 +261,22 @@ impl Machine {
     /// If the status has no such list.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        serde_json::from_value(self.status()["problems"].take()).expect("the field must be a list of texts")
+        serde_json::from_value(self.status()["problems"].take())
+            .expect("the field must be a list of texts")
     }
 
     /// Waits until `status` reports a problem that contains `words`, and returns that problem.
     pub fn await_problem(&self, words: &str) -> String {
         // Some problems appear only after an attempt to connect has timed out.
-        wait_until(&format!("{} reports {words:?}", self.name()), 2 * DEADLINE, || {
-            self.problems().into_iter().find(|problem| problem.contains(words))
-        })
+        wait_until(
+            &format!("{} reports {words:?}", self.name()),
+            2 * DEADLINE,
+            || {
+                self.problems()
+                    .into_iter()
+                    .find(|problem| problem.contains(words))
+            },
+        )
     }
 
     /// The output of `peers --all --json`, which includes revoked nodes.
@@ -259,7 +297,10 @@ impl Machine {
     #[must_use]
     pub fn invite(&self, args: &[&str]) -> String {
         let answer = self.json(&[&["invite"], args].concat());
-        answer["invite"].as_str().expect("`invite --json` has `invite`").to_owned()
+        answer["invite"]
+            .as_str()
+            .expect("`invite --json` has `invite`")
+            .to_owned()
     }
 
     /// Runs `join` with the machine's name, and waits until the node is up.
@@ -296,7 +337,11 @@ impl Machine {
     /// If no daemon was started.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.daemon.borrow().as_ref().expect("a daemon was started here").pid()
+        self.daemon
+            .borrow()
+            .as_ref()
+            .expect("a daemon was started here")
+            .pid()
     }
 
     /// Whether the daemon is running.
@@ -310,10 +355,19 @@ impl Machine {
     /// # Panics
     /// If it does not.
     pub fn stop(&self) -> Done {
-        let mut daemon = self.daemon.borrow_mut().take().expect("a daemon was started here");
+        let mut daemon = self
+            .daemon
+            .borrow_mut()
+            .take()
+            .expect("a daemon was started here");
         daemon.signal(Signal::TERM);
         let done = self.record(daemon.done(DEADLINE));
-        assert_eq!(done.code, Some(0), "{} did not stop cleanly: {done:?}", self.name);
+        assert_eq!(
+            done.code,
+            Some(0),
+            "{} did not stop cleanly: {done:?}",
+            self.name
+        );
         done
     }
 
@@ -322,7 +376,11 @@ impl Machine {
     /// # Panics
     /// If it does not.
     pub fn ended(&self, patience: Duration) -> Done {
-        let daemon = self.daemon.borrow_mut().take().expect("a daemon was started here");
+        let daemon = self
+            .daemon
+            .borrow_mut()
+            .take()
+            .expect("a daemon was started here");
         self.record(daemon.done(patience))
     }
 
@@ -343,7 +401,11 @@ impl Machine {
     /// # Panics
     /// If no daemon was started.
     pub fn signal(&self, signal: Signal) {
-        self.daemon.borrow_mut().as_mut().expect("a daemon was started here").signal(signal);
+        self.daemon
+            .borrow_mut()
+            .as_mut()
+            .expect("a daemon was started here")
+            .signal(signal);
     }
 
     /// Kills the daemon with SIGKILL.
@@ -359,7 +421,12 @@ impl Machine {
     }
 
     fn record(&self, done: Done) -> Done {
-        let Done { what, code, stdout, stderr } = &done;
+        let Done {
+            what,
+            code,
+            stdout,
+            stderr,
+        } = &done;
         *self.logs.borrow_mut() += &format!("-- {what}: {code:?}\n{stdout}{stderr}");
         done
     }
@@ -382,5 +449,10 @@ pub fn peer<'a>(status: &'a Value, name: &str) -> &'a Value {
 /// If the status has no `drops`.
 #[must_use]
 pub fn drops(status: &Value) -> u64 {
-    status["drops"].as_object().expect("a status has drops").values().filter_map(Value::as_u64).sum()
+    status["drops"]
+        .as_object()
+        .expect("a status has drops")
+        .values()
+        .filter_map(Value::as_u64)
+        .sum()
 }

@@ -70,7 +70,11 @@ impl Outside {
     /// Opens sockets on two public machines.
     #[must_use]
     pub fn new(one: &Machine, other: &Machine) -> Self {
-        Self { near: one.udp(), beside: one.udp(), far: other.udp() }
+        Self {
+            near: one.udp(),
+            beside: one.udp(),
+            far: other.udp(),
+        }
     }
 
     /// Measures the NAT in front of a machine.
@@ -83,13 +87,24 @@ impl Outside {
         let (mapping, address) = self.mapping(&one);
         let filtering = self.filtering(&other);
         let ports = self.ports(machine, mapping);
-        Observed { mapping, filtering, ports, address }
+        Observed {
+            mapping,
+            filtering,
+            ports,
+            address,
+        }
     }
 
     fn mapping(&self, inside: &UdpSocket) -> (Dependence, Ipv4Addr) {
-        let [near, beside, far] = [&self.near, &self.beside, &self.far].map(|to| mapping(inside, to));
-        assert!(near.ip() == beside.ip() && near.ip() == far.ip(), "{near} {beside} {far}");
-        let SocketAddr::V4(v4) = near else { panic!("{near} is not IPv4") };
+        let [near, beside, far] =
+            [&self.near, &self.beside, &self.far].map(|to| mapping(inside, to));
+        assert!(
+            near.ip() == beside.ip() && near.ip() == far.ip(),
+            "{near} {beside} {far}"
+        );
+        let SocketAddr::V4(v4) = near else {
+            panic!("{near} is not IPv4")
+        };
         let dependence = match (near == beside, near == far) {
             (true, true) => Dependence::Endpoint,
             (true, false) => Dependence::Address,
@@ -100,7 +115,10 @@ impl Outside {
 
     fn filtering(&self, inside: &UdpSocket) -> Dependence {
         let mapped = mapping(inside, &self.near);
-        let strangers = [(&self.far, Dependence::Endpoint), (&self.beside, Dependence::Address)];
+        let strangers = [
+            (&self.far, Dependence::Endpoint),
+            (&self.beside, Dependence::Address),
+        ];
         for (stranger, dependence) in strangers {
             if gets_in(stranger, &self.near, mapped, inside) {
                 return dependence;
@@ -110,14 +128,26 @@ impl Outside {
     }
 
     fn ports(&self, machine: &Machine, mapping_is: Dependence) -> Ports {
-        let sockets: Vec<UdpSocket> = (2..2 + SOCKETS).map(|n| machine.udp_on(FIRST_PORT + n)).collect();
-        let seen: Vec<u16> = sockets.iter().map(|socket| mapping(socket, &self.near).port()).collect();
-        let own =
-            sockets.iter().map(|socket| socket.local_addr().expect("the socket has a local address").port());
+        let sockets: Vec<UdpSocket> = (2..2 + SOCKETS)
+            .map(|n| machine.udp_on(FIRST_PORT + n))
+            .collect();
+        let seen: Vec<u16> = sockets
+            .iter()
+            .map(|socket| mapping(socket, &self.near).port())
+            .collect();
+        let own = sockets.iter().map(|socket| {
+            socket
+                .local_addr()
+                .expect("the socket has a local address")
+                .port()
+        });
         if own.eq(seen.iter().copied()) {
             return Ports::Preserved;
         }
-        if seen.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])) {
+        if seen
+            .windows(2)
+            .all(|pair| pair[0].checked_add(1) == Some(pair[1]))
+        {
             return Ports::Sequential;
         }
         let low = seen.iter().min().expect("at least one port was observed");
@@ -147,10 +177,14 @@ impl Machine {
     /// If the port is in use.
     #[must_use]
     pub fn udp_on(&self, port: u16) -> UdpSocket {
-        let address = self.underlay4().expect("the machine must have an IPv4 address");
-        let socket =
-            self.enter(|| UdpSocket::bind((address, port)).expect("binding a free port must succeed"));
-        socket.set_read_timeout(Some(ARRIVAL_TIMEOUT)).expect("the timeout is not zero");
+        let address = self
+            .underlay4()
+            .expect("the machine must have an IPv4 address");
+        let socket = self
+            .enter(|| UdpSocket::bind((address, port)).expect("binding a free port must succeed"));
+        socket
+            .set_read_timeout(Some(ARRIVAL_TIMEOUT))
+            .expect("the timeout is not zero");
         socket
     }
 }
@@ -161,9 +195,17 @@ impl Machine {
 /// If the datagram does not arrive.
 #[must_use]
 pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
-    let mark = inside.local_addr().expect("the socket has a local address").to_string();
+    let mark = inside
+        .local_addr()
+        .expect("the socket has a local address")
+        .to_string();
     inside
-        .send_to(mark.as_bytes(), outside.local_addr().expect("the socket has a local address"))
+        .send_to(
+            mark.as_bytes(),
+            outside
+                .local_addr()
+                .expect("the socket has a local address"),
+        )
         .expect("the destination must be routable");
     let mut buffer = [0; 64];
     loop {
@@ -181,9 +223,18 @@ pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
 /// # Panics
 /// If the datagram from `known` does not arrive.
 #[must_use]
-pub fn gets_in(stranger: &UdpSocket, known: &UdpSocket, mapped: SocketAddr, inside: &UdpSocket) -> bool {
-    stranger.send_to(b"stranger", mapped).expect("the destination must be routable");
-    known.send_to(b"known", mapped).expect("the destination must be routable");
+pub fn gets_in(
+    stranger: &UdpSocket,
+    known: &UdpSocket,
+    mapped: SocketAddr,
+    inside: &UdpSocket,
+) -> bool {
+    stranger
+        .send_to(b"stranger", mapped)
+        .expect("the destination must be routable");
+    known
+        .send_to(b"known", mapped)
+        .expect("the destination must be routable");
     let heard = heard_until(inside, b"known");
     heard.iter().any(|datagram| datagram == b"stranger")
 }
@@ -205,11 +256,15 @@ pub fn heard_until(socket: &UdpSocket, last: &[u8]) -> Vec<Vec<u8>> {
         }
         heard.push(buffer[..size].to_vec());
     }
-    socket.set_read_timeout(Some(REORDER_WAIT)).expect("the timeout is not zero");
+    socket
+        .set_read_timeout(Some(REORDER_WAIT))
+        .expect("the timeout is not zero");
     while let Some(datagram) = hears(socket) {
         heard.push(datagram);
     }
-    socket.set_read_timeout(Some(ARRIVAL_TIMEOUT)).expect("the timeout is not zero");
+    socket
+        .set_read_timeout(Some(ARRIVAL_TIMEOUT))
+        .expect("the timeout is not zero");
     heard
 }
 
@@ -225,7 +280,9 @@ pub fn hears(socket: &UdpSocket) -> Option<Vec<u8>> {
             Ok(size) => return Some(buffer[..size].to_vec()),
             // A debugger or a suspended process causes this, not the socket.
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => return None,
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                return None;
+            }
             Err(error) => panic!("a socket failed: {error}"),
         }
     }

@@ -28,10 +28,18 @@ impl Lab {
     #[must_use]
     pub fn office(&self, name: &str, net: [u8; 3]) -> Office {
         let namespace = Arc::new(Namespace::new(self.ground(), name));
-        let v4 = Subnet4 { router: Ipv4Addr::new(net[0], net[1], net[2], 1), bits: 24 };
+        let v4 = Subnet4 {
+            router: Ipv4Addr::new(net[0], net[1], net[2], 1),
+            bits: 24,
+        };
         let v6 = Ipv6Addr::new(0xfd09, 0, 0, net[2].into(), 0, 0, 0, 1);
-        let v6 = Subnet6 { router: v6, bits: 64 };
-        Office { segment: Arc::new(Segment::new(&namespace, "br0", v4, Some(v6))) }
+        let v6 = Subnet6 {
+            router: v6,
+            bits: 64,
+        };
+        Office {
+            segment: Arc::new(Segment::new(&namespace, "br0", v4, Some(v6))),
+        }
     }
 }
 
@@ -39,7 +47,13 @@ impl Office {
     /// Adds a machine to the office, with the gateway as its default route.
     #[must_use]
     pub fn machine(&self, name: &str) -> Machine {
-        Machine::new(name, &self.segment, self.segment.new_host(), Underlay::Dual, None)
+        Machine::new(
+            name,
+            &self.segment,
+            self.segment.new_host(),
+            Underlay::Dual,
+            None,
+        )
     }
 
     /// Connects a machine of the lab to the office through `eth1`, and returns its addresses there.
@@ -47,7 +61,9 @@ impl Office {
     /// # Panics
     /// If the office has no IPv6.
     pub fn plug(&self, machine: &Machine) -> (Ipv4Addr, Ipv6Addr) {
-        let Segment { v4, v6, namespace, .. } = &*self.segment;
+        let Segment {
+            v4, v6, namespace, ..
+        } = &*self.segment;
         let port = namespace.new_port();
         let number = self.segment.new_host();
         let v6 = v6.expect("every office has IPv6");
@@ -82,9 +98,15 @@ impl Machine {
             &["nft", "list", "ruleset"],
         ];
         let said = commands.map(|command| self.run(command).ok()).concat();
-        let kept = said.lines().filter(|line| !VOLATILE_LINES.iter().any(|word| line.contains(word)));
+        let kept = said
+            .lines()
+            .filter(|line| !VOLATILE_LINES.iter().any(|word| line.contains(word)));
         let switches = "grep -rs . /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv4/conf /proc/sys/net/ipv6/conf \
             | grep -v stable_secret | sort";
-        format!("{}\n{}", kept.collect::<Vec<_>>().join("\n"), self.run(&["sh", "-c", switches]).ok())
+        format!(
+            "{}\n{}",
+            kept.collect::<Vec<_>>().join("\n"),
+            self.run(&["sh", "-c", switches]).ok()
+        )
     }
 }

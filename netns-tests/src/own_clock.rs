@@ -38,8 +38,12 @@ impl OwnClock {
     /// If the package `faketime` is not installed.
     #[must_use]
     pub fn wrap(&self) -> [String; 7] {
-        let found = fs::read_dir("/usr/lib").expect("every machine has one").filter_map(Result::ok);
-        let library = found.map(|entry| entry.path().join(LIBRARY)).find(|path| path.is_file());
+        let found = fs::read_dir("/usr/lib")
+            .expect("every machine has one")
+            .filter_map(Result::ok);
+        let library = found
+            .map(|entry| entry.path().join(LIBRARY))
+            .find(|path| path.is_file());
         let library = library.expect("install `faketime`, as `cargo xtask test netns` does");
         [
             "env".to_owned(),

@@ -24,7 +24,8 @@ impl OwnDht {
         let mut entry: Option<SocketAddrV4> = None;
         for name in ["dht1", "dht2", "dht3"] {
             let machine = internet.public(name);
-            let listen = SocketAddrV4::new(machine.underlay4().expect("all of them have IPv4"), PORT);
+            let listen =
+                SocketAddrV4::new(machine.underlay4().expect("all of them have IPv4"), PORT);
             let listens = listen.to_string();
             let mut words = vec!["dht-node", "--listen", &listens];
             let first = entry.map(|entry| entry.to_string());
@@ -37,7 +38,10 @@ impl OwnDht {
             entry.get_or_insert(listen);
             nodes.push((machine, process));
         }
-        Self { nodes, entry: entry.expect("at least one DHT node was started") }
+        Self {
+            nodes,
+            entry: entry.expect("at least one DHT node was started"),
+        }
     }
 
     /// A configuration that uses this DHT, and no other way of discovery.

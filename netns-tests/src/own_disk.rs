@@ -10,7 +10,8 @@ const SIZE: &str = "1m";
 /// Mounts the disk at `$0` and an empty `/run`, and keeps running.
 const SCRIPT: &str = r#"mkdir -p "$0" && mount -t tmpfs -o "size=$1,mode=700,nr_inodes=64" none "$0" && mount -t tmpfs none /run && echo mounted && exec sleep infinity"#;
 /// Writes to `$0` until the disk is full.
-const FILL: &str = r#"dd if=/dev/zero of="$0/filler" bs=4k status=none 2>&1 | grep -q 'No space left'"#;
+const FILL: &str =
+    r#"dd if=/dev/zero of="$0/filler" bs=4k status=none 2>&1 | grep -q 'No space left'"#;
 /// Timeout for commands.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -28,10 +29,23 @@ impl OwnDisk {
     #[must_use]
     pub fn new(machine: &Machine) -> Self {
         let path = machine.state_dir().display().to_string();
-        let keeper =
-            machine.start(&["unshare", "--mount", "--propagation=private", "sh", "-c", SCRIPT, &path, SIZE]);
-        let is_mounted = keeper.wait_stdout(PATIENCE, |text| text.contains("mounted").then_some(()));
-        assert!(is_mounted.is_some(), "cannot mount the disk: {}", keeper.stderr());
+        let keeper = machine.start(&[
+            "unshare",
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-c",
+            SCRIPT,
+            &path,
+            SIZE,
+        ]);
+        let is_mounted =
+            keeper.wait_stdout(PATIENCE, |text| text.contains("mounted").then_some(()));
+        assert!(
+            is_mounted.is_some(),
+            "cannot mount the disk: {}",
+            keeper.stderr()
+        );
         Self { keeper, path }
     }
 
@@ -49,14 +63,20 @@ impl OwnDisk {
 
     /// Frees the space that [`OwnDisk::fill`] has used.
     pub fn make_room(&self, machine: &Machine) {
-        let _ = self.run(machine, &["rm", &format!("{}/filler", self.path)]).ok();
+        let _ = self
+            .run(machine, &["rm", &format!("{}/filler", self.path)])
+            .ok();
     }
 
     /// Makes the disk read-only, as the kernel does after an I/O error.
     pub fn lock(&self, machine: &Machine) {
         // Use a bind mount, because files on the original mount are open for writing.
-        let _ = self.run(machine, &["mount", "--bind", &self.path, &self.path]).ok();
-        let _ = self.run(machine, &["mount", "-o", "remount,bind,ro", &self.path]).ok();
+        let _ = self
+            .run(machine, &["mount", "--bind", &self.path, &self.path])
+            .ok();
+        let _ = self
+            .run(machine, &["mount", "-o", "remount,bind,ro", &self.path])
+            .ok();
     }
 
     /// Makes the disk writable again.
@@ -68,6 +88,8 @@ impl OwnDisk {
     #[must_use]
     pub fn run(&self, machine: &Machine, words: &[&str]) -> Done {
         let wrap = self.wrap();
-        machine.start(&[&wrap.each_ref().map(String::as_str)[..], words].concat()).done(PATIENCE)
+        machine
+            .start(&[&wrap.each_ref().map(String::as_str)[..], words].concat())
+            .done(PATIENCE)
     }
 }

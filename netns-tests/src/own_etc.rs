@@ -21,7 +21,8 @@ impl OwnEtc {
     pub fn new(machine: &Machine, resolv_conf: &str) -> Self {
         let folder = machine.folder().join("etc");
         fs::create_dir(&folder).expect("the test's folder must be writable");
-        fs::write(folder.join("resolv.conf"), resolv_conf).expect("the test's folder must be writable");
+        fs::write(folder.join("resolv.conf"), resolv_conf)
+            .expect("the test's folder must be writable");
         for file in ["nsswitch.conf", "passwd"] {
             fs::copy(format!("/etc/{file}"), folder.join(file)).expect("every Debian has one");
         }
@@ -36,7 +37,15 @@ impl OwnEtc {
     #[must_use]
     pub fn wrap(&self) -> [&str; 7] {
         let folder = self.0.to_str().expect("the path must be UTF-8");
-        ["unshare", "--mount", "--propagation=private", "sh", "-c", SCRIPT, folder]
+        [
+            "unshare",
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-c",
+            SCRIPT,
+            folder,
+        ]
     }
 
     /// The current content of resolv.conf.

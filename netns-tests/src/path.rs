@@ -40,7 +40,10 @@ impl PathKind {
 pub fn path_kind(machine: &Machine, peer: &str) -> PathKind {
     let told = machine.json(&["peers"]);
     let peers = told["peers"].as_array().expect("`peers --json` has peers");
-    peers.iter().find(|one| one["name"] == peer).map_or(PathKind::None, |one| read(&one["path"]))
+    peers
+        .iter()
+        .find(|one| one["name"] == peer)
+        .map_or(PathKind::None, |one| read(&one["path"]))
 }
 
 /// Waits until `fits` accepts the path from the node on `machine` to `peer`, and returns the path.
@@ -70,10 +73,18 @@ fn read(path: &Value) -> PathKind {
     }
     let kind = match path["kind"].as_str() {
         Some("none") => Some(PathKind::None),
-        Some("direct") => path["remote"].as_str().and_then(|text| text.parse().ok()).map(PathKind::Direct),
-        Some("via") => path["hops"]
-            .as_array()
-            .map(|hops| PathKind::Via(hops.iter().filter_map(Value::as_str).map(str::to_owned).collect())),
+        Some("direct") => path["remote"]
+            .as_str()
+            .and_then(|text| text.parse().ok())
+            .map(PathKind::Direct),
+        Some("via") => path["hops"].as_array().map(|hops| {
+            PathKind::Via(
+                hops.iter()
+                    .filter_map(Value::as_str)
+                    .map(str::to_owned)
+                    .collect(),
+            )
+        }),
         _ => None,
     };
     kind.unwrap_or_else(|| panic!("invalid path: {path}"))
@@ -86,10 +97,16 @@ mod tests {
     #[test]
     fn parses_the_paths_that_nodes_report() {
         let direct = serde_json::json!({"kind": "direct", "remote": "192.0.2.1:5", "rtt_ms": 1.5});
-        assert_eq!(read(&direct), PathKind::Direct("192.0.2.1:5".parse().unwrap()));
+        assert_eq!(
+            read(&direct),
+            PathKind::Direct("192.0.2.1:5".parse().unwrap())
+        );
         let via = serde_json::json!({"kind": "via", "hops": ["b", "c"]});
         assert_eq!(read(&via), PathKind::Via(vec!["b".into(), "c".into()]));
-        assert_eq!(read(&serde_json::json!({"kind": "none", "rtt_ms": null})), PathKind::None);
+        assert_eq!(
+            read(&serde_json::json!({"kind": "none", "rtt_ms": null})),
+            PathKind::None
+        );
         assert_eq!(read(&serde_json::Value::Null), PathKind::None);
     }
 }

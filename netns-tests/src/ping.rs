@@ -36,11 +36,24 @@ impl Ping {
     /// If there is no summary.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let summary = text.lines().find(|line| line.contains("packets transmitted"));
+        let summary = text
+            .lines()
+            .find(|line| line.contains("packets transmitted"));
         let summary = summary.unwrap_or_else(|| panic!("ping printed no summary:\n{text}"));
-        let number = |part: &str| part.split_whitespace().next().and_then(|word| word.parse().ok());
+        let number = |part: &str| {
+            part.split_whitespace()
+                .next()
+                .and_then(|word| word.parse().ok())
+        };
         let mut numbers = summary.split(',').filter_map(number);
-        let rtt = |line: &str| line.split("time=").nth(1)?.split_whitespace().next()?.parse().ok();
+        let rtt = |line: &str| {
+            line.split("time=")
+                .nth(1)?
+                .split_whitespace()
+                .next()?
+                .parse()
+                .ok()
+        };
         Self {
             sent: numbers.next().unwrap_or(0),
             received: numbers.next().unwrap_or(0),
@@ -53,11 +66,20 @@ impl Ping {
     /// Requests without a reply, up to the last answered one. Valid for up to 65,536 requests.
     #[must_use]
     pub fn lost(&self) -> Vec<u32> {
-        let number = |line: &str| line.split("icmp_seq=").nth(1)?.split_whitespace().next()?.parse().ok();
+        let number = |line: &str| {
+            line.split("icmp_seq=")
+                .nth(1)?
+                .split_whitespace()
+                .next()?
+                .parse()
+                .ok()
+        };
         let replies = self.text.lines().filter(|line| line.contains("bytes from"));
         let answered: BTreeSet<u32> = replies.filter_map(number).collect();
         let last = answered.last().copied().unwrap_or(0);
-        (1..=last).filter(|number| !answered.contains(number)).collect()
+        (1..=last)
+            .filter(|number| !answered.contains(number))
+            .collect()
     }
 
     /// Returns how many seconds after `moment_s` (in seconds since 1970) the first request that was sent after that
@@ -65,13 +87,19 @@ impl Ping {
     #[must_use]
     pub fn answered_after_s(&self, moment_s: f64) -> Option<f64> {
         let replies = self.at_s.iter().zip(&self.rtt_ms);
-        replies.filter(|(at, rtt)| *at - *rtt / 1000.0 >= moment_s).map(|(at, _)| at - moment_s).next()
+        replies
+            .filter(|(at, rtt)| *at - *rtt / 1000.0 >= moment_s)
+            .map(|(at, _)| at - moment_s)
+            .next()
     }
 
     /// The longest time between two replies, in seconds.
     #[must_use]
     pub fn longest_gap_s(&self) -> f64 {
-        self.at_s.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max)
+        self.at_s
+            .windows(2)
+            .map(|pair| pair[1] - pair[0])
+            .fold(0.0, f64::max)
     }
 }
 
@@ -90,7 +118,9 @@ pub fn ping(from: &Machine, to: IpAddr, count: u32) -> Ping {
     // lost.
     let deadline = (count.div_ceil(10) + 2).to_string();
     let count = count.to_string();
-    let done = from.run(&["ping", "-n", "-i", "0.1", "-w", &deadline, "-c", &count, &to]);
+    let done = from.run(&[
+        "ping", "-n", "-i", "0.1", "-w", &deadline, "-c", &count, &to,
+    ]);
     Ping::parse(&done.stdout)
 }
 
@@ -103,7 +133,12 @@ impl Machine {
         self.await_ping(to, FIRST_ANSWER);
         let result = ping(self, to, 2);
         let has_all = result.received >= 2 && result.lost().is_empty();
-        assert!(has_all, "pings from {} to {to} were lost:\n{}", self.name(), result.text);
+        assert!(
+            has_all,
+            "pings from {} to {to} were lost:\n{}",
+            self.name(),
+            result.text
+        );
     }
 
     /// Waits until a ping to `to` is answered.
@@ -114,7 +149,11 @@ impl Machine {
         let text = to.to_string();
         let what = format!("{} can ping {to}", self.name());
         wait_until(&what, patience, || {
-            (self.run(&["ping", "-n", "-c", "1", "-W", "0.3", &text]).code == Some(0)).then_some(())
+            (self
+                .run(&["ping", "-n", "-c", "1", "-W", "0.3", &text])
+                .code
+                == Some(0))
+            .then_some(())
         });
     }
 
@@ -122,7 +161,16 @@ impl Machine {
     #[must_use]
     pub fn ping_on(&self, to: IpAddr, interval_ms: u32) -> Process {
         let interval = format!("{:.3}", f64::from(interval_ms) / 1000.0);
-        self.start(&["ping", "-n", "-D", "-i", &interval, "-W", "2", &to.to_string()])
+        self.start(&[
+            "ping",
+            "-n",
+            "-D",
+            "-i",
+            &interval,
+            "-W",
+            "2",
+            &to.to_string(),
+        ])
     }
 }
 
@@ -142,14 +190,20 @@ pub fn resumed_after_s(from: &Machine, to: IpAddr, happens: impl FnOnce()) -> f6
     let running = from.ping_on(to, 20);
     let answered = |enough: &dyn Fn(&str) -> bool| {
         let found = running.wait_stdout(RESUMES, |text| enough(text).then_some(()));
-        assert!(found.is_some(), "{} got no answer from {to}: {}", from.name(), running.stdout());
+        assert!(
+            found.is_some(),
+            "{} got no answer from {to}: {}",
+            from.name(),
+            running.stdout()
+        );
     };
     answered(&|text| text.matches("bytes from").count() >= 50);
     happens();
     let back_s = now_s();
     answered(&|text| replies(text).answered_after_s(back_s).is_some());
     let ping = stop_ping(running);
-    ping.answered_after_s(back_s).expect("a ping must have been answered")
+    ping.answered_after_s(back_s)
+        .expect("a ping must have been answered")
 }
 
 /// Checks that pings are answered before and after `happens`, like [`resumed_after_s`].
@@ -199,6 +253,9 @@ mod tests {
                     [10.75] 64 bytes from 10.0.0.1: icmp_seq=2 ttl=64 time=250 ms\n\
                     2 packets transmitted, 2 received, 0% packet loss, time 1001ms\n";
         let late = Ping::parse(late);
-        assert_eq!((late.answered_after_s(10.25), late.answered_after_s(10.6)), (Some(0.5), None));
+        assert_eq!(
+            (late.answered_after_s(10.25), late.answered_after_s(10.6)),
+            (Some(0.5), None)
+        );
     }
 }

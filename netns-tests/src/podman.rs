@@ -54,22 +54,35 @@ impl<'a> Podman<'a> {
         command.env("CONTAINERS_CONF", folder.join("containers.conf"));
         command.env("CONTAINERS_STORAGE_CONF", folder.join("storage.conf"));
         // `ip netns exec` would hide the cgroups from podman.
-        let output = self.0.enter(|| command.output()).expect("the shell must start");
+        let output = self
+            .0
+            .enter(|| command.output())
+            .expect("the shell must start");
         let [stdout, stderr] =
             [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into());
-        Done { what: line.to_owned(), code: output.status.code(), stdout, stderr }
+        Done {
+            what: line.to_owned(),
+            code: output.status.code(),
+            stdout,
+            stderr,
+        }
     }
 }
 
 impl Drop for Podman<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let logs =
-                self.shell("podman ps --all; for id in $(podman ps --all --quiet); do podman logs $id; done");
+            let logs = self.shell(
+                "podman ps --all; for id in $(podman ps --all --quiet); do podman logs $id; done",
+            );
             eprintln!("{}{}", logs.stdout, logs.stderr);
         }
         // Removing fails if containers depend on each other, or restart meanwhile.
-        for command in ["stop --all", "pod rm --all --force", "rm --all --force --depend"] {
+        for command in [
+            "stop --all",
+            "pod rm --all --force",
+            "rm --all --force --depend",
+        ] {
             let _may_have_none = self.shell(&format!("podman {command} --time 0"));
         }
     }

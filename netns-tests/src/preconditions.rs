@@ -40,12 +40,21 @@ impl LabFolder {
         );
         sweep();
         raise_priority_if_urgent();
-        let next = || format!("hm{}x{}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
+        let next = || {
+            format!(
+                "hm{}x{}",
+                std::process::id(),
+                LABS.fetch_add(1, Ordering::Relaxed)
+            )
+        };
         // A killed process with the same ID may have left its folder behind.
         let is_free = |prefix: &String| !std::env::temp_dir().join(prefix).exists();
-        let prefix = std::iter::repeat_with(next).find(is_free).expect("the names do not end");
+        let prefix = std::iter::repeat_with(next)
+            .find(is_free)
+            .expect("the names do not end");
         let folder = std::env::temp_dir().join(&prefix);
-        fs::create_dir(&folder).unwrap_or_else(|error| panic!("cannot create {}: {error}", folder.display()));
+        fs::create_dir(&folder)
+            .unwrap_or_else(|error| panic!("cannot create {}: {error}", folder.display()));
         Arc::new(Self { prefix, folder })
     }
 }
@@ -68,7 +77,11 @@ impl Namespace {
     pub(crate) fn new(ground: &Arc<LabFolder>, name: &str) -> Self {
         let name = format!("{}{name}", ground.prefix);
         run(&["ip", "netns", "add", &name], None);
-        let namespace = Self { name, cables: AtomicU32::new(0), ground: Arc::clone(ground) };
+        let namespace = Self {
+            name,
+            cables: AtomicU32::new(0),
+            ground: Arc::clone(ground),
+        };
         namespace.ip("link set lo up");
         namespace
     }
@@ -88,12 +101,18 @@ impl Namespace {
 
     /// Runs several `ip` commands in this namespace.
     pub(crate) fn ip(&self, lines: &str) {
-        run(&["ip", "-n", &self.name, "-batch", "-"], Some(lines.as_bytes()));
+        run(
+            &["ip", "-n", &self.name, "-batch", "-"],
+            Some(lines.as_bytes()),
+        );
     }
 
     /// Runs a command in this namespace, which must succeed, and returns its output.
     pub(crate) fn run(&self, words: &[&str], input: Option<&[u8]>) -> String {
-        run(&[&["ip", "netns", "exec", &self.name], words].concat(), input)
+        run(
+            &[&["ip", "netns", "exec", &self.name], words].concat(),
+            input,
+        )
     }
 
     /// Loads nftables rules.
@@ -124,7 +143,8 @@ impl Namespace {
 
     /// Runs `work` in a thread that has entered this namespace.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let namespace = File::open(format!("/run/netns/{}", self.name)).expect("`new` created the namespace");
+        let namespace =
+            File::open(format!("/run/netns/{}", self.name)).expect("`new` created the namespace");
         std::thread::scope(|scope| {
             let inside = scope.spawn(move || {
                 use std::os::fd::AsFd;
@@ -132,7 +152,9 @@ impl Namespace {
                     .expect("root may enter a namespace of its own");
                 work()
             });
-            inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            inside
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 }
@@ -154,10 +176,17 @@ fn raise_priority_if_urgent() {
 
 /// Removes the namespaces of labs whose process was killed.
 fn sweep() {
-    let Ok(listed) = fs::read_dir("/run/netns") else { return };
+    let Ok(listed) = fs::read_dir("/run/netns") else {
+        return;
+    };
     for name in listed.filter_map(|entry| entry.ok()?.file_name().into_string().ok()) {
-        let owner = name.strip_prefix("hm").and_then(|rest| rest.split_once('x')).map(|(pid, _)| pid);
-        let Some(Ok(pid)) = owner.map(str::parse::<u32>) else { continue };
+        let owner = name
+            .strip_prefix("hm")
+            .and_then(|rest| rest.split_once('x'))
+            .map(|(pid, _)| pid);
+        let Some(Ok(pid)) = owner.map(str::parse::<u32>) else {
+            continue;
+        };
         if !Path::new(&format!("/proc/{pid}")).exists() {
             remove_namespace(&name);
         }
@@ -166,7 +195,9 @@ fn sweep() {
 
 fn remove_namespace(name: &str) {
     // Another process may have removed it already, and a panicking test must not panic again.
-    let _gone = std::process::Command::new("ip").args(["netns", "del", name]).output();
+    let _gone = std::process::Command::new("ip")
+        .args(["netns", "del", name])
+        .output();
 }
 
 fn run(words: &[&str], input: Option<&[u8]>) -> String {

@@ -43,7 +43,8 @@ impl CapturedOutput {
     }
 
     fn text(&self) -> String {
-        String::from_utf8_lossy(&self.0.said.lock().expect("no holder of this lock panics").0).into_owned()
+        String::from_utf8_lossy(&self.0.said.lock().expect("no holder of this lock panics").0)
+            .into_owned()
     }
 
     /// Waits until `look` finds something in the text. Returns `None` if the stream ends or time runs out.
@@ -58,7 +59,12 @@ impl CapturedOutput {
             if state.1 || left.is_zero() {
                 return None;
             }
-            state = self.0.more.wait_timeout(state, left).expect("no holder of this lock panics").0;
+            state = self
+                .0
+                .more
+                .wait_timeout(state, left)
+                .expect("no holder of this lock panics")
+                .0;
         }
     }
 }
@@ -83,7 +89,14 @@ impl Done {
     /// If the command failed.
     #[must_use]
     pub fn ok(self) -> String {
-        assert_eq!(self.code, Some(0), "{} failed\n{}\n{}", self.what, self.stdout, self.stderr);
+        assert_eq!(
+            self.code,
+            Some(0),
+            "{} failed\n{}\n{}",
+            self.what,
+            self.stdout,
+            self.stderr
+        );
         self.stdout
     }
 }
@@ -108,7 +121,11 @@ impl Process {
         let mut child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .args(words)
-            .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
+            .stdin(if input.is_some() {
+                Stdio::piped()
+            } else {
+                Stdio::null()
+            })
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
@@ -120,7 +137,12 @@ impl Process {
         }
         let stdout = CapturedOutput::listen(child.stdout.take().expect("asked for a pipe above"));
         let stderr = CapturedOutput::listen(child.stderr.take().expect("asked for a pipe above"));
-        Self { what, child, stdout, stderr }
+        Self {
+            what,
+            child,
+            stdout,
+            stderr,
+        }
     }
 
     /// The process ID of the program itself, because the wrapping commands replace themselves with exec.
@@ -148,12 +170,20 @@ impl Process {
     }
 
     /// Waits until `look` finds something in standard output. Returns `None` if the output ends or time runs out.
-    pub fn wait_stdout<T>(&self, patience: Duration, look: impl FnMut(&str) -> Option<T>) -> Option<T> {
+    pub fn wait_stdout<T>(
+        &self,
+        patience: Duration,
+        look: impl FnMut(&str) -> Option<T>,
+    ) -> Option<T> {
         self.stdout.wait(patience, look)
     }
 
     /// Waits until `look` finds something in standard error. Returns `None` if the output ends or time runs out.
-    pub fn wait_stderr<T>(&self, patience: Duration, look: impl FnMut(&str) -> Option<T>) -> Option<T> {
+    pub fn wait_stderr<T>(
+        &self,
+        patience: Duration,
+        look: impl FnMut(&str) -> Option<T>,
+    ) -> Option<T> {
         self.stderr.wait(patience, look)
     }
 
@@ -178,19 +208,33 @@ impl Process {
     pub fn done(mut self, patience: Duration) -> Done {
         let Some(status) = self.ended_within(patience) else {
             self.signal(Signal::KILL);
-            panic!("{} is still running after {patience:?}\n{}\n{}", self.what, self.stdout(), self.stderr());
+            panic!(
+                "{} is still running after {patience:?}\n{}\n{}",
+                self.what,
+                self.stdout(),
+                self.stderr()
+            );
         };
         // The pipes end with the process, unless it left children behind. Do not wait for those.
         let nothing = |_: &str| None::<()>;
         self.stdout.wait(REAP, nothing);
         self.stderr.wait(REAP, nothing);
-        Done { what: self.what.clone(), code: status.code(), stdout: self.stdout(), stderr: self.stderr() }
+        Done {
+            what: self.what.clone(),
+            code: status.code(),
+            stdout: self.stdout(),
+            stderr: self.stderr(),
+        }
     }
 
     fn ended_within(&mut self, patience: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + patience;
         loop {
-            if let Some(status) = self.child.try_wait().expect("an own child can be waited for") {
+            if let Some(status) = self
+                .child
+                .try_wait()
+                .expect("an own child can be waited for")
+            {
                 return Some(status);
             }
             if Instant::now() >= deadline {

@@ -16,7 +16,10 @@ pub struct Python {
 
 impl Python {
     /// The packages that docs/reference/api.md installs.
-    pub const API: Self = Self { name: "python-api", packages: "grpcio==1.86.1 grpcio-tools==1.86.0" };
+    pub const API: Self = Self {
+        name: "python-api",
+        packages: "grpcio==1.86.1 grpcio-tools==1.86.0",
+    };
 
     /// Returns an interpreter that has the packages. They are installed once per checkout.
     ///
@@ -26,8 +29,12 @@ impl Python {
         let Self { name, packages } = self;
         let environment = once(name, packages, |folder| {
             // Use Debian's Python, for which the package python3-venv is installed. PATH may contain another one.
-            run(Command::new("/usr/bin/python3").args(["-m", "venv"]).arg(folder))?;
-            run(Command::new(folder.join("bin/pip")).arg("install").args(packages.split(' ')))
+            run(Command::new("/usr/bin/python3")
+                .args(["-m", "venv"])
+                .arg(folder))?;
+            run(Command::new(folder.join("bin/pip"))
+                .arg("install")
+                .args(packages.split(' ')))
         })?;
         Ok(environment.join("bin/python"))
     }

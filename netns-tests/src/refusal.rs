@@ -23,9 +23,17 @@ impl Machine {
 /// # Panics
 /// If any of these conditions is not met.
 pub fn refused(done: Done, words: &[&str]) -> Done {
-    let Done { what, code, stdout, stderr } = &done;
+    let Done {
+        what,
+        code,
+        stdout,
+        stderr,
+    } = &done;
     let all = format!("{what}\nexit code {code:?}\n{stdout}\n{stderr}");
-    assert!(!stderr.contains("panicked"), "the command must not panic: {all}");
+    assert!(
+        !stderr.contains("panicked"),
+        "the command must not panic: {all}"
+    );
     match code {
         Some(1) => {
             assert!(
@@ -34,7 +42,10 @@ pub fn refused(done: Done, words: &[&str]) -> Done {
             );
             let last = stdout.lines().last().unwrap_or_default();
             let error = serde_json::from_str::<Value>(last).unwrap_or(Value::Null)["error"].clone();
-            assert!(error.as_str().is_some_and(|text| !text.is_empty()), "no JSON error in: {all}");
+            assert!(
+                error.as_str().is_some_and(|text| !text.is_empty()),
+                "no JSON error in: {all}"
+            );
         }
         Some(2) => assert!(!stderr.trim().is_empty(), "no message: {all}"),
         _ => panic!("the command did not fail as expected: {all}"),
@@ -42,7 +53,8 @@ pub fn refused(done: Done, words: &[&str]) -> Done {
     let said = stderr.to_lowercase();
     for word in words {
         assert!(
-            word.split('|').any(|word| said.contains(&word.to_lowercase())),
+            word.split('|')
+                .any(|word| said.contains(&word.to_lowercase())),
             "the message does not contain {word}: {all}"
         );
     }

@@ -14,9 +14,15 @@ use crate::{LinkConditions, Machine, NatKind, Underlay, Wire};
 
 /// The LAN of every home. It is always the same, so that nodes must distinguish homes behind one carrier by other
 /// means.
-const HOME: Subnet4 = Subnet4 { router: Ipv4Addr::new(192, 168, 1, 1), bits: 24 };
+const HOME: Subnet4 = Subnet4 {
+    router: Ipv4Addr::new(192, 168, 1, 1),
+    bits: 24,
+};
 /// The range that carriers assign to homes (RFC 6598).
-const CARRIER: Subnet4 = Subnet4 { router: Ipv4Addr::new(100, 64, 0, 1), bits: 16 };
+const CARRIER: Subnet4 = Subnet4 {
+    router: Ipv4Addr::new(100, 64, 0, 1),
+    bits: 16,
+};
 /// Default lifetime of idle mappings in seconds. The kernel's own values for UDP are 30 and 120.
 const LIFETIME_S: u32 = 300;
 
@@ -43,7 +49,12 @@ pub struct Plan {
 
 impl From<NatKind> for Plan {
     fn from(kind: NatKind) -> Self {
-        Self { kind, ipv6: Ipv6::Absent, wire: None, lan: HOME }
+        Self {
+            kind,
+            ipv6: Ipv6::Absent,
+            wire: None,
+            lan: HOME,
+        }
     }
 }
 
@@ -71,7 +82,10 @@ impl Plan {
     /// Uses the LAN 192.168.NUMBER.0/24.
     #[must_use]
     pub fn subnet(mut self, number: u8) -> Self {
-        self.lan = Subnet4 { router: Ipv4Addr::new(192, 168, number, 1), bits: 24 };
+        self.lan = Subnet4 {
+            router: Ipv4Addr::new(192, 168, number, 1),
+            bits: 24,
+        };
         self
     }
 
@@ -103,12 +117,28 @@ impl Router {
         let namespace = Arc::new(Namespace::new(uplink.namespace.ground(), &name));
         namespace.forward();
         let number = uplink.new_host();
-        let underlay = if plan.ipv6 == Ipv6::Absent { Underlay::V4 } else { Underlay::Dual };
-        let (plug, wire) = Plug::connect(&namespace, "wan", uplink, number, underlay, plan.wire.as_ref());
-        let lan4 = if plan.kind.translates() { plan.lan } else { routed4(uplink, number) };
+        let underlay = if plan.ipv6 == Ipv6::Absent {
+            Underlay::V4
+        } else {
+            Underlay::Dual
+        };
+        let (plug, wire) = Plug::connect(
+            &namespace,
+            "wan",
+            uplink,
+            number,
+            underlay,
+            plan.wire.as_ref(),
+        );
+        let lan4 = if plan.kind.translates() {
+            plan.lan
+        } else {
+            routed4(uplink, number)
+        };
         let lan6 = (plan.ipv6 != Ipv6::Absent).then(|| routed6(uplink, number));
         let wire = wire.map(Arc::new);
-        let lan = Segment::new(&namespace, "lan", lan4, lan6).behind((Arc::clone(uplink), wire.clone()));
+        let lan =
+            Segment::new(&namespace, "lan", lan4, lan6).behind((Arc::clone(uplink), wire.clone()));
         let router = Self {
             kind: plan.kind,
             ipv6: plan.ipv6,
@@ -132,8 +162,9 @@ impl Router {
 
     /// Forwards a port of `tcp` or `udp` to an address behind the router, as its owner would.
     pub fn forward_port(&self, protocol: &str, port: u16, to: Ipv4Addr) {
-        self.namespace
-            .nft(&format!("add rule ip natlab pre iifname wan {protocol} dport {port} dnat to {to}"));
+        self.namespace.nft(&format!(
+            "add rule ip natlab pre iifname wan {protocol} dport {port} dnat to {to}"
+        ));
     }
 
     /// Adds another router behind this one.
@@ -185,8 +216,12 @@ impl Router {
     /// Sets the lifetime of idle UDP mappings, with and without replies. Existing mappings end immediately.
     pub fn set_lifetime_s(&self, seconds: u32) {
         self.lifetime_s.set(seconds);
-        for timeout in ["nf_conntrack_udp_timeout", "nf_conntrack_udp_timeout_stream"] {
-            self.namespace.set(&format!("netfilter/{timeout}"), &seconds.to_string());
+        for timeout in [
+            "nf_conntrack_udp_timeout",
+            "nf_conntrack_udp_timeout_stream",
+        ] {
+            self.namespace
+                .set(&format!("netfilter/{timeout}"), &seconds.to_string());
         }
         self.reboot();
     }
@@ -211,7 +246,10 @@ impl Router {
     /// Number of UDP flows.
     #[must_use]
     pub fn flows(&self) -> usize {
-        self.namespace.run(&["conntrack", "-L", "-p", "udp"], None).lines().count()
+        self.namespace
+            .run(&["conntrack", "-L", "-p", "udp"], None)
+            .lines()
+            .count()
     }
 
     /// Waits until all UDP flows and mappings have expired.
@@ -221,7 +259,11 @@ impl Router {
     pub fn await_idle(&self) {
         let lifetime = Duration::from_secs(self.lifetime_s.get().into());
         let idle = || (self.flows() == 0 && !self.remembers()).then_some(());
-        crate::wait_until("the mappings have ended", lifetime * 3 + Duration::from_secs(5), idle);
+        crate::wait_until(
+            "the mappings have ended",
+            lifetime * 3 + Duration::from_secs(5),
+            idle,
+        );
     }
 
     /// Whether the tables of the rules contain a mapping.
@@ -245,7 +287,11 @@ impl Router {
     }
 
     pub(crate) fn underlay(&self) -> Underlay {
-        if self.ipv6 == Ipv6::Absent { Underlay::V4 } else { Underlay::Dual }
+        if self.ipv6 == Ipv6::Absent {
+            Underlay::V4
+        } else {
+            Underlay::Dual
+        }
     }
 
     /// Adds routes to the prefixes behind this router to its uplink.
@@ -253,8 +299,12 @@ impl Router {
         let plug = self.plug.borrow();
         let mut lines = String::new();
         if !self.kind.translates() {
-            lines +=
-                &format!("route replace {}/{} via {}\n", self.lan.v4.host(0), self.lan.v4.bits, self.wan4());
+            lines += &format!(
+                "route replace {}/{} via {}\n",
+                self.lan.v4.host(0),
+                self.lan.v4.bits,
+                self.wan4()
+            );
         }
         if let (Some(wan), Some(lan)) = (plug.v6(), self.lan.v6) {
             lines += &format!("route replace {}/{} via {wan}\n", lan.host(0), lan.bits);
@@ -265,8 +315,10 @@ impl Router {
     /// Reloads the rules, which removes their state.
     fn load(&self) {
         let lan = format!("{}/{}", self.lan.v4.host(0), self.lan.v4.bits);
-        let mut rules =
-            format!("flush ruleset\n{}", self.kind.rules(self.wan4(), &lan, self.lifetime_s.get()));
+        let mut rules = format!(
+            "flush ruleset\n{}",
+            self.kind.rules(self.wan4(), &lan, self.lifetime_s.get())
+        );
         if self.ipv6 == Ipv6::Firewall {
             rules += IPV6_FIREWALL;
         }
@@ -276,12 +328,24 @@ impl Router {
 
 /// The IPv4 prefix behind router `number`: 11.10.number.0/24 in 11.10.0.0/16.
 fn routed4(uplink: &Segment, number: u32) -> Subnet4 {
-    assert!(uplink.v4.bits == 16 && number < 256, "a router without translation needs a network of its own");
-    Subnet4 { router: uplink.v4.host(number << 8 | 1), bits: 24 }
+    assert!(
+        uplink.v4.bits == 16 && number < 256,
+        "a router without translation needs a network of its own"
+    );
+    Subnet4 {
+        router: uplink.v4.host(number << 8 | 1),
+        bits: 24,
+    }
 }
 
 /// The IPv6 prefix behind router `number`: 2a11:1:0:number::/64 in 2a11:1::/64.
 fn routed6(uplink: &Segment, number: u32) -> Subnet6 {
-    let network = uplink.v6.expect("only routers of the internet itself have IPv6").host(0);
-    Subnet6 { router: Ipv6Addr::from_bits(network.to_bits() | u128::from(number) << 64 | 1), bits: 64 }
+    let network = uplink
+        .v6
+        .expect("only routers of the internet itself have IPv6")
+        .host(0);
+    Subnet6 {
+        router: Ipv6Addr::from_bits(network.to_bits() | u128::from(number) << 64 | 1),
+        bits: 64,
+    }
 }

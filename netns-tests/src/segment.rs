@@ -32,7 +32,11 @@ pub(crate) struct Subnet6 {
 impl Subnet4 {
     pub(crate) fn host(self, number: u32) -> Ipv4Addr {
         let mask = u32::MAX << (32 - u32::from(self.bits));
-        assert!(number & mask == 0, "host {number} is beyond a /{}", self.bits);
+        assert!(
+            number & mask == 0,
+            "host {number} is beyond a /{}",
+            self.bits
+        );
         Ipv4Addr::from_bits(self.router.to_bits() & mask | number)
     }
 }
@@ -61,9 +65,17 @@ pub(crate) type Uplink = (Arc<Segment>, Option<Arc<Wire>>);
 
 impl Segment {
     /// Creates the bridge, or uses the existing one, and adds the router's addresses. The first host has number 2.
-    pub(crate) fn new(namespace: &Arc<Namespace>, bridge: &str, v4: Subnet4, v6: Option<Subnet6>) -> Self {
-        let exists =
-            namespace.enter(|| std::path::Path::new("/proc/sys/net/ipv4/conf").join(bridge).exists());
+    pub(crate) fn new(
+        namespace: &Arc<Namespace>,
+        bridge: &str,
+        v4: Subnet4,
+        v6: Option<Subnet6>,
+    ) -> Self {
+        let exists = namespace.enter(|| {
+            std::path::Path::new("/proc/sys/net/ipv4/conf")
+                .join(bridge)
+                .exists()
+        });
         if !exists {
             namespace.ip(&format!(
                 "link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\nlink set {bridge} up"
@@ -76,7 +88,14 @@ impl Segment {
         namespace.ip(&lines);
         let bridge = bridge.to_owned();
         let namespace = Arc::clone(namespace);
-        Self { bridge, v4, v6, hosts: AtomicU32::new(1), namespace, _uplink: None }
+        Self {
+            bridge,
+            v4,
+            v6,
+            hosts: AtomicU32::new(1),
+            namespace,
+            _uplink: None,
+        }
     }
 
     /// Keeps the uplink alive.
@@ -91,7 +110,8 @@ impl Segment {
     }
 
     pub(crate) fn plug(&self, port: &str) {
-        self.namespace.ip(&format!("link set {port} master {}", self.bridge));
+        self.namespace
+            .ip(&format!("link set {port} master {}", self.bridge));
     }
 
     pub(crate) fn unplug(&self, port: &str) {
@@ -120,18 +140,27 @@ impl Plug {
     ) -> (Self, Option<Wire>) {
         let port = segment.namespace.new_port();
         let wire = match wire {
-            Some(conditions) => {
-                Some(Wire::new((namespace, link), (&segment.namespace, &port), conditions.clone()))
-            }
+            Some(conditions) => Some(Wire::new(
+                (namespace, link),
+                (&segment.namespace, &port),
+                conditions.clone(),
+            )),
             None => {
                 let far = segment.namespace.name();
-                namespace.ip(&format!("link add {link} type veth peer name {port} netns {far}"));
+                namespace.ip(&format!(
+                    "link add {link} type veth peer name {port} netns {far}"
+                ));
                 None
             }
         };
         segment.plug(&port);
         segment.namespace.ip(&format!("link set {port} up"));
-        let plug = Self { segment: Arc::clone(segment), number, underlay, port };
+        let plug = Self {
+            segment: Arc::clone(segment),
+            number,
+            underlay,
+            port,
+        };
         plug.address(namespace, link);
         (plug, wire)
     }

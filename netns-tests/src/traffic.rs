@@ -37,7 +37,9 @@ pub fn iperf_udp(from: &Machine, to: &Machine, address: IpAddr, args: &[&str]) -
 fn iperf(from: &Machine, to: &Machine, address: IpAddr, args: &[&str]) -> Value {
     let _server = iperf_server(to, address);
     let address = address.to_string();
-    let text = from.run(&[&["iperf3", "-J", "-c", &address], args].concat()).ok();
+    let text = from
+        .run(&[&["iperf3", "-J", "-c", &address], args].concat())
+        .ok();
     serde_json::from_str(&text).expect("iperf3 -J prints JSON")
 }
 
@@ -47,10 +49,22 @@ fn iperf(from: &Machine, to: &Machine, address: IpAddr, args: &[&str]) -> Value 
 /// If it does not listen in time.
 #[must_use]
 pub fn iperf_server(on: &Machine, address: IpAddr) -> Process {
-    let server = on.start(&["iperf3", "-s", "-1", "-B", &address.to_string(), "--forceflush"]);
+    let server = on.start(&[
+        "iperf3",
+        "-s",
+        "-1",
+        "-B",
+        &address.to_string(),
+        "--forceflush",
+    ]);
     let listening = |said: &str| said.contains("Server listening").then_some(());
     let ready = server.wait_stdout(LISTENS, listening);
-    assert!(ready.is_some(), "iperf3 is not listening on {address}: {}{}", server.stdout(), server.stderr());
+    assert!(
+        ready.is_some(),
+        "iperf3 is not listening on {address}: {}{}",
+        server.stdout(),
+        server.stderr()
+    );
     server
 }
 
@@ -59,18 +73,29 @@ pub fn iperf_server(on: &Machine, address: IpAddr) -> Process {
 /// # Panics
 /// If the stream breaks or stalls, or if the hashes differ.
 pub fn hashed_transfer(from: &Machine, to: &Machine, address: IpAddr, size: usize) {
-    let listener = to.enter(|| TcpListener::bind((address, 0)).expect("a mesh address can be listened on"));
-    let target = listener.local_addr().expect("the socket has a local address");
+    let listener =
+        to.enter(|| TcpListener::bind((address, 0)).expect("a mesh address can be listened on"));
+    let target = listener
+        .local_addr()
+        .expect("the socket has a local address");
     let receiver = std::thread::spawn(move || receive(&listener));
     let sent = from.enter(|| send(target, size));
-    let (received, count) = receiver.join().expect("the receiver panics only on a broken stream");
+    let (received, count) = receiver
+        .join()
+        .expect("the receiver panics only on a broken stream");
     assert_eq!(count, size, "all bytes must arrive");
-    assert_eq!(sent.as_ref(), received.as_ref(), "the SHA-256 of {size} bytes must match");
+    assert_eq!(
+        sent.as_ref(),
+        received.as_ref(),
+        "the SHA-256 of {size} bytes must match"
+    );
 }
 
 fn send(target: SocketAddr, size: usize) -> Digest {
     let mut stream = TcpStream::connect_timeout(&target, STALL).expect("the mesh carries TCP");
-    stream.set_write_timeout(Some(STALL)).expect("the timeout is not zero");
+    stream
+        .set_write_timeout(Some(STALL))
+        .expect("the timeout is not zero");
     let mut rng = SplitMix64::new(size as u64);
     let mut hash = Context::new(&SHA256);
     let mut block = vec![0; 1 << 18];
@@ -89,7 +114,9 @@ fn send(target: SocketAddr, size: usize) -> Digest {
 
 fn receive(listener: &TcpListener) -> (Digest, usize) {
     let (mut stream, _) = listener.accept().expect("the sender connects");
-    stream.set_read_timeout(Some(STALL)).expect("the timeout is not zero");
+    stream
+        .set_read_timeout(Some(STALL))
+        .expect("the timeout is not zero");
     let mut hash = Context::new(&SHA256);
     let mut block = vec![0; 1 << 18];
     let mut count = 0;
@@ -117,10 +144,14 @@ pub fn receives(
     target: IpAddr,
 ) -> Vec<Vec<u8>> {
     let inbox = to.enter(|| UdpSocket::bind((target, 0)).expect("a mesh address can be bound"));
-    inbox.set_read_timeout(Some(Duration::from_millis(100))).expect("the timeout is not zero");
+    inbox
+        .set_read_timeout(Some(Duration::from_millis(100)))
+        .expect("the timeout is not zero");
     let address = inbox.local_addr().expect("the socket has a local address");
     let (alien, known) = from.enter(|| {
-        let bind = |ip| UdpSocket::bind((ip, 0)).unwrap_or_else(|error| panic!("cannot bind {ip}: {error}"));
+        let bind = |ip| {
+            UdpSocket::bind((ip, 0)).unwrap_or_else(|error| panic!("cannot bind {ip}: {error}"))
+        };
         (bind(source), bind(honest))
     });
     for _ in 0..10 {

@@ -54,15 +54,23 @@ impl LinkConditions {
     /// A wire that delays every frame by `ms` milliseconds.
     #[must_use]
     pub fn delay_ms(ms: u64) -> Self {
-        Self { delay: Duration::from_millis(ms), ..Self::default() }
+        Self {
+            delay: Duration::from_millis(ms),
+            ..Self::default()
+        }
     }
 
     /// A wire with a rate in Mbit/s, a round trip, and a queue in which a frame waits for at most `queue_ms`.
     #[must_use]
     pub fn limited(mbit_s: u32, round_trip_ms: u64, queue_ms: u64) -> Self {
-        let bottleneck =
-            Bottleneck { bit_s: f64::from(mbit_s) * 1e6, queue: Duration::from_millis(queue_ms) };
-        Self { bottleneck: Some(bottleneck), ..Self::delay_ms(round_trip_ms / 2) }
+        let bottleneck = Bottleneck {
+            bit_s: f64::from(mbit_s) * 1e6,
+            queue: Duration::from_millis(queue_ms),
+        };
+        Self {
+            bottleneck: Some(bottleneck),
+            ..Self::delay_ms(round_trip_ms / 2)
+        }
     }
 }
 
@@ -85,8 +93,13 @@ pub struct Fault {
 
 impl Fault {
     fn concerns(&self, frame: &[u8]) -> bool {
-        let Some(payload) = udp_payload(frame) else { return false };
-        self.kinds.is_empty() || payload.first().is_some_and(|first| self.kinds.contains(first))
+        let Some(payload) = udp_payload(frame) else {
+            return false;
+        };
+        self.kinds.is_empty()
+            || payload
+                .first()
+                .is_some_and(|first| self.kinds.contains(first))
     }
 }
 
@@ -122,9 +135,16 @@ struct Shared {
 
 impl Wire {
     /// Creates an interface in each namespace and starts to copy frames between them. Both interfaces are still down.
-    pub(crate) fn new(near: (&Namespace, &str), far: (&Namespace, &str), conditions: LinkConditions) -> Self {
+    pub(crate) fn new(
+        near: (&Namespace, &str),
+        far: (&Namespace, &str),
+        conditions: LinkConditions,
+    ) -> Self {
         let ends = [near, far].map(|(namespace, link)| namespace.enter(|| tap(link)));
-        let shared = Arc::new(Shared { conditions: Mutex::new(conditions), ..Shared::default() });
+        let shared = Arc::new(Shared {
+            conditions: Mutex::new(conditions),
+            ..Shared::default()
+        });
         let (stop, stopped) = UnixStream::pair().expect("two descriptors are free");
         let carrier = Carrier {
             ends,
@@ -136,18 +156,30 @@ impl Wire {
             rng: SplitMix64::new(1),
         };
         let carrier = std::thread::spawn(move || carrier.run(&stopped));
-        Self { shared, stop, carrier: Some(carrier) }
+        Self {
+            shared,
+            stop,
+            carrier: Some(carrier),
+        }
     }
 
     /// Changes the link conditions. Frames in transit are not affected.
     pub fn behave(&self, conditions: LinkConditions) {
-        *self.shared.conditions.lock().unwrap_or_else(PoisonError::into_inner) = conditions;
+        *self
+            .shared
+            .conditions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = conditions;
     }
 
     /// The current counters.
     #[must_use]
     pub fn tally(&self) -> WireCounters {
-        *self.shared.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        *self
+            .shared
+            .tally
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -159,9 +191,16 @@ impl Drop for Wire {
 }
 
 fn tap(name: &str) -> SyncDevice {
-    let device = DeviceBuilder::new().name(name).layer(Layer::L2).inherit_enable_state().build_sync();
-    let device = device.unwrap_or_else(|error| panic!("cannot create the TAP device {name}: {error}"));
-    device.set_nonblocking(true).expect("the device must accept non-blocking mode");
+    let device = DeviceBuilder::new()
+        .name(name)
+        .layer(Layer::L2)
+        .inherit_enable_state()
+        .build_sync();
+    let device =
+        device.unwrap_or_else(|error| panic!("cannot create the TAP device {name}: {error}"));
+    device
+        .set_nonblocking(true)
+        .expect("the device must accept non-blocking mode");
     device
 }
 
@@ -188,7 +227,8 @@ impl Carrier {
     fn run(mut self, stopped: &UnixStream) {
         loop {
             let wait = self.in_flight.first_key_value().map(|((due, _), _)| {
-                Timespec::try_from(due.saturating_duration_since(Instant::now())).expect("less than an age")
+                Timespec::try_from(due.saturating_duration_since(Instant::now()))
+                    .expect("less than an age")
             });
             let mut polled = [
                 PollFd::new(&self.ends[0], PollFlags::IN),
@@ -208,7 +248,10 @@ impl Carrier {
     /// Reads frames from one end. Returns `false` if that end no longer exists.
     fn take_in(&mut self, from: usize) -> bool {
         let shared = Arc::clone(&self.shared);
-        let conditions = shared.conditions.lock().unwrap_or_else(PoisonError::into_inner);
+        let conditions = shared
+            .conditions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut tally = shared.tally.lock().unwrap_or_else(PoisonError::into_inner);
         let mut buffer = [0; FRAME];
         for _ in 0..BATCH {
@@ -223,14 +266,21 @@ impl Carrier {
     }
 
     /// Applies the link conditions to a frame.
-    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conditions: &LinkConditions, tally: &mut WireCounters) {
+    fn send(
+        &mut self,
+        to: usize,
+        mut bytes: Vec<u8>,
+        conditions: &LinkConditions,
+        tally: &mut WireCounters,
+    ) {
         let mut now = Instant::now();
         if let Some(Bottleneck { bit_s, queue }) = conditions.bottleneck {
             if self.busy_until[to] > now + queue {
                 tally.lost += 1;
                 return;
             }
-            now = now.max(self.busy_until[to]) + Duration::from_secs_f64(8.0 * bytes.len() as f64 / bit_s);
+            now = now.max(self.busy_until[to])
+                + Duration::from_secs_f64(8.0 * bytes.len() as f64 / bit_s);
             self.busy_until[to] = now;
         }
         let jitter = conditions.jitter.mul_f64(self.fraction());
@@ -239,7 +289,11 @@ impl Carrier {
         self.latest[to] = due;
         let mut lost = self.fraction() < conditions.loss;
         let mut copies = 1;
-        if let Some(fault) = conditions.fault.as_ref().filter(|fault| fault.concerns(&bytes)) {
+        if let Some(fault) = conditions
+            .fault
+            .as_ref()
+            .filter(|fault| fault.concerns(&bytes))
+        {
             tally.concerned += 1;
             lost |= self.fraction() < fault.dropped;
             if self.fraction() < fault.altered {
@@ -262,7 +316,13 @@ impl Carrier {
         }
         for _ in 0..copies {
             self.numbered += 1;
-            self.in_flight.insert((due, self.numbered), Frame { to, bytes: bytes.clone() });
+            self.in_flight.insert(
+                (due, self.numbered),
+                Frame {
+                    to,
+                    bytes: bytes.clone(),
+                },
+            );
         }
     }
 
@@ -278,7 +338,11 @@ impl Carrier {
             arrived += u64::from(self.ends[to].send(&bytes).is_ok());
         }
         if arrived > 0 {
-            self.shared.tally.lock().unwrap_or_else(PoisonError::into_inner).carried += arrived;
+            self.shared
+                .tally
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .carried += arrived;
         }
     }
 

@@ -34,9 +34,21 @@ fn seal(bencher: Bencher, case: &Case) {
     let tables = &pair.tables[0];
     let mut batches = SegmentBatches::new();
     let mut packet = pair.packet(0, case.1);
-    let mut seal = || outbound(tables, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
+    let mut seal = || {
+        outbound(
+            tables,
+            Port::Host,
+            Offload::NONE,
+            &mut packet,
+            &mut batches,
+            &mut |_| {},
+        )
+    };
     assert_eq!(seal(), Outbound::Sealed);
-    bencher.counter(BytesCount::new(case.1)).counter(ItemsCount::new(1usize)).bench_local(seal);
+    bencher
+        .counter(BytesCount::new(case.1))
+        .counter(ItemsCount::new(1usize))
+        .bench_local(seal);
 }
 
 /// From a superpacket of 64 kB to datagrams. The time is for one of its 46 packets.
@@ -46,9 +58,21 @@ fn seal_superpacket(bencher: Bencher, suite: Suite) {
     let tables = &pair.tables[0];
     let mut batches = SegmentBatches::new();
     let (offload, mut packet) = pair.superpacket(0);
-    let mut seal = || outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut |_| {});
+    let mut seal = || {
+        outbound(
+            tables,
+            Port::Host,
+            offload,
+            &mut packet,
+            &mut batches,
+            &mut |_| {},
+        )
+    };
     assert_eq!(seal(), Outbound::Sealed);
-    bencher.counter(BytesCount::new(SEGMENTS * SEGMENT)).counter(ItemsCount::new(SEGMENTS)).bench_local(seal);
+    bencher
+        .counter(BytesCount::new(SEGMENTS * SEGMENT))
+        .counter(ItemsCount::new(SEGMENTS))
+        .bench_local(seal);
 }
 
 /// Joins 46 decrypted packets of one flow and prepares them for writing. The time is for all of them.
@@ -58,7 +82,9 @@ fn merge(bencher: Bencher) {
     let (mut bytes, opened) = pair.parts();
     let mut coalescer = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
     let mut merge = || {
-        opened.iter().for_each(|opened| coalescer.push(opened, &bytes));
+        opened
+            .iter()
+            .for_each(|opened| coalescer.push(opened, &bytes));
         coalescer.finish(&mut bytes);
         let written = coalescer.written().count();
         coalescer.clear();
@@ -78,8 +104,9 @@ fn seal_by_ring_alone(bencher: Bencher, case: &Case) {
         Suite::ChaCha20Poly1305 => &CHACHA20_POLY1305,
         Suite::Aes256Gcm => &AES_256_GCM,
     };
-    let key =
-        LessSafeKey::new(UnboundKey::new(algorithm, &[7; 32]).expect("both ciphers have keys of 32 bytes"));
+    let key = LessSafeKey::new(
+        UnboundKey::new(algorithm, &[7; 32]).expect("both ciphers have keys of 32 bytes"),
+    );
     let packet = vec![0; HEADER_LENGTH + case.1 + TAG_LENGTH];
     let mut counter = 0u64;
     bencher
@@ -93,7 +120,11 @@ fn seal_by_ring_alone(bencher: Bencher, case: &Case) {
             let (header, rest) = buffer.split_at_mut(HEADER_LENGTH);
             let (body, tag) = rest.split_at_mut(rest.len() - TAG_LENGTH);
             let made = key
-                .seal_in_place_separate_tag(Nonce::assume_unique_for_key(nonce), Aad::from(&*header), body)
+                .seal_in_place_separate_tag(
+                    Nonce::assume_unique_for_key(nonce),
+                    Aad::from(&*header),
+                    body,
+                )
                 .expect("a packet is within the cipher's limit");
             tag.copy_from_slice(made.as_ref());
         });
@@ -107,10 +138,20 @@ fn open(bencher: Bencher, case: &Case) {
     let mut packet = pair.packet(0, case.1);
     let mut batches = SegmentBatches::new();
     let mut sealed = || {
-        outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
+        outbound(
+            sender,
+            Port::Host,
+            Offload::NONE,
+            &mut packet,
+            &mut batches,
+            &mut |_| {},
+        );
         batches.take().remove(0).1
     };
-    assert!(matches!(inbound(receiver, &mut sealed(), remote(0)), Inbound::Packet(_, None)));
+    assert!(matches!(
+        inbound(receiver, &mut sealed(), remote(0)),
+        Inbound::Packet(_, None)
+    ));
     bencher
         .counter(BytesCount::new(case.1))
         .counter(ItemsCount::new(1usize))
@@ -129,7 +170,10 @@ fn refuse(bencher: Bencher, first: u8) {
         datagram[1] = wire::datagram::VERSION;
         datagram[3] = 1;
     }
-    assert!(matches!(inbound(&pair.tables[0], &mut datagram, remote(1)), Inbound::Drop(_)));
+    assert!(matches!(
+        inbound(&pair.tables[0], &mut datagram, remote(1)),
+        Inbound::Drop(_)
+    ));
     bencher
         .counter(ItemsCount::new(1usize))
         .bench_local(|| inbound(&pair.tables[0], divan::black_box(&mut datagram), remote(1)));
@@ -142,7 +186,10 @@ fn refuse_beside_earlier_secrets(bencher: Bencher, earlier: u32) {
     let tables = Pair::with_earlier_secrets(earlier);
     let mut datagram = vec![0; wire::datagram::INITIATION_LENGTH];
     datagram[..4].copy_from_slice(&[0xa1, wire::datagram::VERSION, 0, 1 + earlier as u8]);
-    assert!(matches!(inbound(&tables, &mut datagram, remote(1)), Inbound::Drop(_)));
+    assert!(matches!(
+        inbound(&tables, &mut datagram, remote(1)),
+        Inbound::Drop(_)
+    ));
     bencher
         .counter(ItemsCount::new(1usize))
         .bench_local(|| inbound(&tables, divan::black_box(&mut datagram), remote(1)));

@@ -6,7 +6,10 @@
 //! compiler and one version of each dependency, which the repository pins. For each line, this program runs itself
 //! twice, with few packets and with more; the difference is the cost of the packets alone.
 
-#![expect(clippy::disallowed_methods, reason = "this program runs others, and keeps a file")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this program runs others, and keeps a file"
+)]
 
 #[expect(dead_code, reason = "the other benchmarks use the rest")]
 mod pair;
@@ -34,19 +37,39 @@ type Case = (&'static str, u64, fn(u64));
 const CASES: [Case; 15] = [
     ("encrypt 64 bytes", 1, |rounds| seal(64, None, rounds)),
     ("encrypt 1420 bytes", 1, |rounds| seal(1420, None, rounds)),
-    ("segment, encrypt a superpacket, per packet", SEGMENTS as u64, superpacket),
+    (
+        "segment, encrypt a superpacket, per packet",
+        SEGMENTS as u64,
+        superpacket,
+    ),
     ("decrypt 64 bytes", 1, |rounds| open(64, None, rounds)),
     ("decrypt 1420 bytes", 1, |rounds| open(1420, None, rounds)),
     ("coalesce a superpacket, per packet", SEGMENTS as u64, merge),
     ("reject a datagram from an unknown sender", 1, refuse),
-    ("encrypt 64 bytes, 1 rule", 1, |rounds| seal(64, Some(1), rounds)),
-    ("encrypt 64 bytes, 100 rules", 1, |rounds| seal(64, Some(100), rounds)),
-    ("encrypt 64 bytes, 1000 rules", 1, |rounds| seal(64, Some(1000), rounds)),
-    ("decrypt 64 bytes, 1 rule", 1, |rounds| open(64, Some(1), rounds)),
-    ("decrypt 64 bytes, 100 rules", 1, |rounds| open(64, Some(100), rounds)),
-    ("decrypt 64 bytes, 1000 rules", 1, |rounds| open(64, Some(1000), rounds)),
-    ("decrypt 64 bytes, new flow, 1 rule", 1, |rounds| open_flows(1, rounds)),
-    ("decrypt 64 bytes, new flow, 1000 rules", 1, |rounds| open_flows(1000, rounds)),
+    ("encrypt 64 bytes, 1 rule", 1, |rounds| {
+        seal(64, Some(1), rounds)
+    }),
+    ("encrypt 64 bytes, 100 rules", 1, |rounds| {
+        seal(64, Some(100), rounds)
+    }),
+    ("encrypt 64 bytes, 1000 rules", 1, |rounds| {
+        seal(64, Some(1000), rounds)
+    }),
+    ("decrypt 64 bytes, 1 rule", 1, |rounds| {
+        open(64, Some(1), rounds)
+    }),
+    ("decrypt 64 bytes, 100 rules", 1, |rounds| {
+        open(64, Some(100), rounds)
+    }),
+    ("decrypt 64 bytes, 1000 rules", 1, |rounds| {
+        open(64, Some(1000), rounds)
+    }),
+    ("decrypt 64 bytes, new flow, 1 rule", 1, |rounds| {
+        open_flows(1, rounds)
+    }),
+    ("decrypt 64 bytes, new flow, 1000 rules", 1, |rounds| {
+        open_flows(1000, rounds)
+    }),
 ];
 
 fn main() -> ExitCode {
@@ -79,14 +102,20 @@ fn count(case: usize) -> u64 {
 fn instructions(case: usize, rounds: u64) -> u64 {
     let program = std::env::current_exe().expect("the path of this program must be known");
     let mut valgrind = Command::new("valgrind");
-    valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]).arg(program);
+    valgrind
+        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
+        .arg(program);
     let output = valgrind
         .args(["--run", &case.to_string(), &rounds.to_string()])
         .output()
         .expect("valgrind must be installed");
     let report = String::from_utf8_lossy(&output.stderr);
-    let collected = report.lines().find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
-    collected.unwrap_or_else(|| panic!("the output of callgrind contains no instruction count:\n{report}"))
+    let collected = report
+        .lines()
+        .find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
+    collected.unwrap_or_else(|| {
+        panic!("the output of callgrind contains no instruction count:\n{report}")
+    })
 }
 
 fn file() -> PathBuf {
@@ -95,22 +124,34 @@ fn file() -> PathBuf {
 
 /// The contents of the file: one line for each case, with its count and its name.
 fn text(counted: &[u64]) -> String {
-    CASES.iter().zip(counted).map(|((what, ..), count)| format!("{count:>6}  {what}\n")).collect()
+    CASES
+        .iter()
+        .zip(counted)
+        .map(|((what, ..), count)| format!("{count:>6}  {what}\n"))
+        .collect()
 }
 
 /// Prints all counts next to those in the file.
 fn report(counted: &[u64]) -> ExitCode {
     let known = std::fs::read_to_string(file()).unwrap_or_default();
     let known_of = |what: &str| {
-        let line = known.lines().find(|line| line.ends_with(&format!("  {what}")))?;
+        let line = known
+            .lines()
+            .find(|line| line.ends_with(&format!("  {what}")))?;
         line.split_whitespace().next()?.parse::<u64>().ok()
     };
-    println!("{:<44} {:>12} {:>8}", "instructions per packet", "counted", "expected");
+    println!(
+        "{:<44} {:>12} {:>8}",
+        "instructions per packet", "counted", "expected"
+    );
     let mut verdict = ExitCode::SUCCESS;
     for ((what, ..), counted) in CASES.iter().zip(counted) {
         let known = known_of(what).unwrap_or(0);
         let has_regressed = *counted * 100 > known * (100 + TOLERANCE_PERCENT);
-        println!("{what:<44} {counted:>12} {known:>8}{}", if has_regressed { "  too many" } else { "" });
+        println!(
+            "{what:<44} {counted:>12} {known:>8}{}",
+            if has_regressed { "  too many" } else { "" }
+        );
         if has_regressed {
             verdict = ExitCode::FAILURE;
         }
@@ -122,11 +163,21 @@ fn report(counted: &[u64]) -> ExitCode {
 fn pair_with(rules: Option<u16>) -> Pair {
     let mut pair = Pair::connected(Suite::Aes256Gcm);
     let Some(rules) = rules else { return pair };
-    let all = (1..rules).map(|port| format!("tcp/{port}")).chain(["udp".to_owned()]);
-    let rules: String =
-        all.map(|ports| format!("[[allow]]\nfrom = 'node:a'\nto = 'node:b {ports}'\n")).collect();
-    let files = [(policy::files::RULES.to_owned(), format!("default = 'deny'\n{rules}"))].into();
-    pair.nodes[0].access_mut().set_policy(&files, vec![], pair.now).expect("the founder is an admin");
+    let all = (1..rules)
+        .map(|port| format!("tcp/{port}"))
+        .chain(["udp".to_owned()]);
+    let rules: String = all
+        .map(|ports| format!("[[allow]]\nfrom = 'node:a'\nto = 'node:b {ports}'\n"))
+        .collect();
+    let files = [(
+        policy::files::RULES.to_owned(),
+        format!("default = 'deny'\n{rules}"),
+    )]
+    .into();
+    pair.nodes[0]
+        .access_mut()
+        .set_policy(&files, vec![], pair.now)
+        .expect("the founder is an admin");
     pair.connect();
     assert!(!pair.nodes[1].access().policy().document.allows_all());
     pair
@@ -138,8 +189,14 @@ fn seal(length: usize, rules: Option<u16>, rounds: u64) {
     let mut batches = SegmentBatches::new();
     let mut packet = pair.packet(0, length);
     for _ in 0..rounds {
-        let outcome =
-            outbound(tables, Port::Host, Offload::NONE, black_box(&mut packet), &mut batches, &mut |_| {});
+        let outcome = outbound(
+            tables,
+            Port::Host,
+            Offload::NONE,
+            black_box(&mut packet),
+            &mut batches,
+            &mut |_| {},
+        );
         assert_eq!(outcome, Outbound::Sealed);
     }
 }
@@ -150,8 +207,14 @@ fn superpacket(rounds: u64) {
     let mut batches = SegmentBatches::new();
     let (offload, mut packet) = pair.superpacket(0);
     for _ in 0..rounds {
-        let outcome =
-            outbound(tables, Port::Host, offload, black_box(&mut packet), &mut batches, &mut |_| {});
+        let outcome = outbound(
+            tables,
+            Port::Host,
+            offload,
+            black_box(&mut packet),
+            &mut batches,
+            &mut |_| {},
+        );
         assert_eq!(outcome, Outbound::Sealed);
     }
 }
@@ -172,12 +235,25 @@ fn open_from_ports(pair: &Pair, length: usize, port: fn(u64) -> u16, rounds: u64
     let mut sealed: Vec<Vec<u8>> = (0..ROUNDS * LONGER)
         .map(|round| {
             packet[20..22].copy_from_slice(&port(round).to_be_bytes());
-            outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
+            outbound(
+                sender,
+                Port::Host,
+                Offload::NONE,
+                &mut packet,
+                &mut batches,
+                &mut |_| {},
+            );
             batches.take().remove(0).1
         })
         .collect();
-    for datagram in sealed.iter_mut().take(usize::try_from(rounds).expect("the count is small")) {
-        assert!(matches!(inbound(receiver, black_box(datagram), remote(0)), Inbound::Packet(..)));
+    for datagram in sealed
+        .iter_mut()
+        .take(usize::try_from(rounds).expect("the count is small"))
+    {
+        assert!(matches!(
+            inbound(receiver, black_box(datagram), remote(0)),
+            Inbound::Packet(..)
+        ));
     }
 }
 
@@ -186,7 +262,9 @@ fn merge(rounds: u64) {
     let (mut bytes, opened) = pair.parts();
     let mut coalescer = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
     for _ in 0..rounds {
-        opened.iter().for_each(|opened| coalescer.push(black_box(opened), &bytes));
+        opened
+            .iter()
+            .for_each(|opened| coalescer.push(black_box(opened), &bytes));
         coalescer.finish(&mut bytes);
         assert_eq!(coalescer.written().count(), 1);
         coalescer.clear();
@@ -198,6 +276,9 @@ fn refuse(rounds: u64) {
     let mut datagram = vec![0; wire::datagram::INITIATION_LENGTH];
     datagram[0] = 0xa4;
     for _ in 0..rounds {
-        assert!(matches!(inbound(&pair.tables[0], black_box(&mut datagram), remote(1)), Inbound::Drop(_)));
+        assert!(matches!(
+            inbound(&pair.tables[0], black_box(&mut datagram), remote(1)),
+            Inbound::Drop(_)
+        ));
     }
 }

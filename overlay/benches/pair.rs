@@ -28,7 +28,11 @@ pub(crate) struct Pair {
 }
 
 pub(crate) fn remote(at: usize) -> Remote {
-    Remote::udp(REMOTES[at].parse().expect("the literal is a socket address"))
+    Remote::udp(
+        REMOTES[at]
+            .parse()
+            .expect("the literal is a socket address"),
+    )
 }
 
 /// Keys and memberships of the founder and of the member.
@@ -36,13 +40,21 @@ pub(crate) fn memberships() -> [(Identity, Network); 2] {
     let [a, b] = [1, 2].map(|n| Identity::generate([n; 32]));
     let name = "home".parse().expect("the literal is a valid name");
     let range = "10.7.0.0/24".parse().expect("the literal is a valid range");
-    let network =
-        overlay::found(name, "a".parse().expect("the literal is a valid name"), range, &a, UNIX_S, [3; 32]);
+    let network = overlay::found(
+        name,
+        "a".parse().expect("the literal is a valid name"),
+        range,
+        &a,
+        UNIX_S,
+        [3; 32],
+    );
     let claims = Claims {
         node: b.node(),
         noise_key: b.noise_key(),
         name: "b".parse().expect("the literal is a valid name"),
-        ipv4: "10.7.0.2/24".parse().expect("the literal is a valid address"),
+        ipv4: "10.7.0.2/24"
+            .parse()
+            .expect("the literal is a valid address"),
         roles: Roles::default(),
         ..network.chain.claims().clone()
     };
@@ -50,14 +62,21 @@ pub(crate) fn memberships() -> [(Identity, Network); 2] {
         .chain
         .extend(claims, b.binding(&network.id()), &a.signing)
         .expect("an admin may sign a member");
-    let member = Network { chain, root: None, ..network.clone() };
+    let member = Network {
+        chain,
+        root: None,
+        ..network.clone()
+    };
     [(a, network), (b, member)]
 }
 
 impl Pair {
     /// Two nodes without a session.
     pub(crate) fn strangers(suite: Suite) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let memberships = memberships();
         let founder = Contact {
@@ -66,18 +85,25 @@ impl Pair {
             candidates: remote(0).candidate().into_iter().collect(),
         };
         let mut nodes = memberships.map(|(identity, network)| node(identity, network, suite, now));
-        nodes[1].peering_mut().learn_contact(&founder, nat::Source::Invite, now);
+        nodes[1]
+            .peering_mut()
+            .learn_contact(&founder, nat::Source::Invite, now);
         let tables = nodes.each_mut().map(Node::snapshot);
         Self { nodes, tables, now }
     }
 
     /// The tables of a node that keeps this many previous network secrets.
     pub(crate) fn with_earlier_secrets(count: u32) -> Arc<Tables> {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let [(identity, mut network), _] = memberships();
         for epoch in 2..2 + count {
-            network.secrets.replace(NetworkSecret::new(epoch, [epoch as u8; 32]), UNIX_S);
+            network
+                .secrets
+                .replace(NetworkSecret::new(epoch, [epoch as u8; 32]), UNIX_S);
         }
         node(identity, network, Suite::Aes256Gcm, now).snapshot()
     }
@@ -86,14 +112,14 @@ impl Pair {
     pub(crate) fn connected(suite: Suite) -> Self {
         let mut pair = Self::strangers(suite);
         pair.connect();
-        assert!(
-            (0..2).all(|at| pair.nodes[at]
+        assert!((0..2).all(|at| {
+            pair.nodes[at]
                 .status()
                 .view(pair.now)
                 .peers
                 .iter()
-                .all(|peer| peer.remote.is_some()))
-        );
+                .all(|peer| peer.remote.is_some())
+        }));
         pair
     }
 
@@ -149,10 +175,11 @@ impl Pair {
 
     /// An IPv4 packet of this length from one node to the other.
     pub(crate) fn packet(&self, from: usize, length: usize) -> Vec<u8> {
-        let [source, destination] = [from, 1 - from].map(|at| match self.tables[at].own_addresses()[0] {
-            IpAddr::V4(address) => address.octets(),
-            IpAddr::V6(_) => panic!("IPv4 comes first"),
-        });
+        let [source, destination] =
+            [from, 1 - from].map(|at| match self.tables[at].own_addresses()[0] {
+                IpAddr::V4(address) => address.octets(),
+                IpAddr::V6(_) => panic!("IPv4 comes first"),
+            });
         let [high, low] = (length as u16).to_be_bytes();
         let head = [0x45, 0, high, low, 0, 0, 0, 0, 64, 17, 0, 0];
         let mut packet = vec![0; length];
@@ -166,8 +193,18 @@ impl Pair {
         packet[9] = 6;
         packet[20 + 12..20 + 14].copy_from_slice(&[0x50, 0x10]);
         let size = u16::try_from(SEGMENT).expect("a segment is short");
-        let segments = Some(Segments { kind: SegmentKind::Tcp4, size, headers: 40 });
-        (Offload { checksum: None, segments }, packet)
+        let segments = Some(Segments {
+            kind: SegmentKind::Tcp4,
+            size,
+            headers: 40,
+        });
+        (
+            Offload {
+                checksum: None,
+                segments,
+            },
+            packet,
+        )
     }
 
     /// The segments of a superpacket after decryption, in one buffer, with the headers and tags of their datagrams
@@ -177,14 +214,23 @@ impl Pair {
         let mut batches = SegmentBatches::new();
         let mut datagrams = vec![];
         let (offload, mut packet) = self.superpacket(0);
-        let mut keep =
-            |segment_batch: &SegmentBatch| datagrams.extend(segment_batch.datagrams().map(<[u8]>::to_vec));
-        outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut keep);
+        let mut keep = |segment_batch: &SegmentBatch| {
+            datagrams.extend(segment_batch.datagrams().map(<[u8]>::to_vec))
+        };
+        outbound(
+            tables,
+            Port::Host,
+            offload,
+            &mut packet,
+            &mut batches,
+            &mut keep,
+        );
         batches.flush(&mut keep);
         let mut bytes = vec![];
         let mut all = vec![];
         for mut datagram in datagrams {
-            let Inbound::Packet(opened, _) = inbound(&self.tables[1], &mut datagram, remote(0)) else {
+            let Inbound::Packet(opened, _) = inbound(&self.tables[1], &mut datagram, remote(0))
+            else {
                 panic!("a sealed datagram must open")
             };
             let range = bytes.len() + opened.range.start..bytes.len() + opened.range.end;

@@ -24,5 +24,7 @@ fn verify_chain(bencher: Bencher, signatures: usize) {
     let id = network.id();
     let bytes = network.chain.encode();
     assert_eq!(Chain::verify(&bytes, &id).as_ref(), Ok(&network.chain));
-    bencher.counter(ItemsCount::new(1usize)).bench_local(|| Chain::verify(divan::black_box(&bytes), &id));
+    bencher
+        .counter(ItemsCount::new(1usize))
+        .bench_local(|| Chain::verify(divan::black_box(&bytes), &id));
 }

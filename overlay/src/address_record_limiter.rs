@@ -44,8 +44,13 @@ impl AddressRecordLimiter {
     }
 
     /// Whether this may be the reply of a DHT node that we queried, and the limit allows it.
-    pub(crate) fn admit_server(&self, from: Option<SocketAddr>, bytes: &[u8]) -> Result<(), DropReason> {
-        let is_bencoded = bytes.first() == Some(&b'd') && bytes.len() <= wire::bep5::ANSWER_LENGTH_MAX;
+    pub(crate) fn admit_server(
+        &self,
+        from: Option<SocketAddr>,
+        bytes: &[u8],
+    ) -> Result<(), DropReason> {
+        let is_bencoded =
+            bytes.first() == Some(&b'd') && bytes.len() <= wire::bep5::ANSWER_LENGTH_MAX;
         if is_bencoded && from.is_some_and(|from| self.servers.contains(&from)) {
             self.take_room(HANDED_OVER_MAX)
         } else {
@@ -55,7 +60,11 @@ impl AddressRecordLimiter {
 
     fn take_room(&self, most: u32) -> Result<(), DropReason> {
         let is_free = self.handed_over.fetch_add(1, Relaxed) < most;
-        if is_free { Ok(()) } else { Err(DropReason::AddressRecordFlood) }
+        if is_free {
+            Ok(())
+        } else {
+            Err(DropReason::AddressRecordFlood)
+        }
     }
 }
 

@@ -8,10 +8,18 @@ use wire::cbor;
 use wire::enrolment::{ANSWER_NONCE_LENGTH, Answer};
 
 /// Encrypts the issuer's reply with a random nonce.
-pub(crate) fn seal_answer(keys: &RawKeys, answer: &Answer, nonce: [u8; ANSWER_NONCE_LENGTH]) -> Vec<u8> {
+pub(crate) fn seal_answer(
+    keys: &RawKeys,
+    answer: &Answer,
+    nonce: [u8; ANSWER_NONCE_LENGTH],
+) -> Vec<u8> {
     let mut bytes = cbor::encode(answer);
     key(keys)
-        .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
+        .seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::empty(),
+            &mut bytes,
+        )
         .expect("an answer is within the cipher's limit");
     [&nonce[..], &bytes].concat()
 }
@@ -21,7 +29,9 @@ pub(crate) fn open_answer(keys: &RawKeys, sealed: &[u8]) -> Option<Answer> {
     let (nonce, sealed) = sealed.split_first_chunk::<ANSWER_NONCE_LENGTH>()?;
     let mut bytes = sealed.to_vec();
     let nonce = Nonce::assume_unique_for_key(*nonce);
-    let plaintext = key(keys).open_in_place(nonce, Aad::empty(), &mut bytes).ok()?;
+    let plaintext = key(keys)
+        .open_in_place(nonce, Aad::empty(), &mut bytes)
+        .ok()?;
     cbor::decode(plaintext).ok()
 }
 

@@ -59,20 +59,30 @@ pub struct AppRecords {
 impl AppRecords {
     /// Sorts records. `known` is the shard of which this node holds all records, and `found` are the other names for
     /// which it does.
-    pub(crate) fn new(mut records: Vec<AppRecord>, known: Shard, found: BTreeSet<AppRecordName>) -> Self {
+    pub(crate) fn new(
+        mut records: Vec<AppRecord>,
+        known: Shard,
+        found: BTreeSet<AppRecordName>,
+    ) -> Self {
         fn place(record: &AppRecord) -> (&str, NodeId, bool) {
             (record.name(), record.owner(), record.expires.is_none())
         }
         records.sort_by(|one, other| place(one).cmp(&place(other)));
         // While an owner replaces a permanent record with a lease or the other way round, both exist. The lease counts.
         records.dedup_by(|next, kept| (next.name(), next.owner()) == (kept.name(), kept.owner()));
-        Self { records, known, found }
+        Self {
+            records,
+            known,
+            found,
+        }
     }
 
     /// All records whose names start with a prefix, ordered by name. The empty prefix selects all records.
     #[must_use]
     pub fn with_prefix(&self, prefix: &str) -> &[AppRecord] {
-        let start = self.records.partition_point(|record| record.name() < prefix);
+        let start = self
+            .records
+            .partition_point(|record| record.name() < prefix);
         let records = &self.records[start..];
         &records[..records.partition_point(|record| record.name().starts_with(prefix))]
     }
@@ -108,28 +118,51 @@ mod tests {
     fn record(owner: u8, name: &str, is_leased: bool) -> AppRecord {
         let key = SigningKey::from_bytes(&[owner; 32]);
         let node = NodeId(key.verifying_key().to_bytes());
-        let content = Content::AppRecord { node, name: name.parse().unwrap(), value: vec![owner], is_leased };
+        let content = Content::AppRecord {
+            node,
+            name: name.parse().unwrap(),
+            value: vec![owner],
+            is_leased,
+        };
         let ttl_s = if is_leased { 60 } else { 0 };
-        let lease = Lease { sequence: 1, not_before_s: 0, ttl_s, labels: [].into() };
+        let lease = Lease {
+            sequence: 1,
+            not_before_s: 0,
+            ttl_s,
+            labels: [].into(),
+        };
         let expires = is_leased.then(Instant::now);
         let record = content.sign_lease(lease, &key).unwrap();
-        AppRecord { owner_name: "a".parse().unwrap(), expires, record }
+        AppRecord {
+            owner_name: "a".parse().unwrap(),
+            expires,
+            record,
+        }
     }
 
     #[test]
     fn records_are_selected_by_name_or_prefix_and_sorted() {
         let names = ["hub/b", "hub/a/c", "work/a", "hub/a", "hub/ab", "hub/a"];
-        let held: Vec<AppRecord> =
-            names.iter().zip(1..).map(|(name, owner)| record(owner, name, false)).collect();
+        let held: Vec<AppRecord> = names
+            .iter()
+            .zip(1..)
+            .map(|(name, owner)| record(owner, name, false))
+            .collect();
         let records = AppRecords::new(held, Shard::WHOLE, BTreeSet::new());
         let names = |records: &[AppRecord]| -> Vec<String> {
-            records.iter().map(|record| record.name().to_owned()).collect()
+            records
+                .iter()
+                .map(|record| record.name().to_owned())
+                .collect()
         };
         assert_eq!(
             names(records.with_prefix("")),
             ["hub/a", "hub/a", "hub/a/c", "hub/ab", "hub/b", "work/a"]
         );
-        assert_eq!(names(records.with_prefix("hub/a")), ["hub/a", "hub/a", "hub/a/c", "hub/ab"]);
+        assert_eq!(
+            names(records.with_prefix("hub/a")),
+            ["hub/a", "hub/a", "hub/a/c", "hub/ab"]
+        );
         assert_eq!(names(records.with_prefix("hub/c")), [""; 0]);
         let same = records.with_name(&"hub/a".parse().unwrap());
         assert!(same.len() == 2 && same[0].owner() < same[1].owner());
@@ -137,15 +170,23 @@ mod tests {
 
     #[test]
     fn a_lease_hides_the_permanent_record_of_its_owner() {
-        let held = vec![record(1, "hub/a", false), record(2, "hub/a", false), record(1, "hub/a", true)];
+        let held = vec![
+            record(1, "hub/a", false),
+            record(2, "hub/a", false),
+            record(1, "hub/a", true),
+        ];
         let records = AppRecords::new(held, Shard::WHOLE, BTreeSet::new());
-        let leases = records.with_prefix("").iter().filter(|record| record.expires.is_some());
+        let leases = records
+            .with_prefix("")
+            .iter()
+            .filter(|record| record.expires.is_some());
         assert_eq!((records.with_prefix("").len(), leases.count()), (2, 1));
     }
 
     #[test]
     fn names_are_complete_in_the_own_shard_and_after_a_lookup() {
-        let [name, other]: [AppRecordName; 2] = ["hub/a", "hub/b"].map(|name| name.parse().unwrap());
+        let [name, other]: [AppRecordName; 2] =
+            ["hub/a", "hub/b"].map(|name| name.parse().unwrap());
         let records = |known, found: &[&AppRecordName]| {
             AppRecords::new(vec![], known, found.iter().copied().cloned().collect())
         };

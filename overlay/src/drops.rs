@@ -125,7 +125,10 @@ impl Drops {
 
     /// All counters, by name.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        TEXTS.iter().zip(&self.0).map(|(text, count)| (*text, count.load(Relaxed)))
+        TEXTS
+            .iter()
+            .zip(&self.0)
+            .map(|(text, count)| (*text, count.load(Relaxed)))
     }
 
     /// All counters that are not zero, by name.
@@ -144,7 +147,10 @@ mod tests {
         drops.count(DropReason::SendError);
         drops.count(DropReason::BadMac1);
         drops.count(DropReason::BadMac1);
-        assert_eq!(drops.counted().collect::<Vec<_>>(), [("bad_mac1", 2), ("send_error", 1)]);
+        assert_eq!(
+            drops.counted().collect::<Vec<_>>(),
+            [("bad_mac1", 2), ("send_error", 1)]
+        );
         assert_eq!(drops.of(DropReason::BadMac1), 2);
         assert_eq!(drops.all().count(), TEXTS.len());
     }

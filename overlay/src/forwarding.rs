@@ -97,7 +97,9 @@ pub(crate) struct Relayed {
 impl Default for Relayed {
     fn default() -> Self {
         Self {
-            marks: std::iter::repeat_with(AtomicU64::default).take(MARKS).collect(),
+            marks: std::iter::repeat_with(AtomicU64::default)
+                .take(MARKS)
+                .collect(),
             bytes: AtomicU64::new(0),
         }
     }
@@ -136,7 +138,10 @@ pub(crate) struct LabelTable<T> {
 
 impl<T> Default for LabelTable<T> {
     fn default() -> Self {
-        Self { slots: vec![], changed: BTreeSet::new() }
+        Self {
+            slots: vec![],
+            changed: BTreeSet::new(),
+        }
     }
 }
 
@@ -171,21 +176,33 @@ impl<T> LabelTable<T> {
     pub(crate) fn remove(&mut self, label: u64) -> Option<T> {
         self.changed.insert(position_of(label) / CHUNK);
         let slot = self.slots.get_mut(position_of(label))?;
-        slot.take_if(|(held, _)| *held == label).map(|(_, value)| value)
+        slot.take_if(|(held, _)| *held == label)
+            .map(|(_, value)| value)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.slots.iter().flatten().map(|(label, value)| (*label, value))
+        self.slots
+            .iter()
+            .flatten()
+            .map(|(label, value)| (*label, value))
     }
 
     /// Updates the changed chunks of the workers' copy. A hop has thousands of labels, and each circuit changes only two.
-    pub(crate) fn bring_up_to_date(&mut self, labels: &mut Labels, as_label: impl Fn(&T) -> Option<Label>) {
-        labels.chunks.resize_with(self.slots.len().div_ceil(CHUNK), Arc::default);
+    pub(crate) fn bring_up_to_date(
+        &mut self,
+        labels: &mut Labels,
+        as_label: impl Fn(&T) -> Option<Label>,
+    ) {
+        labels
+            .chunks
+            .resize_with(self.slots.len().div_ceil(CHUNK), Arc::default);
         for chunk in std::mem::take(&mut self.changed) {
             let end = self.slots.len().min((chunk + 1) * CHUNK);
             let slots = self.slots.get(chunk * CHUNK..end);
             // Lookups of unknown labels also mark chunks as changed, so the chunk may not exist.
-            let (Some(slots), Some(copied)) = (slots, labels.chunks.get_mut(chunk)) else { continue };
+            let (Some(slots), Some(copied)) = (slots, labels.chunks.get_mut(chunk)) else {
+                continue;
+            };
             let each = |slot: &Slot<T>| {
                 let (label, value) = slot.as_ref()?;
                 Some((*label, as_label(value)?))
@@ -204,7 +221,11 @@ pub(crate) struct Labels {
 impl Labels {
     pub(crate) fn get(&self, label: u64) -> Option<&Label> {
         let position = position_of(label);
-        let (held, value) = self.chunks.get(position / CHUNK)?.get(position % CHUNK)?.as_ref()?;
+        let (held, value) = self
+            .chunks
+            .get(position / CHUNK)?
+            .get(position % CHUNK)?
+            .as_ref()?;
         (*held == label).then_some(value)
     }
 }
@@ -222,14 +243,24 @@ mod tests {
         let mut table = LabelTable::default();
         let first = table.insert("a", 7, 2).unwrap();
         let second = table.insert("b", 7, 2).unwrap();
-        assert_eq!((table.get(first), table.get(second)), (Some(&"a"), Some(&"b")));
-        assert_eq!(table.insert("c", 8, 2), None, "a full table must refuse the entry");
+        assert_eq!(
+            (table.get(first), table.get(second)),
+            (Some(&"a"), Some(&"b"))
+        );
+        assert_eq!(
+            table.insert("c", 8, 2),
+            None,
+            "a full table must refuse the entry"
+        );
         assert_eq!(table.remove(first), Some("a"));
         assert!(table.get(first).is_none() && table.remove(first).is_none());
         let third = table.insert("c", 8, 2).unwrap();
         assert_ne!(first, third, "a reused slot must have a new label");
         assert_eq!(table.get(first), None);
-        assert_eq!(table.iter().map(|(_, value)| *value).collect::<Vec<_>>(), ["c", "b"]);
+        assert_eq!(
+            table.iter().map(|(_, value)| *value).collect::<Vec<_>>(),
+            ["c", "b"]
+        );
     }
 
     #[test]
@@ -239,16 +270,31 @@ mod tests {
         let as_label = |is_end: &bool| is_end.then_some(Label::End);
         assert_eq!(table.remove(7), None);
         table.bring_up_to_date(&mut copy, as_label);
-        let labels: Vec<u64> = (0..100).map(|n| table.insert(n % 2 == 0, n, 4096).unwrap()).collect();
+        let labels: Vec<u64> = (0..100)
+            .map(|n| table.insert(n % 2 == 0, n, 4096).unwrap())
+            .collect();
         table.bring_up_to_date(&mut copy, as_label);
-        let known = |copy: &Labels| labels.iter().filter(|label| copy.get(**label).is_some()).count();
-        assert_eq!(known(&copy), 50, "the copy must contain only the labels for workers");
+        let known = |copy: &Labels| {
+            labels
+                .iter()
+                .filter(|label| copy.get(**label).is_some())
+                .count()
+        };
+        assert_eq!(
+            known(&copy),
+            50,
+            "the copy must contain only the labels for workers"
+        );
         let before = copy.clone();
         table.remove(labels[70]);
         *table.get_mut(labels[1]).unwrap() = true;
         table.bring_up_to_date(&mut copy, as_label);
         assert!(copy.get(labels[70]).is_none() && copy.get(labels[1]).is_some());
-        assert_eq!((known(&copy), known(&before)), (50, 50), "an earlier copy must stay unchanged");
+        assert_eq!(
+            (known(&copy), known(&before)),
+            (50, 50),
+            "an earlier copy must stay unchanged"
+        );
         assert!(
             Arc::ptr_eq(&copy.chunks[1], &before.chunks[1])
                 && !Arc::ptr_eq(&copy.chunks[2], &before.chunks[2])
@@ -277,12 +323,18 @@ mod tests {
         assert!(!budget.take(1));
         assert!(budget.should_notify() && !budget.should_notify());
         budget.refill(100);
-        assert!(budget.take(90) && budget.take(90), "the last packet may overdraw the budget");
+        assert!(
+            budget.take(90) && budget.take(90),
+            "the last packet may overdraw the budget"
+        );
         assert!(!budget.take(1));
         assert_eq!(budget.left(), -80);
         assert!(budget.should_notify());
         budget.top_up(100);
-        assert!((budget.left(), budget.should_notify()) == (20, false), "an overdraft must carry over");
+        assert!(
+            (budget.left(), budget.should_notify()) == (20, false),
+            "an overdraft must carry over"
+        );
         budget.top_up(100);
         assert_eq!(budget.left(), 100, "unused budget must not carry over");
     }

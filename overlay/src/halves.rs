@@ -38,8 +38,9 @@ impl Halves {
             Fragment::Second => counter.checked_sub(1)?,
         };
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let other =
-            waiting.iter().position(|other| (other.port, other.first) == (port, first) && other.half != half);
+        let other = waiting
+            .iter()
+            .position(|other| (other.port, other.first) == (port, first) && other.half != half);
         if let Some(other) = other.and_then(|position| waiting.remove(position)) {
             return Some(match half {
                 Fragment::First => [bytes, &other.bytes].concat(),
@@ -49,7 +50,12 @@ impl Halves {
         if waiting.len() == WAITING_MAX {
             waiting.pop_front();
         }
-        waiting.push_back(Waiting { port, first, half, bytes: bytes.to_vec() });
+        waiting.push_back(Waiting {
+            port,
+            first,
+            half,
+            bytes: bytes.to_vec(),
+        });
         None
     }
 }
@@ -63,8 +69,14 @@ mod tests {
         let halves = Halves::default();
         assert_eq!(halves.join(None, Fragment::First, 7, b"ab"), None);
         assert_eq!(halves.join(None, Fragment::Second, 20, b"z"), None);
-        assert_eq!(halves.join(None, Fragment::Second, 8, b"c"), Some(b"abc".to_vec()));
-        assert_eq!(halves.join(None, Fragment::First, 19, b"xy"), Some(b"xyz".to_vec()));
+        assert_eq!(
+            halves.join(None, Fragment::Second, 8, b"c"),
+            Some(b"abc".to_vec())
+        );
+        assert_eq!(
+            halves.join(None, Fragment::First, 19, b"xy"),
+            Some(b"xyz".to_vec())
+        );
         assert!(halves.0.lock().unwrap().is_empty());
     }
 
@@ -72,10 +84,17 @@ mod tests {
     fn halves_of_different_packets_are_not_joined() {
         let halves = Halves::default();
         assert_eq!(halves.join(None, Fragment::First, 7, b"a"), None);
-        for (half, counter) in
-            [(Fragment::Second, 7), (Fragment::First, 8), (Fragment::Second, 9 + 1), (Fragment::Second, 0)]
-        {
-            assert_eq!(halves.join(None, half, counter, b"b"), None, "{half:?} {counter}");
+        for (half, counter) in [
+            (Fragment::Second, 7),
+            (Fragment::First, 8),
+            (Fragment::Second, 9 + 1),
+            (Fragment::Second, 0),
+        ] {
+            assert_eq!(
+                halves.join(None, half, counter, b"b"),
+                None,
+                "{half:?} {counter}"
+            );
         }
     }
 
@@ -86,8 +105,15 @@ mod tests {
             assert_eq!(halves.join(None, Fragment::First, number * 2, b"a"), None);
         }
         assert_eq!(halves.0.lock().unwrap().len(), WAITING_MAX);
-        assert_eq!(halves.join(None, Fragment::Second, 1, b"b"), None, "the oldest half must be evicted");
+        assert_eq!(
+            halves.join(None, Fragment::Second, 1, b"b"),
+            None,
+            "the oldest half must be evicted"
+        );
         let last = WAITING_MAX as u64 * 2 + 1;
-        assert_eq!(halves.join(None, Fragment::Second, last, b"b"), Some(b"ab".to_vec()));
+        assert_eq!(
+            halves.join(None, Fragment::Second, last, b"b"),
+            Some(b"ab".to_vec())
+        );
     }
 }

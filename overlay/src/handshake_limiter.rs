@@ -16,9 +16,10 @@ mod link;
 
 use crate::drops::DropReason;
 use crate::limits::{
-    COOKIE_LIFE, COOKIE_REPLIES_MAX, COPIES_PER_SECOND, EARLIER_COOKIE_REPLIES_MAX, EARLIER_WITH_COOKIE,
-    EARLIER_WITHOUT_COOKIE, ENROLMENTS_PER_INVITE, ENROLMENTS_PER_SOURCE, INITIATIONS_PER_PREFIX,
-    INITIATIONS_PER_SESSION, INITIATIONS_WITH_COOKIE, INITIATIONS_WITHOUT_COOKIE, SHARES_COUNTED,
+    COOKIE_LIFE, COOKIE_REPLIES_MAX, COPIES_PER_SECOND, EARLIER_COOKIE_REPLIES_MAX,
+    EARLIER_WITH_COOKIE, EARLIER_WITHOUT_COOKIE, ENROLMENTS_PER_INVITE, ENROLMENTS_PER_SOURCE,
+    INITIATIONS_PER_PREFIX, INITIATIONS_PER_SESSION, INITIATIONS_WITH_COOKIE,
+    INITIATIONS_WITHOUT_COOKIE, SHARES_COUNTED,
 };
 use crate::mac1_keys::Mac1Keys;
 use crate::random::Random;
@@ -133,7 +134,8 @@ impl HandshakeLimiter {
     ) -> Verdict {
         let macs = &initiation.macs;
         let shows_cookie = macs.mac2 != [0; MAC_LENGTH];
-        let has_too_many_copies = self.counts.copies.of(&macs.mac1, self.second()) >= COPIES_PER_SECOND;
+        let has_too_many_copies =
+            self.counts.copies.of(&macs.mac1, self.second()) >= COPIES_PER_SECOND;
         // Replays are dropped here, before any cryptography. A message that was already processed is useless even with
         // a cookie.
         if self.counts.copies.is_processed(&macs.mac1) || (has_too_many_copies && !shows_cookie) {
@@ -146,15 +148,29 @@ impl HandshakeLimiter {
         let Some(place) = mac1_keys.place(macs.mark, passes) else {
             return Verdict::Refuse(DropReason::BadMac1);
         };
-        let (seen, limits) =
-            if place == 0 { (&self.counts.latest, LATEST) } else { (&self.counts.earlier, EARLIER) };
+        let (seen, limits) = if place == 0 {
+            (&self.counts.latest, LATEST)
+        } else {
+            (&self.counts.earlier, EARLIER)
+        };
         self.counts.is_used.store(true, Relaxed);
         let address = address_of(remote);
-        if shows_cookie && self.secrets.iter().any(|secret| macs.shows(&cookie(secret, address))) {
-            let may = (self.take_share(BlockSize::HOST.block_of(address.ip()), INITIATIONS_PER_PREFIX)
-                && self.take(&seen.with_cookie, limits.with_cookie))
+        if shows_cookie
+            && self
+                .secrets
+                .iter()
+                .any(|secret| macs.shows(&cookie(secret, address)))
+        {
+            let may = (self.take_share(
+                BlockSize::HOST.block_of(address.ip()),
+                INITIATIONS_PER_PREFIX,
+            ) && self.take(&seen.with_cookie, limits.with_cookie))
                 || (has_session() && self.take_share(address, INITIATIONS_PER_SESSION));
-            return if may { Verdict::Admit } else { Verdict::Refuse(DropReason::HandshakeFlood) };
+            return if may {
+                Verdict::Admit
+            } else {
+                Verdict::Refuse(DropReason::HandshakeFlood)
+            };
         }
         if has_too_many_copies {
             return Verdict::Refuse(DropReason::Handshake);
@@ -163,7 +179,10 @@ impl HandshakeLimiter {
         if !reply_is_long && self.take(&seen.without_cookie, limits.without_cookie) {
             return Verdict::Admit;
         }
-        match mac1_keys.keys(place).filter(|_| self.take(&seen.replies, limits.replies)) {
+        match mac1_keys
+            .keys(place)
+            .filter(|_| self.take(&seen.replies, limits.replies))
+        {
             Some(keys) => Verdict::Reply(self.cookie_reply(initiation, address, keys)),
             None => Verdict::Refuse(DropReason::HandshakeFlood),
         }
@@ -186,8 +205,10 @@ impl HandshakeLimiter {
     /// Charges the budgets of an authentic enrolment datagram's source and invite. Returns `false` if one is exhausted.
     /// Each stage has its own, so that new joiners do not hold up those that are almost done.
     pub(crate) fn take_enrolment(&self, message: &Enrolment<'_>, source: impl Hash) -> bool {
-        self.take_share((message.invite, message.stage, source), ENROLMENTS_PER_SOURCE)
-            && self.take_share((message.invite, message.stage), ENROLMENTS_PER_INVITE)
+        self.take_share(
+            (message.invite, message.stage, source),
+            ENROLMENTS_PER_SOURCE,
+        ) && self.take_share((message.invite, message.stage), ENROLMENTS_PER_INVITE)
     }
 
     /// Charges this owner's budget for the current second. Returns `false` if it is exhausted.
@@ -220,7 +241,12 @@ impl HandshakeLimiter {
 
     /// Creates a cookie reply. Its nonce is derived from the content, so it needs no randomness and is never reused for
     /// another one.
-    fn cookie_reply(&self, initiation: &Initiation<'_>, address: SocketAddr, keys: &mac::MacKeys) -> Vec<u8> {
+    fn cookie_reply(
+        &self,
+        initiation: &Initiation<'_>,
+        address: SocketAddr,
+        keys: &mac::MacKeys,
+    ) -> Vec<u8> {
         let cookie = cookie(&self.secrets[0], address);
         let mac1 = &initiation.macs.mac1;
         let nonce = mac::mac(&self.secrets[0], &[b"nonce", &cookie, mac1]);
@@ -248,7 +274,10 @@ impl HandshakeLimiter {
 
     /// When to renew an exhausted budget.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.counts.is_spent.load(Relaxed).then_some(self.renewed + PERIOD)
+        self.counts
+            .is_spent
+            .load(Relaxed)
+            .then_some(self.renewed + PERIOD)
     }
 }
 

@@ -49,7 +49,9 @@ impl Identity {
     #[must_use]
     pub fn guest_key(&self) -> [u8; 32] {
         let own = || wire::secret::guest_tunnel_key(&self.noise.to_bytes());
-        self.kept_guest_key.as_ref().map_or_else(own, StaticSecret::to_bytes)
+        self.kept_guest_key
+            .as_ref()
+            .map_or_else(own, StaticSecret::to_bytes)
     }
 
     /// The node's id.

@@ -15,7 +15,8 @@ pub use rendezvous::RendezvousParams;
 use crate::answer::open_answer;
 use crate::identity::Identity;
 use crate::limits::{
-    ENROLMENT_RESTART_AFTER, ENROLMENT_RETRY, ENROLMENT_TIMEOUT, RENDEZVOUS_TIMEOUT, STREAM_DIALS_MAX,
+    ENROLMENT_RESTART_AFTER, ENROLMENT_RETRY, ENROLMENT_TIMEOUT, RENDEZVOUS_TIMEOUT,
+    STREAM_DIALS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest};
 use crate::noise::{Handshake, Noise, RawKeys};
@@ -84,8 +85,17 @@ pub enum JoinOutput {
 }
 
 enum Stage {
-    AwaitSecond { handshake: Box<Handshake>, first: Vec<u8> },
-    AwaitAnswer { keys: RawKeys, issuer: NoisePublicKey, third: Vec<u8>, remote: Remote, since: Instant },
+    AwaitSecond {
+        handshake: Box<Handshake>,
+        first: Vec<u8>,
+    },
+    AwaitAnswer {
+        keys: RawKeys,
+        issuer: NoisePublicKey,
+        third: Vec<u8>,
+        remote: Remote,
+        since: Instant,
+    },
     Over,
 }
 
@@ -131,7 +141,11 @@ impl Joiner {
         let stage = begin(&invite, &identity, link.as_ref(), &mut random);
         let members = OtherMembers::default();
         Self {
-            conversation: if link.is_some() { random.u32() } else { conversation(&stage, &members) },
+            conversation: if link.is_some() {
+                random.u32()
+            } else {
+                conversation(&stage, &members)
+            },
             link,
             members,
             random,
@@ -186,11 +200,19 @@ impl Joiner {
     /// Processes an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
         if let DhtEvent::Peers(addresses) = &event {
-            let socket = self.rendezvous.as_ref().map_or(SocketId::MAIN, |it| it.params.socket);
-            let remote = |it: &Candidate| Remote::Udp { socket, address: it.socket_address() };
+            let socket = self
+                .rendezvous
+                .as_ref()
+                .map_or(SocketId::MAIN, |it| it.params.socket);
+            let remote = |it: &Candidate| Remote::Udp {
+                socket,
+                address: it.socket_address(),
+            };
             self.handle_entry_nodes(addresses.iter().map(remote));
         }
-        let Some(rendezvous) = &mut self.rendezvous else { return };
+        let Some(rendezvous) = &mut self.rendezvous else {
+            return;
+        };
         if rendezvous.handle_dht(event, &self.invite, now) {
             self.next = now;
         }
@@ -229,10 +251,15 @@ impl Joiner {
         if self.link.is_none() && self.members.must_wait(remote, &self.invite) {
             return;
         }
-        let Stage::AwaitSecond { handshake, .. } = &mut self.stage else { return };
-        let Ok(payload) = handshake.read(message.body) else { return };
+        let Stage::AwaitSecond { handshake, .. } = &mut self.stage else {
+            return;
+        };
+        let Ok(payload) = handshake.read(message.body) else {
+            return;
+        };
         if let Some(link) = &self.link {
-            let Some(admin) = link.accept_admin(&payload, handshake.remote(), remote, &self.invite.network)
+            let Some(admin) =
+                link.accept_admin(&payload, handshake.remote(), remote, &self.invite.network)
             else {
                 // Reading has advanced the handshake. The same seed restores it for the next reply.
                 self.stage = begin(&self.invite, &self.identity, Some(link), &mut self.random);
@@ -240,7 +267,9 @@ impl Joiner {
             };
             self.invite.issuer = admin;
         } else if !payload.is_empty() {
-            let Ok(responder) = NodeId::try_from(&payload[..]) else { return self.ask_others(remote, now) };
+            let Ok(responder) = NodeId::try_from(&payload[..]) else {
+                return self.ask_others(remote, now);
+            };
             self.members.responder = Some(responder);
             handshake.set_enrolment_psk(&wire::invite::member_psk(&self.invite.mac_key()));
         }
@@ -253,24 +282,40 @@ impl Joiner {
         let third = handshake.write(&match &self.link {
             Some(link) => cbor::encode(&link.application(request)),
             None if self.members.responder.is_none() => cbor::encode(&request),
-            None => cbor::encode(&self.members.sign_request(request, &self.invite, &self.identity)),
+            None => cbor::encode(
+                &self
+                    .members
+                    .sign_request(request, &self.invite, &self.identity),
+            ),
         });
         let issuer = handshake.remote();
-        if let Stage::AwaitSecond { handshake, first } = std::mem::replace(&mut self.stage, Stage::Over)
+        if let Stage::AwaitSecond { handshake, first } =
+            std::mem::replace(&mut self.stage, Stage::Over)
             && let (Ok(third), Some(issuer), Ok(keys)) = (third, issuer, handshake.finish())
         {
             // The issuer stores no state for the first message, so the third one repeats it.
             let third = [first, third].concat();
-            self.stage = Stage::AwaitAnswer { keys, issuer, third, remote, since: now };
+            self.stage = Stage::AwaitAnswer {
+                keys,
+                issuer,
+                third,
+                remote,
+                since: now,
+            };
         } else {
-            self.outputs.push_back(JoinOutput::Failed(JoinError::Unusable));
+            self.outputs
+                .push_back(JoinOutput::Failed(JoinError::Unusable));
         }
         self.next = now;
     }
 
     fn consume_answer(&mut self, message: &Enrolment<'_>, remote: Remote, now: Instant) {
-        let Stage::AwaitAnswer { keys, issuer, .. } = &self.stage else { return };
-        let Some(answer) = open_answer(keys, message.body) else { return };
+        let Stage::AwaitAnswer { keys, issuer, .. } = &self.stage else {
+            return;
+        };
+        let Some(answer) = open_answer(keys, message.body) else {
+            return;
+        };
         if let Remote::Udp { socket, .. } = remote {
             self.socket = socket;
         }
@@ -278,39 +323,77 @@ impl Joiner {
             return self.consume_members_answer(answer, *issuer, remote, now);
         }
         let output = match answer {
-            Answer::Accepted { network_name: _, chain, epoch, secret, contacts, policy_number } => {
+            Answer::Accepted {
+                network_name: _,
+                chain,
+                epoch,
+                secret,
+                contacts,
+                policy_number,
+            } => {
                 let contacts = self.contacts(*issuer, contacts, remote);
                 self.membership(&chain, NetworkSecret::new(epoch, secret.into()))
                     .map_or(JoinOutput::Failed(JoinError::Unusable), |network| {
-                        JoinOutput::Done(Box::new(Network { policy_number, ..network }), contacts)
+                        JoinOutput::Done(
+                            Box::new(Network {
+                                policy_number,
+                                ..network
+                            }),
+                            contacts,
+                        )
                     })
             }
-            Answer::Refused { refusal } if self.link.is_some() => return self.try_other_admins(refusal, now),
+            Answer::Refused { refusal } if self.link.is_some() => {
+                return self.try_other_admins(refusal, now);
+            }
             Answer::Refused { refusal } => JoinOutput::Failed(refusal.into()),
-            Answer::Offered { .. } | Answer::Provisional { .. } => JoinOutput::Failed(JoinError::Unusable),
+            Answer::Offered { .. } | Answer::Provisional { .. } => {
+                JoinOutput::Failed(JoinError::Unusable)
+            }
         };
         self.stage = Stage::Over;
         self.outputs.push_back(output);
     }
 
     /// The first contacts of the new member. The responder gets all addresses of the invite that belong to no other member.
-    fn contacts(&self, issuer: NoisePublicKey, mut members: Vec<Contact>, remote: Remote) -> Vec<Contact> {
+    fn contacts(
+        &self,
+        issuer: NoisePublicKey,
+        mut members: Vec<Contact>,
+        remote: Remote,
+    ) -> Vec<Contact> {
         let responder = self.members.responder.unwrap_or(self.invite.issuer);
         members.retain(|member| member.node != responder);
         members.truncate(enrolment::CONTACTS_MAX);
-        members.iter_mut().for_each(|member| member.candidates.truncate(enrolment::CONTACT_CANDIDATES_MAX));
-        let asked = remote.candidate().into_iter().chain(self.invite.addresses.iter().copied());
-        let belongs_to_member = |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
+        members.iter_mut().for_each(|member| {
+            member
+                .candidates
+                .truncate(enrolment::CONTACT_CANDIDATES_MAX)
+        });
+        let asked = remote
+            .candidate()
+            .into_iter()
+            .chain(self.invite.addresses.iter().copied());
+        let belongs_to_member =
+            |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
         let mut candidates: Vec<Candidate> = asked.filter(|c| !belongs_to_member(c)).collect();
         candidates.dedup();
-        members.insert(0, Contact { node: responder, noise_key: issuer, candidates });
+        members.insert(
+            0,
+            Contact {
+                node: responder,
+                noise_key: issuer,
+                candidates,
+            },
+        );
         members
     }
 
     fn membership(&self, chain: &[u8], secret: NetworkSecret) -> Option<Network> {
         let chain = Chain::verify(chain, &self.invite.network).ok()?;
         let claims = chain.claims();
-        let is_ours = claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
+        let is_ours =
+            claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
         // An invited member accepts routes and opens its ports, to which the holder of a link has not agreed.
         let is_link = self.link.is_some() || self.invite.role == wire::invite::InviteRole::Public;
         let has_expected_role = !is_link || claims.roles.is_public();
@@ -342,9 +425,15 @@ impl Joiner {
         for (remote, bytes) in rendezvous.pings(&mut self.random, now) {
             self.outputs.push_back(JoinOutput::Ping { remote, bytes });
         }
-        self.outputs.extend(rendezvous.meet(&self.invite, now).into_iter().map(JoinOutput::Dht));
+        self.outputs.extend(
+            rendezvous
+                .meet(&self.invite, now)
+                .into_iter()
+                .map(JoinOutput::Dht),
+        );
         let requests = rendezvous.requests(&self.invite, &self.identity, &mut self.random, now);
-        self.outputs.extend(requests.into_iter().map(JoinOutput::Dht));
+        self.outputs
+            .extend(requests.into_iter().map(JoinOutput::Dht));
         self.outputs.pop_front()
     }
 
@@ -356,7 +445,11 @@ impl Joiner {
         if matches!(self.stage, Stage::Over) {
             return JoinOutput::Wait(now + ENROLMENT_TIMEOUT);
         }
-        if let Some(refusal) = self.link.as_ref().and_then(|link| link.final_refusal(&self.stage, now)) {
+        if let Some(refusal) = self
+            .link
+            .as_ref()
+            .and_then(|link| link.final_refusal(&self.stage, now))
+        {
             self.stage = Stage::Over;
             return JoinOutput::Failed(refusal.into());
         }
@@ -389,12 +482,17 @@ impl Joiner {
             self.begin_again();
         }
         self.transmit();
-        self.outputs.pop_front().unwrap_or(JoinOutput::Wait(self.next))
+        self.outputs
+            .pop_front()
+            .unwrap_or(JoinOutput::Wait(self.next))
     }
 
     /// When to give up, and why.
     fn end(&self) -> (Instant, JoinError) {
-        let is_in_dht = self.rendezvous.as_ref().is_some_and(|rendezvous| rendezvous.has_published);
+        let is_in_dht = self
+            .rendezvous
+            .as_ref()
+            .is_some_and(|rendezvous| rendezvous.has_published);
         let (end, error) = if is_in_dht {
             (self.started + RENDEZVOUS_TIMEOUT, JoinError::NoRendezvous)
         } else {
@@ -402,7 +500,9 @@ impl Joiner {
         };
         match self.members.refusal() {
             // An honest responder may still be on its way: through the DHT, or in this attempt.
-            Some((refusal, _)) if is_in_dht || self.answered_by().is_some() => (end, refusal.into()),
+            Some((refusal, _)) if is_in_dht || self.answered_by().is_some() => {
+                (end, refusal.into())
+            }
             Some((refusal, believed)) => (end.min(believed), refusal.into()),
             None => (end, error),
         }
@@ -410,8 +510,15 @@ impl Joiner {
 
     fn begin_again(&mut self) {
         let silent = self.answered_by();
-        self.link.iter_mut().for_each(|link| link.begin_again(silent, self.random.bytes()));
-        self.stage = begin(&self.invite, &self.identity, self.link.as_ref(), &mut self.random);
+        self.link
+            .iter_mut()
+            .for_each(|link| link.begin_again(silent, self.random.bytes()));
+        self.stage = begin(
+            &self.invite,
+            &self.identity,
+            self.link.as_ref(),
+            &mut self.random,
+        );
         self.members.responder = None;
         self.members.rounds = 0;
         self.conversation = match &self.link {
@@ -422,23 +529,41 @@ impl Joiner {
 
     /// Queues the current message for all remotes.
     fn transmit(&mut self) {
-        let entry_nodes = self.link.as_mut().map(|link| link.next_round(&self.stage)).unwrap_or_default();
+        let entry_nodes = self
+            .link
+            .as_mut()
+            .map(|link| link.next_round(&self.stage))
+            .unwrap_or_default();
         let remotes: Vec<Remote> = match self.answered_by() {
             // The third message proves our address to the remote that replied, and to no other.
             Some(remote) => vec![remote],
             None => {
                 self.members.rounds += 1;
-                self.outputs.extend(self.datagram(None).map(JoinOutput::Group));
-                let named = self.invite.addresses.iter().map(|c| Remote::udp(c.socket_address()));
+                self.outputs
+                    .extend(self.datagram(None).map(JoinOutput::Group));
+                let named = self
+                    .invite
+                    .addresses
+                    .iter()
+                    .map(|c| Remote::udp(c.socket_address()));
                 let met = self.rendezvous.iter().flat_map(Rendezvous::remotes);
-                named.chain(self.streams.iter().copied()).chain(met).chain(entry_nodes).collect()
+                named
+                    .chain(self.streams.iter().copied())
+                    .chain(met)
+                    .chain(entry_nodes)
+                    .collect()
             }
         };
-        remotes.into_iter().for_each(|remote| self.transmit_to(remote));
+        remotes
+            .into_iter()
+            .for_each(|remote| self.transmit_to(remote));
     }
 
     fn transmit_to(&mut self, remote: Remote) {
-        self.outputs.extend(self.datagram(Some(remote)).map(|bytes| JoinOutput::Transmit { remote, bytes }));
+        self.outputs.extend(
+            self.datagram(Some(remote))
+                .map(|bytes| JoinOutput::Transmit { remote, bytes }),
+        );
     }
 
     fn datagram(&self, remote: Option<Remote>) -> Option<Vec<u8>> {
@@ -448,7 +573,13 @@ impl Joiner {
             Stage::Over => return None,
         };
         body.extend(self.link.iter().flat_map(|link| link.nonce(remote)));
-        Some(write_enrolment(stage, &self.invite.id, self.conversation, &body, &self.invite.mac_key()))
+        Some(write_enrolment(
+            stage,
+            &self.invite.id,
+            self.conversation,
+            &body,
+            &self.invite.mac_key(),
+        ))
     }
 }
 
@@ -456,12 +587,19 @@ impl Joiner {
 fn begin(invite: &Invite, identity: &Identity, link: Option<&Link>, random: &mut Random) -> Stage {
     let noise = Noise::enrolment(&identity.noise, &invite.network, &invite.id, invite.psk());
     let mut handshake = noise.initiator(None, link.map(Link::random).as_mut().unwrap_or(random));
-    let first = handshake.write(b"").expect("the first message of XX always fits");
-    Stage::AwaitSecond { handshake: Box::new(handshake), first }
+    let first = handshake
+        .write(b"")
+        .expect("the first message of XX always fits");
+    Stage::AwaitSecond {
+        handshake: Box::new(handshake),
+        first,
+    }
 }
 
 /// The number of the conversation that begins at this stage. It tells members where to relay it.
 fn conversation(stage: &Stage, members: &OtherMembers) -> u32 {
-    let Stage::AwaitSecond { first, .. } = stage else { return 0 };
+    let Stage::AwaitSecond { first, .. } = stage else {
+        return 0;
+    };
     members.routing().conversation(first)
 }

@@ -44,20 +44,23 @@ pub use guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 pub use identity::Identity;
 pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
-pub use nat::{Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX};
-pub use node::{
-    AccessCommands, AccessQueries, BroadcastCommands, BroadcastQueries, CertificatesCommands,
-    CertificatesQueries, ClockCommands, ClockQueries, DirectoryCommands, DirectoryQueries, NamingCommands,
-    NamingQueries, PeeringCommands, PeeringQueries, PresenceCommands, PresenceQueries, StatusQueries,
+pub use nat::{
+    Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX,
 };
 pub use node::{
-    AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent, DhtRequest,
-    DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure, HeldView, HopParams,
-    HostAddresses, HostNetworks, HostRoutes, InviteRequest, InviteState, InviteView, Ipv6View, MachinePolicy,
-    MeshNode, MeshView, NameReservation, NameStatus, Netcheck, Node, Observed, Output, Params, PathView,
-    PeerView, PolicyView, PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState,
-    RouteView, RouterView, Selected, ShapingParams, ShapingState, ShapingView, View, WaitReason, WhoIs, Why,
-    WhyAttempt, add_service, describe_nat,
+    AccessCommands, AccessQueries, BroadcastCommands, BroadcastQueries, CertificatesCommands,
+    CertificatesQueries, ClockCommands, ClockQueries, DirectoryCommands, DirectoryQueries,
+    NamingCommands, NamingQueries, PeeringCommands, PeeringQueries, PresenceCommands,
+    PresenceQueries, StatusQueries,
+};
+pub use node::{
+    AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent,
+    DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure,
+    HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, InviteState,
+    InviteView, Ipv6View, MachinePolicy, MeshNode, MeshView, NameReservation, NameStatus, Netcheck,
+    Node, Observed, Output, Params, PathView, PeerView, PolicyView, PortMappingView, PublishError,
+    Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, ShapingParams,
+    ShapingState, ShapingView, View, WaitReason, WhoIs, Why, WhyAttempt, add_service, describe_nat,
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};

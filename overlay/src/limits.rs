@@ -206,7 +206,8 @@ pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An ephemeral member renews its lease at this age. Each renewal goes to every node, so it is as late as possible: the
 /// remaining two minutes suffice for probes to find a renewal that got lost.
-pub const EPHEMERAL_RENEWAL: Duration = Duration::from_secs(wire::record::EPHEMERAL_TTL_S as u64 - 120);
+pub const EPHEMERAL_RENEWAL: Duration =
+    Duration::from_secs(wire::record::EPHEMERAL_TTL_S as u64 - 120);
 /// Ephemeral members whose last sequences a node remembers, so that late copies of their leases do not bring them back.
 /// Without a limit, a high rate of joins would use up the quota of member records.
 pub const ENDED_EPHEMERALS_MAX: usize = 128;

@@ -129,7 +129,10 @@ impl LogSources {
         let entries: Vec<(NodeId, LogEntry)> = self.entries.iter().filter_map(parse).collect();
         let mut events = self.credential_events(&entries);
         events.extend(self.logged_actions(&entries));
-        let unlogged = [self.revocation_events(&events), self.statement_events(&events)];
+        let unlogged = [
+            self.revocation_events(&events),
+            self.statement_events(&events),
+        ];
         events.extend(unlogged.into_iter().flatten());
         events.extend(self.policy_events());
         // The sort is stable, and all sources are ordered by their keys.
@@ -144,40 +147,69 @@ impl LogSources {
     fn logged_actions(&self, entries: &[(NodeId, LogEntry)]) -> Vec<LogEvent> {
         let mut events = vec![];
         for (admin, entry) in entries {
-            let Change::Other(action) = &entry.change else { continue };
+            let Change::Other(action) = &entry.change else {
+                continue;
+            };
             let mut action = action.clone();
             // An entry must not hide a revocation behind a false name.
             let revoked = action.node.filter(|_| Verb::is_revocation(&action));
             if let Some(credential) = revoked.and_then(|node| self.credentials.get(&node)) {
                 action.subject = credential.claims.name.to_string();
             }
-            events.push(self.event(entry.signed_s, Some(*admin), action, EventSource::Entry(entry.number)));
+            events.push(self.event(
+                entry.signed_s,
+                Some(*admin),
+                action,
+                EventSource::Entry(entry.number),
+            ));
         }
         events
     }
 
-    fn event(&self, unix_s: u64, actor: Option<NodeId>, action: Action, source: EventSource) -> LogEvent {
-        LogEvent { unix_s, actor: actor.map(|node| self.actor(node)), action, source }
+    fn event(
+        &self,
+        unix_s: u64,
+        actor: Option<NodeId>,
+        action: Action,
+        source: EventSource,
+    ) -> LogEvent {
+        LogEvent {
+            unix_s,
+            actor: actor.map(|node| self.actor(node)),
+            action,
+            source,
+        }
     }
 
     fn actor(&self, node: NodeId) -> Actor {
-        Actor { node, name: self.name_of(node) }
+        Actor {
+            node,
+            name: self.name_of(node),
+        }
     }
 
     fn name_of(&self, node: NodeId) -> String {
-        self.credentials
-            .get(&node)
-            .map_or_else(|| node.short(), |credential| credential.claims.name.to_string())
+        self.credentials.get(&node).map_or_else(
+            || node.short(),
+            |credential| credential.claims.name.to_string(),
+        )
     }
 }
 
 /// One gap for each signer of changes that have no entry.
 fn unlogged_gaps(events: &[LogEvent]) -> impl Iterator<Item = Gap> {
     let mut counts = BTreeMap::<Option<Actor>, u64>::new();
-    for event in events.iter().filter(|event| event.source == EventSource::Unlogged) {
+    for event in events
+        .iter()
+        .filter(|event| event.source == EventSource::Unlogged)
+    {
         *counts.entry(event.actor.clone()).or_default() += 1;
     }
-    counts.into_iter().map(|(admin, count)| Gap { admin, reason: GapReason::Unlogged, count })
+    counts.into_iter().map(|(admin, count)| Gap {
+        admin,
+        reason: GapReason::Unlogged,
+        count,
+    })
 }
 
 impl Log {
@@ -190,10 +222,16 @@ impl Log {
         };
         let mut nodes: BTreeSet<NodeId> = node.into_iter().collect();
         for event in &self.events {
-            nodes.extend(event.machines().filter(|(node, name)| is_named(node, name)).map(|(node, _)| node));
+            nodes.extend(
+                event
+                    .machines()
+                    .filter(|(node, name)| is_named(node, name))
+                    .map(|(node, _)| node),
+            );
         }
         self.events.retain(|event| {
-            event.action.subject == selector || event.machines().any(|(node, _)| nodes.contains(&node))
+            event.action.subject == selector
+                || event.machines().any(|(node, _)| nodes.contains(&node))
         });
     }
 }
@@ -207,7 +245,14 @@ impl LogEvent {
 
     /// The ids and names of the actor and the subject.
     fn machines(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let actor = self.actor.as_ref().map(|actor| (actor.node, actor.name.as_str()));
-        actor.into_iter().chain(self.action.node.map(|node| (node, self.action.subject.as_str())))
+        let actor = self
+            .actor
+            .as_ref()
+            .map(|actor| (actor.node, actor.name.as_str()));
+        actor.into_iter().chain(
+            self.action
+                .node
+                .map(|node| (node, self.action.subject.as_str())),
+        )
     }
 }

@@ -23,13 +23,26 @@ pub(crate) struct Mac1Keys {
 
 impl Mac1Keys {
     pub(crate) fn new(secrets: &Secrets, own: &NoisePublicKey) -> Self {
-        let keys = secrets.all().map(|secret| MacKeys::of_receiver(secret, own)).collect();
-        Self { keys, handed_over: Arc::default() }
+        let keys = secrets
+            .all()
+            .map(|secret| MacKeys::of_receiver(secret, own))
+            .collect();
+        Self {
+            keys,
+            handed_over: Arc::default(),
+        }
     }
 
     /// Verifies that a message with this epoch mark comes from a member, and that the limit allows it.
-    pub(crate) fn admit(&self, mark: u8, passes: impl Fn(&MacKeys) -> bool) -> Result<(), DropReason> {
-        let place = self.keys.iter().position(|keys| keys.mark() == mark && passes(keys));
+    pub(crate) fn admit(
+        &self,
+        mark: u8,
+        passes: impl Fn(&MacKeys) -> bool,
+    ) -> Result<(), DropReason> {
+        let place = self
+            .keys
+            .iter()
+            .position(|keys| keys.mark() == mark && passes(keys));
         match place {
             None => Err(DropReason::BadMac1),
             Some(0) => Ok(()),
@@ -41,13 +54,19 @@ impl Mac1Keys {
     /// Index in [`Secrets::all`] of the secret that authenticates a message. Marks repeat every 256 epochs, and when
     /// two disconnected admins create the same epoch. Only then is the MAC verified again.
     pub(crate) fn place(&self, mark: u8, passes: impl Fn(&MacKeys) -> bool) -> Option<usize> {
-        let mut bearing = self.keys.iter().enumerate().filter(|(_, keys)| keys.mark() == mark);
+        let mut bearing = self
+            .keys
+            .iter()
+            .enumerate()
+            .filter(|(_, keys)| keys.mark() == mark);
         let (first, keys) = bearing.next()?;
         let mut others = bearing.peekable();
         if others.peek().is_none() || passes(keys) {
             return Some(first);
         }
-        others.find(|(_, keys)| passes(keys)).map(|(place, _)| place)
+        others
+            .find(|(_, keys)| passes(keys))
+            .map(|(place, _)| place)
     }
 
     /// The keys at an index.
@@ -81,12 +100,20 @@ mod tests {
         Mac1Keys::new(&secrets, &OWN)
     }
 
-    fn judge(mac1_keys: &Mac1Keys, secret: &NetworkSecret) -> (Result<(), DropReason>, Option<usize>) {
+    fn judge(
+        mac1_keys: &Mac1Keys,
+        secret: &NetworkSecret,
+    ) -> (Result<(), DropReason>, Option<usize>) {
         let bytes = write_initiation(1, b"", &MacKeys::of_receiver(secret, &OWN), None);
-        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!() };
+        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else {
+            panic!()
+        };
         let macs = initiation.macs;
         let passes = |keys: &MacKeys| macs.passes(keys);
-        (mac1_keys.admit(macs.mark, passes), mac1_keys.place(macs.mark, passes))
+        (
+            mac1_keys.admit(macs.mark, passes),
+            mac1_keys.place(macs.mark, passes),
+        )
     }
 
     #[test]
@@ -95,8 +122,14 @@ mod tests {
         assert_eq!(judge(&mac1_keys, &secret(2, 3)), (Ok(()), Some(0)));
         assert_eq!(judge(&mac1_keys, &secret(2, 2)), (Ok(()), Some(1)));
         assert_eq!(judge(&mac1_keys, &secret(1, 1)), (Ok(()), Some(2)));
-        assert_eq!(judge(&mac1_keys, &secret(2, 9)), (Err(DropReason::BadMac1), None));
-        assert_eq!(judge(&mac1_keys, &secret(3, 3)), (Err(DropReason::BadMac1), None));
+        assert_eq!(
+            judge(&mac1_keys, &secret(2, 9)),
+            (Err(DropReason::BadMac1), None)
+        );
+        assert_eq!(
+            judge(&mac1_keys, &secret(3, 3)),
+            (Err(DropReason::BadMac1), None)
+        );
     }
 
     #[test]
@@ -121,7 +154,10 @@ mod tests {
         for _ in 0..EARLIER_HANDED_OVER_MAX {
             assert_eq!(judge(&mac1_keys, &secret(1, 1)).0, Ok(()));
         }
-        assert_eq!(judge(&mac1_keys, &secret(1, 1)).0, Err(DropReason::HandshakeFlood));
+        assert_eq!(
+            judge(&mac1_keys, &secret(1, 1)).0,
+            Err(DropReason::HandshakeFlood)
+        );
         assert_eq!(judge(&mac1_keys, &secret(2, 3)).0, Ok(()));
         mac1_keys.make_room();
         assert_eq!(judge(&mac1_keys, &secret(1, 1)).0, Ok(()));

@@ -56,7 +56,10 @@ pub fn found(
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin: true, ..Roles::default() },
+        roles: Roles {
+            admin: true,
+            ..Roles::default()
+        },
         serial: serial(unix_s, &mut random),
         not_before_s: unix_s,
         expires_s: unix_s + CREDENTIAL_LIFE_S,
@@ -158,7 +161,10 @@ impl Members {
     /// Adds a verified credential. Returns true if it takes precedence over the known one.
     pub(crate) fn note_chain(&mut self, chain: Chain) -> bool {
         let node = chain.claims().node;
-        let better = self.chains.get(&node).is_none_or(|known| self.outranks(&chain, known));
+        let better = self
+            .chains
+            .get(&node)
+            .is_none_or(|known| self.outranks(&chain, known));
         if better {
             self.book.remove(node);
             self.needs_review = true;
@@ -167,7 +173,11 @@ impl Members {
                 self.suspended.insert(node);
             }
             if !self.is_revoked(&chain) {
-                self.book.claim(node, chain.claims().precedence(), &chain.claims().exclusive_prefixes());
+                self.book.claim(
+                    node,
+                    chain.claims().precedence(),
+                    &chain.claims().exclusive_prefixes(),
+                );
             }
             self.chains.insert(node, chain);
         }
@@ -189,13 +199,18 @@ impl Members {
             )
         };
         // Two admins may use the same serial for one node. Then any order will do that all nodes compute alike.
-        rank(first).cmp(&rank(second)).then_with(|| first.encode().cmp(&second.encode())).is_gt()
+        rank(first)
+            .cmp(&rank(second))
+            .then_with(|| first.encode().cmp(&second.encode()))
+            .is_gt()
     }
 
     /// The credential of a node that takes precedence: the one that it presents, or the one that we know.
     pub(crate) fn best<'a>(&'a self, shown: &'a Chain) -> &'a Chain {
         let known = self.chains.get(&shown.claims().node);
-        known.filter(|known| self.outranks(known, shown)).unwrap_or(shown)
+        known
+            .filter(|known| self.outranks(known, shown))
+            .unwrap_or(shown)
     }
 
     /// Forgets the credential of a node. Its revocation, if any, stays.
@@ -227,7 +242,11 @@ impl Members {
     fn rebuild_book(&mut self) {
         let mut book = AddressBook::default();
         for claims in self.iter() {
-            book.claim(claims.node, claims.precedence(), &claims.exclusive_prefixes());
+            book.claim(
+                claims.node,
+                claims.precedence(),
+                &claims.exclusive_prefixes(),
+            );
         }
         self.book = book;
     }
@@ -237,10 +256,17 @@ impl Members {
     /// same number.
     pub(crate) fn revocation_count(&self) -> u32 {
         let count = |revocation: &Revocation| {
-            let Revocation { by_itself, by_root, admins } = revocation;
+            let Revocation {
+                by_itself,
+                by_root,
+                admins,
+            } = revocation;
             u32::from(*by_itself) + u32::from(!admins.is_empty()) + u32::from(*by_root)
         };
-        self.revocations.values().map(count).fold(self.untracked_revocations, u32::saturating_add)
+        self.revocations
+            .values()
+            .map(count)
+            .fold(self.untracked_revocations, u32::saturating_add)
     }
 
     /// Whether a credential is invalid because the node left or was revoked, or because the admin that signed it was
@@ -252,7 +278,9 @@ impl Members {
 
     /// Whether a node has revoked itself.
     pub(crate) fn has_left(&self, node: &NodeId) -> bool {
-        self.revocations.get(node).is_some_and(|revocation| revocation.by_itself)
+        self.revocations
+            .get(node)
+            .is_some_and(|revocation| revocation.by_itself)
     }
 
     /// Whether the node itself left or was revoked, so that no new credential can restore it. Revocations by an admin
@@ -264,8 +292,14 @@ impl Members {
     /// Whether others have revoked a node. If it is an admin, the credentials that it signed are then invalid too,
     /// unlike after it left by itself.
     pub(crate) fn is_revoked_by_others(&self, node: &NodeId, is_admin: bool) -> bool {
-        let Some(own) = self.revocations.get(node) else { return false };
-        let by_admin = || own.admins.iter().any(|(admin, serial)| self.may_revoke(admin, *serial));
+        let Some(own) = self.revocations.get(node) else {
+            return false;
+        };
+        let by_admin = || {
+            own.admins
+                .iter()
+                .any(|(admin, serial)| self.may_revoke(admin, *serial))
+        };
         own.by_root || (!is_admin && by_admin())
     }
 
@@ -273,14 +307,20 @@ impl Members {
     /// have been revoked themselves. This is only assumed of members whose credential the root key signed, and not of
     /// those admins.
     pub(crate) fn may_know_better(&self, member: &NodeId, revoked: &NodeId) -> bool {
-        let Some(revocation) = self.revocations.get(revoked) else { return false };
-        let is_final = revocation.by_itself || revocation.by_root || revocation.admins.contains_key(member);
+        let Some(revocation) = self.revocations.get(revoked) else {
+            return false;
+        };
+        let is_final =
+            revocation.by_itself || revocation.by_root || revocation.admins.contains_key(member);
         !is_final && self.chains.get(member).is_some_and(Chain::is_of_root)
     }
 
     /// Whether the root key has revoked or demoted the admin that signed a credential, or voided the credential itself.
     pub(crate) fn signer_is_revoked(&self, chain: &Chain) -> bool {
-        chain.admin().is_some_and(|admin| self.is_revoked_by_root(&admin.node)) || self.is_void(chain)
+        chain
+            .admin()
+            .is_some_and(|admin| self.is_revoked_by_root(&admin.node))
+            || self.is_void(chain)
     }
 
     fn may_revoke(&self, admin: &NodeId, serial: u64) -> bool {
@@ -288,23 +328,33 @@ impl Members {
     }
 
     fn is_revoked_by_root(&self, node: &NodeId) -> bool {
-        self.revocations.get(node).is_some_and(|revocation| revocation.by_root)
+        self.revocations
+            .get(node)
+            .is_some_and(|revocation| revocation.by_root)
     }
 
     /// Nodes whose revocation is only valid because of this admin.
     pub(crate) fn revoked_only_by(&self, admin: &NodeId) -> Vec<NodeId> {
         let is_only = |revocation: &Revocation| {
-            let valid = revocation.admins.iter().filter(|(by, serial)| self.may_revoke(by, **serial));
+            let valid = revocation
+                .admins
+                .iter()
+                .filter(|(by, serial)| self.may_revoke(by, **serial));
             valid.map(|(by, _)| by).eq([admin]) && !revocation.by_itself && !revocation.by_root
         };
         // Its revocations of other admins were never valid.
-        let revoked = self.revocations.iter().filter(|(node, it)| is_only(it) && !self.has_admin_role(node));
+        let revoked = self
+            .revocations
+            .iter()
+            .filter(|(node, it)| is_only(it) && !self.has_admin_role(node));
         revoked.map(|(node, _)| *node).collect()
     }
 
     /// Whether an admin has revoked any node.
     pub(crate) fn has_revoked_others(&self, admin: &NodeId) -> bool {
-        self.revocations.values().any(|revocation| revocation.admins.contains_key(admin))
+        self.revocations
+            .values()
+            .any(|revocation| revocation.admins.contains_key(admin))
     }
 
     pub(crate) fn chain(&self, node: &NodeId) -> Option<&Chain> {
@@ -324,22 +374,28 @@ impl Members {
 
     /// Whether a node is an admin now: it has neither left, nor been revoked or demoted.
     pub(crate) fn is_admin(&self, node: &NodeId) -> bool {
-        self.credentials(node).is_some_and(|claims| claims.roles.admin)
+        self.credentials(node)
+            .is_some_and(|claims| claims.roles.admin)
     }
 
     /// Whether a node's credential has the admin role, even if it was revoked.
     pub(crate) fn has_admin_role(&self, node: &NodeId) -> bool {
-        self.chain(node).is_some_and(|chain| chain.claims().roles.admin)
+        self.chain(node)
+            .is_some_and(|chain| chain.claims().roles.admin)
     }
 
     /// Whether we know a node to be ephemeral.
     pub(crate) fn is_ephemeral(&self, node: &NodeId) -> bool {
-        self.chain(node).is_some_and(|chain| chain.claims().roles.is_ephemeral)
+        self.chain(node)
+            .is_some_and(|chain| chain.claims().roles.is_ephemeral)
     }
 
     /// The ephemeral nodes, including revoked ones.
     pub(crate) fn ephemerals(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.chains.iter().filter(|(_, chain)| chain.claims().roles.is_ephemeral).map(|(node, _)| *node)
+        self.chains
+            .iter()
+            .filter(|(_, chain)| chain.claims().roles.is_ephemeral)
+            .map(|(node, _)| *node)
     }
 
     /// Whether we know a node's credential to be revoked. If an admin revokes another admin without the root key, that has
@@ -351,7 +407,8 @@ impl Members {
     /// A node's name, or its short id if we do not have its credential.
     pub(crate) fn name_of(&self, node: &NodeId) -> Name {
         let short = || node.short().parse().expect("base32 digits make a label");
-        self.chain(node).map_or_else(short, |chain| chain.claims().name.clone())
+        self.chain(node)
+            .map_or_else(short, |chain| chain.claims().name.clone())
     }
 
     /// Whether it is this admin's task to sign the successor of a credential. An ephemeral member does not live long
@@ -367,18 +424,25 @@ impl Members {
 
     /// All nodes with a valid credential, including this one, in the order of their ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Claims> {
-        self.chains.values().filter(|chain| !self.is_revoked(chain)).map(Chain::claims)
+        self.chains
+            .values()
+            .filter(|chain| !self.is_revoked(chain))
+            .map(Chain::claims)
     }
 
     /// Former members.
     pub(crate) fn revoked(&self) -> impl Iterator<Item = &Claims> {
-        self.chains.values().filter(|chain| self.is_revoked(chain)).map(Chain::claims)
+        self.chains
+            .values()
+            .filter(|chain| self.is_revoked(chain))
+            .map(Chain::claims)
     }
 
     /// The credentials that an admin has signed.
     pub(crate) fn chains_signed_by(&self, admin: NodeId) -> Vec<Chain> {
-        let is_signed =
-            |chain: &&Chain| !chain.is_provisional() && chain.admin().is_some_and(|a| a.node == admin);
+        let is_signed = |chain: &&Chain| {
+            !chain.is_provisional() && chain.admin().is_some_and(|a| a.node == admin)
+        };
         self.chains.values().filter(is_signed).cloned().collect()
     }
 
@@ -396,12 +460,16 @@ impl Members {
     /// The first of the network's own prefixes that overlaps with a prefix.
     pub(crate) fn overlapping_network(&self, prefix: &IpNet) -> Option<IpNet> {
         let prefixes = self.own().claims().network_prefixes();
-        prefixes.into_iter().find(|own| own.contains(prefix) || prefix.contains(own))
+        prefixes
+            .into_iter()
+            .find(|own| own.contains(prefix) || prefix.contains(own))
     }
 
     /// All prefixes and their owners.
     pub(crate) fn owners(&self) -> impl Iterator<Item = (IpNet, NodeId)> + '_ {
-        self.book.iter().filter(|(prefix, node)| !self.is_enclosed(*prefix, node))
+        self.book
+            .iter()
+            .filter(|(prefix, node)| !self.is_enclosed(*prefix, node))
     }
 
     /// Whether exactly this prefix belongs to a node.
@@ -412,7 +480,8 @@ impl Members {
     /// Whether a prefix of an ephemeral member lies in a guest block that another node has got while it was away.
     fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
         let claims = self.chain(node).map(Chain::claims);
-        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4()) else {
+        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4())
+        else {
             return false;
         };
         let blocks = std::iter::successors(prefix.supernet(), IpNet::supernet);
@@ -425,18 +494,28 @@ impl Members {
         let pools = crate::open::pools(self.range()).filter(|_| self.is_open());
         Taken {
             addresses: self.iter().map(|claims| claims.ipv4.addr()).collect(),
-            blocks: self.iter().flat_map(Claims::guest_blocks).chain(pools).collect(),
+            blocks: self
+                .iter()
+                .flat_map(Claims::guest_blocks)
+                .chain(pools)
+                .collect(),
         }
     }
 
     /// The node that owns a name. Services and guests are not considered.
     pub(crate) fn holder_of_name(&self, name: &Name) -> Option<NodeId> {
-        self.iter().filter(|c| c.name == *name).min_by_key(|c| (c.precedence(), c.node)).map(|c| c.node)
+        self.iter()
+            .filter(|c| c.name == *name)
+            .min_by_key(|c| (c.precedence(), c.node))
+            .map(|c| c.node)
     }
 
     /// Nodes whose name or address belongs to another node.
     pub(crate) fn losers(&self) -> Vec<NodeId> {
-        self.invited().filter(|claims| self.has_lost(claims)).map(|claims| claims.node).collect()
+        self.invited()
+            .filter(|claims| self.has_lost(claims))
+            .map(|claims| claims.node)
+            .collect()
     }
 
     /// Whether the name or an address in these claims belongs to another node.

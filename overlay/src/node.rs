@@ -83,8 +83,8 @@ pub use presence::{PresenceCommands, PresenceQueries};
 pub use roles::RoleChange;
 pub use status::StatusQueries;
 pub use status::{
-    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why, WhyAttempt,
-    describe_nat,
+    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why,
+    WhyAttempt, describe_nat,
 };
 pub use status::{HeldView, PeerView, View};
 pub use status::{MeshNode, MeshView};
@@ -215,24 +215,42 @@ impl Node {
             transport: Transport::default(),
             peering,
             directory,
-            access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
+            access: Access::new(
+                open::required_policy(&params.network),
+                params.revisions.highest(),
+                now,
+            ),
             certificates: None,
             broadcasts: broadcast::Broadcasts::default(),
             sweep: open::Sweep::default(),
             counted_invites: BTreeSet::new(),
             sightings: presence::Sightings::new(&params.last_seen),
             membership: Membership::new(params.network, params.invites, now),
-            naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
+            naming: Naming::new(
+                zone,
+                params.published_services,
+                params.guests,
+                params.exit,
+                now,
+            ),
             identity: params.identity,
         };
-        node.naming_mut().handle_host_networks(HostNetworks::default(), None);
+        node.naming_mut()
+            .handle_host_networks(HostNetworks::default(), None);
         node.restore(params.records, params.leases, &params.contacts, now);
         node
     }
 
-    fn restore(&mut self, mut records: Vec<Record>, mut leases: Leases, contacts: &[Contact], now: Instant) {
+    fn restore(
+        &mut self,
+        mut records: Vec<Record>,
+        mut leases: Leases,
+        contacts: &[Contact],
+        now: Instant,
+    ) {
         if self.members().is_open() {
-            self.membership.restore_places(leases.places.take(), self.random.u32());
+            self.membership
+                .restore_places(leases.places.take(), self.random.u32());
             self.report_listing(self.identity.node(), now);
         }
         if self.membership.is_public() {
@@ -241,26 +259,46 @@ impl Node {
         // Demotions come first, so that no void record takes effect even for a moment.
         records.sort_by_key(|record| record.body().kind != Kind::Demotion);
         // The member record of a provisional member is valid only with the records of its invite.
-        records
-            .sort_by_key(|record| record.body().kind == Kind::Member && record.revision() > Revision::FIRST);
+        records.sort_by_key(|record| {
+            record.body().kind == Kind::Member && record.revision() > Revision::FIRST
+        });
         for record in records {
-            self.with_directory(|directory, context| directory.restore(record, context, now), now);
+            self.with_directory(
+                |directory, context| directory.restore(record, context, now),
+                now,
+            );
         }
-        self.with_membership(|membership, context| membership.restore_reliances(context), now);
+        self.with_membership(
+            |membership, context| membership.restore_reliances(context),
+            now,
+        );
         self.restore_issued(now);
-        self.with_directory(|directory, context| directory.restore_leases(leases, context, now), now);
+        self.with_directory(
+            |directory, context| directory.restore_leases(leases, context, now),
+            now,
+        );
         for contact in contacts {
-            self.peering_mut().learn_contact(contact, Source::Remembered, now);
+            self.peering_mut()
+                .learn_contact(contact, Source::Remembered, now);
         }
         self.remove_ended_ephemerals(now);
         self.announce(now);
         self.with_naming(|naming, context| naming.publish_guest_records(context), now);
-        self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
-        self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
+        self.with_directory(
+            |directory, context| directory.publish_app_records(context, now),
+            now,
+        );
+        self.with_directory(
+            |directory, context| directory.reveal_own_records(context, now),
+            now,
+        );
         let known = self.directory.known_shard();
         let network_s = self.network_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.
-        self.with_naming(|naming, context| naming.make_zone(context, known, network_s), now);
+        self.with_naming(
+            |naming, context| naming.make_zone(context, known, network_s),
+            now,
+        );
         self.run_access(now);
         self.access_mut().report_policy(now);
         self.start_open_network(now);
@@ -292,15 +330,22 @@ impl Node {
                     self.naming.handle_exhausted_budget(node, now);
                 }
             }
-            SlowInput::Rejected { session, packet, reason } => {
+            SlowInput::Rejected {
+                session,
+                packet,
+                reason,
+            } => {
                 self.drops.count(reason);
                 if let Some(node) = self.session_used(session, remote, now) {
                     self.answer_rejected(&node, packet, now);
                 }
             }
             SlowInput::Stalled { peer } => {
-                if let Some(peer) =
-                    self.transport.peers.at(peer).and_then(|node| self.transport.peers.get_mut(&node))
+                if let Some(peer) = self
+                    .transport
+                    .peers
+                    .at(peer)
+                    .and_then(|node| self.transport.peers.get_mut(&node))
                 {
                     peer.paths.handle_stall(false, now);
                 }
@@ -319,10 +364,18 @@ impl Node {
 
     /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying, and those for exit
     /// traffic.
-    pub fn handle_settings(&mut self, rekey_after: Duration, hop: HopParams, exit: ExitParams, now: Instant) {
+    pub fn handle_settings(
+        &mut self,
+        rekey_after: Duration,
+        hop: HopParams,
+        exit: ExitParams,
+        now: Instant,
+    ) {
         self.peering.sessions.rekey_after = rekey_after;
         if self.peering.relay.set_params(hop) {
-            self.peering.link_states.handle_change(&mut self.transport.peers, now);
+            self.peering
+                .link_states
+                .handle_change(&mut self.transport.peers, now);
         }
         self.naming.handle_exit_params(exit);
     }
@@ -336,7 +389,11 @@ impl Node {
             if self.outputs.is_empty() && self.tables_are_old() {
                 self.publish_tables();
             }
-            if let Some(output) = self.outputs.pop_front().or_else(|| self.outputs_for_programs.pop_front()) {
+            if let Some(output) = self
+                .outputs
+                .pop_front()
+                .or_else(|| self.outputs_for_programs.pop_front())
+            {
                 return output;
             }
             let (deadline, reason) = self.next_deadline(now);
@@ -352,8 +409,14 @@ impl Node {
     ///
     /// Changes of members and neighbours decide which sessions are needed, and names depend on all of them.
     fn run_timers(&mut self, now: Instant) {
-        self.with_membership(|membership, context| membership.handle_timeout(context, now), now);
-        self.call_directory(|directory, context, random| directory.handle_timeout(context, random, now), now);
+        self.with_membership(
+            |membership, context| membership.handle_timeout(context, now),
+            now,
+        );
+        self.call_directory(
+            |directory, context, random| directory.handle_timeout(context, random, now),
+            now,
+        );
         self.run_peering(now);
         self.run_naming(now);
         self.run_access(now);
@@ -372,10 +435,16 @@ impl Node {
             self.naming.deadline(),
             self.access.deadline(),
             due(
-                self.certificates.as_ref().map(|certificates| certificates.next_round),
+                self.certificates
+                    .as_ref()
+                    .map(|certificates| certificates.next_round),
                 WaitReason::Certificates,
             ),
-            self.access.inbound.filter.as_ref().map(|_| (self.access.inbound.next_aging, WaitReason::Policy)),
+            self.access
+                .inbound
+                .filter
+                .as_ref()
+                .map(|_| (self.access.inbound.next_aging, WaitReason::Policy)),
             due(self.files.due.values().min().copied(), WaitReason::Persist),
         ];
         let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);

@@ -45,7 +45,13 @@ impl<'a> Noise<'a> {
     /// For a session.
     pub(crate) fn session(secret: &'a StaticSecret, network: &NetworkId, psk: [u8; 32]) -> Self {
         let prologue = handshake::prologue(network);
-        Self { pattern: handshake::NOISE, prologue, secret, psk_location: 2, psk: psk.into() }
+        Self {
+            pattern: handshake::NOISE,
+            prologue,
+            secret,
+            psk_location: 2,
+            psk: psk.into(),
+        }
     }
 
     /// For an enrolment. The pre-shared key is derived from the invite.
@@ -56,11 +62,21 @@ impl<'a> Noise<'a> {
         psk: [u8; 32],
     ) -> Self {
         let prologue = enrolment::prologue(network, invite);
-        Self { pattern: enrolment::NOISE, prologue, secret, psk_location: 3, psk: psk.into() }
+        Self {
+            pattern: enrolment::NOISE,
+            prologue,
+            secret,
+            psk_location: 3,
+            psk: psk.into(),
+        }
     }
 
     /// Only the initiator of a session knows the `responder` in advance.
-    pub(crate) fn initiator(&self, responder: Option<&NoisePublicKey>, random: &mut Random) -> Handshake {
+    pub(crate) fn initiator(
+        &self,
+        responder: Option<&NoisePublicKey>,
+        random: &mut Random,
+    ) -> Handshake {
         self.build(random, |builder| match responder {
             Some(key) => builder.remote_public_key(&key.0)?.build_initiator(),
             None => builder.build_initiator(),
@@ -76,7 +92,10 @@ impl<'a> Noise<'a> {
         random: &mut Random,
         finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
     ) -> Handshake {
-        let params = self.pattern.parse().expect("the patterns in wire are ones that snow knows");
+        let params = self
+            .pattern
+            .parse()
+            .expect("the patterns in wire are ones that snow knows");
         let secret = Zeroizing::new(self.secret.to_bytes());
         let state = Builder::with_resolver(params, random.resolver())
             .prologue(&self.prologue)
@@ -98,16 +117,24 @@ impl Handshake {
 
     /// Replaces the pre-shared key of a session handshake, which is used only for the second message.
     pub(crate) fn set_psk(&mut self, psk: &[u8; 32]) {
-        self.0.set_psk(2, psk).expect("a key has 32 bytes, and 2 is a place for one");
+        self.0
+            .set_psk(2, psk)
+            .expect("a key has 32 bytes, and 2 is a place for one");
     }
 
     /// Replaces the pre-shared key of an enrolment, which is used only for the third message.
     pub(crate) fn set_enrolment_psk(&mut self, psk: &[u8; 32]) {
-        self.0.set_psk(3, psk).expect("a key has 32 bytes, and 3 is a place for one");
+        self.0
+            .set_psk(3, psk)
+            .expect("a key has 32 bytes, and 3 is a place for one");
     }
 
     /// Decrypts the second message with this pre-shared key. If that fails, another key may be tried.
-    pub(crate) fn read_under(&mut self, psk: &[u8; 32], message: &[u8]) -> Result<Vec<u8>, NoiseError> {
+    pub(crate) fn read_under(
+        &mut self,
+        psk: &[u8; 32],
+        message: &[u8],
+    ) -> Result<Vec<u8>, NoiseError> {
         self.set_psk(psk);
         self.read(message)
     }
@@ -130,7 +157,10 @@ impl Handshake {
             return Err(NoiseError);
         }
         let (first, second) = self.0.dangerously_get_raw_split();
-        Ok(RawKeys { outbound_of_initiator: first.into(), outbound_of_responder: second.into() })
+        Ok(RawKeys {
+            outbound_of_initiator: first.into(),
+            outbound_of_responder: second.into(),
+        })
     }
 }
 
@@ -146,7 +176,10 @@ mod tests {
         let psk = [4; 32];
         let side = |secret| Noise::session(secret, &network, psk);
         let mut random = Random::new([5; 32]);
-        (side(&a).initiator(Some(&b_public), &mut random), side(&b).responder(&mut random))
+        (
+            side(&a).initiator(Some(&b_public), &mut random),
+            side(&b).responder(&mut random),
+        )
     }
 
     #[test]

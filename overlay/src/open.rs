@@ -34,12 +34,15 @@ impl Prefix {
 
     /// All streams share one prefix, because the Node does not know their addresses.
     pub(crate) fn of_remote(remote: Remote) -> Self {
-        remote.address().map_or(Self(0), |address| Self::of(address.ip()))
+        remote
+            .address()
+            .map_or(Self(0), |address| Self::of(address.ip()))
     }
 
     /// The number under which a member relays for a joiner: its prefix and its port.
     pub(crate) fn joiner_number(remote: Remote) -> u64 {
-        Self::of_remote(remote).0 << 16 | u64::from(remote.address().map_or(0, |address| address.port()))
+        Self::of_remote(remote).0 << 16
+            | u64::from(remote.address().map_or(0, |address| address.port()))
     }
 
     pub(crate) fn of_joiner_number(number: u64) -> Self {

@@ -1,9 +1,10 @@
 //! One peer: its sessions, handshakes, paths and staged packets.
 
 use crate::limits::{
-    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, EXCHANGE_TIME, HANDSHAKE_RETRY,
-    HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER, OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER,
-    RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX, USED_SESSION_LIFE,
+    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, EXCHANGE_TIME,
+    HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER, OTHER_SESSIONS_MAX,
+    REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
+    USED_SESSION_LIFE,
 };
 use crate::node::{CircuitSearch, ClockReading, KeepReason, PeerShaping, Punching};
 use crate::noise::{Handshake, NoiseError};
@@ -50,7 +51,14 @@ pub(crate) struct TimedSession {
 impl TimedSession {
     /// Wraps a session whose keys were just created.
     pub(crate) fn new(session: Arc<Session>, terms: Terms, traffic: Traffic, now: Instant) -> Self {
-        Self { session, created_at: now, traffic, used: None, is_awaited: false, terms }
+        Self {
+            session,
+            created_at: now,
+            traffic,
+            used: None,
+            is_awaited: false,
+            terms,
+        }
     }
 
     /// When its initiator must replace it.
@@ -94,7 +102,10 @@ impl Sessions {
 
     /// Adds a session that waits for the peer's first datagram. Returns the session that must be removed for it, if any.
     pub(crate) fn install_next(&mut self, held: TimedSession) -> Option<TimedSession> {
-        self.keep(TimedSession { is_awaited: true, ..held })
+        self.keep(TimedSession {
+            is_awaited: true,
+            ..held
+        })
     }
 
     fn keep(&mut self, held: TimedSession) -> Option<TimedSession> {
@@ -110,12 +121,17 @@ impl Sessions {
     /// would also rekey at the same instant. `we_go_first` selects the one that we initiated.
     pub(crate) fn confirm(&mut self, index: u32, we_go_first: bool) -> bool {
         let is_next = |held: &TimedSession| held.is_awaited && held.session.local_index == index;
-        let Some(place) = self.others.iter().position(is_next) else { return false };
+        let Some(place) = self.others.iter().position(is_next) else {
+            return false;
+        };
         // The peer created the earlier sessions before this one, and does not return to them.
-        self.others[..=place].iter_mut().for_each(|held| held.is_awaited = false);
+        self.others[..=place]
+            .iter_mut()
+            .for_each(|held| held.is_awaited = false);
         let next = &mut self.others[place];
-        let crossed =
-            |ours: &TimedSession| ours.session.role == Role::Initiator && ours.created_at >= next.created_at;
+        let crossed = |ours: &TimedSession| {
+            ours.session.role == Role::Initiator && ours.created_at >= next.created_at
+        };
         if we_go_first && self.current.as_ref().is_some_and(crossed) {
             return true;
         }
@@ -129,7 +145,10 @@ impl Sessions {
     /// Removes and returns the sessions that `gone` selects.
     pub(crate) fn take(&mut self, gone: impl Fn(&TimedSession) -> bool) -> Vec<TimedSession> {
         let current = self.current.take_if(|held| gone(held));
-        self.others.extract_if(.., |held| gone(held)).chain(current).collect()
+        self.others
+            .extract_if(.., |held| gone(held))
+            .chain(current)
+            .collect()
     }
 
     /// Updates which sessions have carried packets, from the peer's current traffic counters.
@@ -143,7 +162,11 @@ impl Sessions {
 
     /// When the first session expires.
     pub(crate) fn expiry(&self) -> Option<Instant> {
-        self.current.iter().chain(&self.others).map(TimedSession::end).min()
+        self.current
+            .iter()
+            .chain(&self.others)
+            .map(TimedSession::end)
+            .min()
     }
 
     /// When to rekey the current session.
@@ -162,7 +185,11 @@ impl Sessions {
     /// When we may start an ML-KEM exchange for the next session; `None` if the peer starts it.
     pub(crate) fn exchange(&self, rekey_after: Duration) -> Option<Instant> {
         let held = self.current.as_ref().filter(|held| held.terms.leads)?;
-        Some(if held.terms.is_post_quantum { held.rekey(rekey_after) } else { held.created_at })
+        Some(if held.terms.is_post_quantum {
+            held.rekey(rekey_after)
+        } else {
+            held.created_at
+        })
     }
 }
 
@@ -191,7 +218,11 @@ impl SentInitiation {
         {
             return Ok((payload, true));
         }
-        Ok((self.handshake.read_under(&Zeroizing::new(self.secret.psk()), noise)?, false))
+        Ok((
+            self.handshake
+                .read_under(&Zeroizing::new(self.secret.psk()), noise)?,
+            false,
+        ))
     }
 
     /// Encodes the initiation again, with a cookie if there is one.
@@ -233,9 +264,9 @@ impl Connection {
     pub(crate) fn state(&self, now: Instant) -> PeerState {
         match self.connect_state {
             _ if self.is_connected => PeerState::Connected,
-            ConnectState::Handshaking { attempts, since, .. }
-                if attempts > 1 && now.saturating_duration_since(since) >= OFFLINE_AFTER =>
-            {
+            ConnectState::Handshaking {
+                attempts, since, ..
+            } if attempts > 1 && now.saturating_duration_since(since) >= OFFLINE_AFTER => {
                 PeerState::Offline
             }
             ConnectState::Idle => PeerState::Idle,
@@ -365,13 +396,17 @@ impl Peer {
 
     /// Number of unanswered initiations; `None` unless we are sending any.
     pub(crate) fn unanswered(&self) -> Option<u32> {
-        let ConnectState::Handshaking { attempts, .. } = self.connect_state else { return None };
+        let ConnectState::Handshaking { attempts, .. } = self.connect_state else {
+            return None;
+        };
         Some(attempts)
     }
 
     /// The cookie for initiations to it, if we have a fresh one.
     pub(crate) fn fresh_cookie(&self, now: Instant) -> Option<Cookie> {
-        self.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie)
+        self.cookie
+            .filter(|(_, since)| now < *since + COOKIE_LIFE)
+            .map(|(cookie, _)| cookie)
     }
 
     /// Notes that we have no revision in common with it.
@@ -397,7 +432,9 @@ impl Peer {
 
     /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a session.
     pub(crate) fn is_post_quantum(&self) -> Option<bool> {
-        self.sessions.current().map(|held| held.terms.is_post_quantum)
+        self.sessions
+            .current()
+            .map(|held| held.terms.is_post_quantum)
     }
 
     pub(crate) fn state(&self, now: Instant) -> PeerState {
@@ -444,7 +481,11 @@ impl Peer {
             (false, _) => self.connect_state = ConnectState::Idle,
             (true, ConnectState::Handshaking { .. }) => {}
             (true, ConnectState::Established | ConnectState::Idle) => {
-                self.connect_state = ConnectState::Handshaking { attempts: 0, since: now, next: now };
+                self.connect_state = ConnectState::Handshaking {
+                    attempts: 0,
+                    since: now,
+                    next: now,
+                };
             }
         }
     }
@@ -452,7 +493,9 @@ impl Peer {
     /// Sends the next initiation now instead of after a long wait, but at most one per [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
-        let soon = self.last_initiation.map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
+        let soon = self
+            .last_initiation
+            .map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }
@@ -473,12 +516,24 @@ impl Peer {
     }
 
     /// Notes an attempt to connect. The wait for the next one doubles, unless packets are staged or it is urgent.
-    pub(crate) fn note_initiation(&mut self, jitter: impl FnOnce(Duration) -> Duration, now: Instant) {
+    pub(crate) fn note_initiation(
+        &mut self,
+        jitter: impl FnOnce(Duration) -> Duration,
+        now: Instant,
+    ) {
         let is_urgent = !self.is_connected()
-            && self.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
+            && self
+                .urgent_since
+                .is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
         if let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state {
-            let doublings = if self.staged.is_empty() { (*attempts).min(8) } else { 0 };
-            let wait = HANDSHAKE_RETRY.saturating_mul(1 << doublings).min(HANDSHAKE_RETRY_MAX);
+            let doublings = if self.staged.is_empty() {
+                (*attempts).min(8)
+            } else {
+                0
+            };
+            let wait = HANDSHAKE_RETRY
+                .saturating_mul(1 << doublings)
+                .min(HANDSHAKE_RETRY_MAX);
             *attempts += 1;
             *next = now + jitter(wait);
             if is_urgent {
@@ -498,8 +553,13 @@ impl Peer {
 
     /// Stages a packet. Returns the oldest one if it had to be removed for that.
     pub(crate) fn stage(&mut self, packet: Vec<u8>, now: Instant) -> Option<Vec<u8>> {
-        let evicted = (self.staged.len() == STAGED_PACKETS_MAX).then(|| self.staged.pop_front()).flatten();
-        self.staged.push_back(Staged { packet, until: now + STAGED_LIFE });
+        let evicted = (self.staged.len() == STAGED_PACKETS_MAX)
+            .then(|| self.staged.pop_front())
+            .flatten();
+        self.staged.push_back(Staged {
+            packet,
+            until: now + STAGED_LIFE,
+        });
         evicted.map(|staged| staged.packet)
     }
 }

@@ -70,7 +70,10 @@ impl Deref for Peers {
 impl Peers {
     /// The position for a new peer.
     pub(crate) fn free_position(&self) -> usize {
-        self.positions.iter().position(Option::is_none).unwrap_or(self.positions.len())
+        self.positions
+            .iter()
+            .position(Option::is_none)
+            .unwrap_or(self.positions.len())
     }
 
     /// The peer at a position.
@@ -101,7 +104,9 @@ impl Peers {
             self.deadlines.remove(&(at, *node));
         }
         self.modified.touched.retain(|touched| touched != node);
-        self.modified.unreported.retain(|unreported| unreported != node);
+        self.modified
+            .unreported
+            .retain(|unreported| unreported != node);
         self.connected.remove(node);
         self.missing.remove(node);
         Some(peer)
@@ -109,7 +114,8 @@ impl Peers {
 
     /// Peers with which we have a session and a path.
     pub(crate) fn connected(&self) -> impl Iterator<Item = &Peer> {
-        self.filed(&self.connected).filter(|peer| peer.is_connected())
+        self.filed(&self.connected)
+            .filter(|peer| peer.is_connected())
     }
 
     /// Peers with which we need a session and have none.
@@ -124,15 +130,24 @@ impl Peers {
 
     /// Whether a peer is connected at this address.
     pub(crate) fn is_connected_at(&self, address: std::net::SocketAddr) -> bool {
-        self.connected().any(|peer| peer.paths.primary().and_then(|remote| remote.address()) == Some(address))
+        self.connected()
+            .any(|peer| peer.paths.primary().and_then(|remote| remote.address()) == Some(address))
     }
 
     /// Peers that we reach without a hop, with round trips in milliseconds (50 if unknown).
     pub(crate) fn links(&self) -> Vec<(NodeId, u32)> {
         let link = |peer: &Peer| {
-            let is_direct = peer.paths.primary().is_some_and(|remote| remote.is_direct());
+            let is_direct = peer
+                .paths
+                .primary()
+                .is_some_and(|remote| remote.is_direct());
             let round_trip = peer.paths.round_trip().unwrap_or(Duration::from_millis(50));
-            is_direct.then(|| (peer.node, u32::try_from(round_trip.as_millis()).unwrap_or(u32::MAX)))
+            is_direct.then(|| {
+                (
+                    peer.node,
+                    u32::try_from(round_trip.as_millis()).unwrap_or(u32::MAX),
+                )
+            })
         };
         let mut links: Vec<(NodeId, u32)> = self.connected().filter_map(link).collect();
         links.sort_unstable();
@@ -144,7 +159,11 @@ impl Peers {
         let mut links = self.links();
         links.retain(|(node, _)| topology.is_anchor(node));
         links.sort_by_key(|(_, ms)| *ms);
-        links.into_iter().map(|(node, _)| node).take(ANCHORS_TARGET).collect()
+        links
+            .into_iter()
+            .map(|(node, _)| node)
+            .take(ANCHORS_TARGET)
+            .collect()
     }
 
     /// The address of a connected peer that we reach without a hop.
@@ -197,15 +216,22 @@ impl Peers {
             noise_key: peer.noise_key,
             candidates: peer.paths.candidates.remembered().to_vec(),
         };
-        let permanent = self.values().filter(|peer| !members.is_ephemeral(&peer.node));
-        let contacts = permanent.map(contact).filter(|contact| !contact.candidates.is_empty());
+        let permanent = self
+            .values()
+            .filter(|peer| !members.is_ephemeral(&peer.node));
+        let contacts = permanent
+            .map(contact)
+            .filter(|contact| !contact.candidates.is_empty());
         state::encode(&contacts.collect::<Vec<_>>())
     }
 
     /// Starts new handshakes with all wanted peers.
     pub(crate) fn renew_sessions(&mut self, now: Instant) {
         self.retry_all(now);
-        for peer in self.values_mut().filter(|peer| peer.is_connected() && peer.is_wanted(now)) {
+        for peer in self
+            .values_mut()
+            .filter(|peer| peer.is_connected() && peer.is_wanted(now))
+        {
             peer.start_handshake(now);
         }
     }
@@ -223,9 +249,16 @@ impl Peers {
 
     /// The unmodified peers in a set, and all modified ones, without duplicates.
     fn filed<'a>(&'a self, file: &'a BTreeSet<NodeId>) -> impl Iterator<Item = &'a Peer> {
-        let untouched =
-            file.iter().filter_map(|node| self.by_node.get(node)).filter(|peer| !peer.plan.is_touched);
-        untouched.chain(self.modified.touched.iter().filter_map(|node| self.by_node.get(node)))
+        let untouched = file
+            .iter()
+            .filter_map(|node| self.by_node.get(node))
+            .filter(|peer| !peer.plan.is_touched);
+        untouched.chain(
+            self.modified
+                .touched
+                .iter()
+                .filter_map(|node| self.by_node.get(node)),
+        )
     }
 
     /// Mutable access to one peer, which marks it as modified.
@@ -243,7 +276,10 @@ impl Peers {
         &mut self,
         matches: impl Fn(&Peer) -> bool,
     ) -> impl Iterator<Item = &mut Peer> {
-        self.by_node.values_mut().filter(move |peer| matches(peer)).map(|peer| self.modified.mark(peer))
+        self.by_node
+            .values_mut()
+            .filter(move |peer| matches(peer))
+            .map(|peer| self.modified.mark(peer))
     }
 
     /// Returns the connections of the peers that were modified since the last call.
@@ -276,10 +312,17 @@ impl Peers {
         let mut due: BTreeSet<NodeId> = self.take_touched().into_iter().collect();
         let is_probe_due = |node: &NodeId| {
             let next = self.by_node.get(node).and_then(|peer| peer.plan.next);
-            matches!(next, Some((_, WaitReason::Path(nat::WaitReason::NextProbe))))
+            matches!(
+                next,
+                Some((_, WaitReason::Path(nat::WaitReason::NextProbe)))
+            )
         };
-        let due_by =
-            |end: Instant| self.deadlines.iter().take_while(move |(at, _)| *at <= end).map(|(_, node)| *node);
+        let due_by = |end: Instant| {
+            self.deadlines
+                .iter()
+                .take_while(move |(at, _)| *at <= end)
+                .map(|(_, node)| *node)
+        };
         due.extend(due_by(now));
         if due_by(now).any(|node| is_probe_due(&node)) {
             due.extend(due_by(now + early).filter(is_probe_due));
@@ -289,7 +332,9 @@ impl Peers {
 
     /// Sets when a peer needs attention next.
     pub(crate) fn plan(&mut self, node: &NodeId, next: Option<(Instant, WaitReason)>) {
-        let Some(peer) = self.by_node.get_mut(node) else { return };
+        let Some(peer) = self.by_node.get_mut(node) else {
+            return;
+        };
         let before = std::mem::replace(&mut peer.plan.next, next);
         if before.map(|(at, _)| at) == next.map(|(at, _)| at) {
             return;

@@ -19,7 +19,10 @@ pub struct ReplayWindow {
 
 impl Default for ReplayWindow {
     fn default() -> Self {
-        Self { highest: AtomicU64::new(0), words: Box::new([const { AtomicU64::new(0) }; WORDS]) }
+        Self {
+            highest: AtomicU64::new(0),
+            words: Box::new([const { AtomicU64::new(0) }; WORDS]),
+        }
     }
 }
 
@@ -77,11 +80,19 @@ mod tests {
         let mut highest = 0u64;
         for _ in 0..200_000 {
             let step = random.u64() % 64;
-            let leap = if random.u64().is_multiple_of(500) { random.u64() % 40_000 } else { step };
+            let leap = if random.u64().is_multiple_of(500) {
+                random.u64() % 40_000
+            } else {
+                step
+            };
             let counter = (highest + leap).saturating_sub(random.u64() % 9_000);
             let fresh = counter + WINDOW > highest && seen.insert(counter);
             highest = highest.max(counter);
-            assert_eq!(window.accept(counter), fresh, "{counter} with {highest} seen");
+            assert_eq!(
+                window.accept(counter),
+                fresh,
+                "{counter} with {highest} seen"
+            );
         }
     }
 }

@@ -49,7 +49,8 @@ impl Runs {
 
     /// Whether two machines were running at the same time recently.
     pub(crate) fn has_duplicate(&self, now: Instant) -> bool {
-        self.duplicate.is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
+        self.duplicate
+            .is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 }
 
@@ -60,17 +61,31 @@ mod tests {
 
     #[test]
     fn a_returning_run_id_reveals_a_duplicate_machine() {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let mut runs = Runs::default();
-        assert_eq!(runs.take(0, true, now), Run::Same, "the first run must not count as a restart");
+        assert_eq!(
+            runs.take(0, true, now),
+            Run::Same,
+            "the first run must not count as a restart"
+        );
         for run in 1..20 {
-            assert_eq!([runs.take(run, true, now), runs.take(run, true, now)], [Run::New, Run::Same]);
+            assert_eq!(
+                [runs.take(run, true, now), runs.take(run, true, now)],
+                [Run::New, Run::Same]
+            );
         }
         assert!(!runs.has_duplicate(now));
         assert_eq!(runs.take(18, true, now), Run::Duplicate);
         assert!(runs.has_duplicate(now));
-        assert_eq!(runs.take(19, true, now), Run::Same, "the run with the session must keep it");
+        assert_eq!(
+            runs.take(19, true, now),
+            Run::Same,
+            "the run with the session must keep it"
+        );
         assert_eq!(
             runs.take(18, false, now),
             Run::New,

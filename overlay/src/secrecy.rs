@@ -6,7 +6,9 @@
 
 use crate::limits::{KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_RETRY};
 use crate::random::Random;
-use ml_kem::{Decapsulate, DecapsulationKey768, Encapsulate, EncapsulationKey768, KeyExport, TryKeyInit};
+use ml_kem::{
+    Decapsulate, DecapsulationKey768, Encapsulate, EncapsulationKey768, KeyExport, TryKeyInit,
+};
 use std::time::Instant;
 use wire::secret::shared_secret_id;
 use zeroize::Zeroizing;
@@ -49,14 +51,17 @@ impl Secrecy {
 
     /// When to send our key next, if an exchange may start at `begin`. `None` after the last attempt.
     pub(crate) fn next_ask(&self, begin: Instant) -> Option<Instant> {
-        let again = |asked: Instant| begin.max(asked + KEM_RETRY * (1 << self.asks.saturating_sub(1)));
+        let again =
+            |asked: Instant| begin.max(asked + KEM_RETRY * (1 << self.asks.saturating_sub(1)));
         (self.asks < KEM_ATTEMPTS_MAX).then(|| self.asked.map_or(begin, again))
     }
 
     /// Returns our encapsulation key and counts it as sent. The key stays the same until the peer replies.
     pub(crate) fn ask(&mut self, random: &mut Random, now: Instant) -> Vec<u8> {
         (self.asks, self.asked) = (self.asks + 1, Some(now));
-        let seed = self.seed.get_or_insert_with(|| Zeroizing::new(random.bytes()));
+        let seed = self
+            .seed
+            .get_or_insert_with(|| Zeroizing::new(random.bytes()));
         key_pair(seed).encapsulation_key().to_bytes().to_vec()
     }
 
@@ -69,17 +74,28 @@ impl Secrecy {
                 return None;
             }
             self.answers += 1;
-            let (ciphertext, secret) = encapsulation_key.encapsulate_with_rng(&mut random.generator());
+            let (ciphertext, secret) =
+                encapsulation_key.encapsulate_with_rng(&mut random.generator());
             let id = self.learn(Zeroizing::new(secret.into()), false);
-            self.answer = Some(Encapsulation { to: key.to_vec(), id, ciphertext: ciphertext.to_vec() });
+            self.answer = Some(Encapsulation {
+                to: key.to_vec(),
+                id,
+                ciphertext: ciphertext.to_vec(),
+            });
         }
-        self.answer.as_ref().map(|answer| (answer.id, answer.ciphertext.clone()))
+        self.answer
+            .as_ref()
+            .map(|answer| (answer.id, answer.ciphertext.clone()))
     }
 
     /// Processes the reply to our key. Returns whether there is a new secret. Only one ciphertext is accepted for each key.
     pub(crate) fn take_answer(&mut self, id: u32, ciphertext: &[u8]) -> bool {
-        let Some(seed) = self.seed.take() else { return false };
-        let Ok(secret) = key_pair(&seed).decapsulate_slice(ciphertext) else { return false };
+        let Some(seed) = self.seed.take() else {
+            return false;
+        };
+        let Ok(secret) = key_pair(&seed).decapsulate_slice(ciphertext) else {
+            return false;
+        };
         let key: Zeroizing<[u8; 32]> = Zeroizing::new(secret.into());
         // Decapsulating a ciphertext for another key also yields a secret, but one that the peer does not have.
         shared_secret_id(&key) == id && self.learn(key, true) == id
@@ -129,7 +145,10 @@ mod tests {
     use x25519_dalek::{PublicKey, StaticSecret};
 
     fn now() -> Instant {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         Instant::now()
     }
 
@@ -145,10 +164,17 @@ mod tests {
         let (id, ciphertext) = b.answer(&key, &mut random).unwrap();
         assert_eq!((id, &ciphertext), (lost.0, &lost.1));
         assert!(a.take_answer(id, &ciphertext));
-        assert!(!a.take_answer(id, &ciphertext), "a duplicate answer must be ignored");
+        assert!(
+            !a.take_answer(id, &ciphertext),
+            "a duplicate answer must be ignored"
+        );
         let (named, secret) = a.latest().unwrap();
         assert_eq!((named, Some(secret)), (id, b.named(id)));
-        assert_eq!(b.latest().unwrap().0, id, "b must use the secret once a has named it");
+        assert_eq!(
+            b.latest().unwrap().0,
+            id,
+            "b must use the secret once a has named it"
+        );
     }
 
     #[test]
@@ -159,11 +185,17 @@ mod tests {
         let (id, ciphertext) = b.answer(&a.ask(&mut random, now()), &mut random).unwrap();
         assert!(a.take_answer(id, &ciphertext) && b.named(id).is_some());
         for _ in 0..KEM_ANSWERS_MAX - 1 {
-            assert!(b.answer(&Secrecy::default().ask(&mut random, now()), &mut random).is_some());
+            assert!(
+                b.answer(&Secrecy::default().ask(&mut random, now()), &mut random)
+                    .is_some()
+            );
         }
         assert!(b.named(id).is_some());
         let further = Secrecy::default().ask(&mut random, now());
-        assert!(b.answer(&further, &mut random).is_none(), "key exchanges per session must be limited");
+        assert!(
+            b.answer(&further, &mut random).is_none(),
+            "key exchanges per session must be limited"
+        );
         b.renew();
         assert!(b.answer(&further, &mut random).is_some());
     }
@@ -176,7 +208,9 @@ mod tests {
         for key in [vec![], vec![0; 1183], vec![0xff; 1184], vec![0; 1185]] {
             assert!(b.answer(&key, &mut random).is_none(), "{} bytes", key.len());
         }
-        let (id, ciphertext) = b.answer(&Secrecy::default().ask(&mut random, now()), &mut random).unwrap();
+        let (id, ciphertext) = b
+            .answer(&Secrecy::default().ask(&mut random, now()), &mut random)
+            .unwrap();
         for ciphertext in [&ciphertext[..], &[], &ciphertext[1..]] {
             a.ask(&mut random, now());
             assert!(!a.take_answer(id, ciphertext));
@@ -204,7 +238,10 @@ mod tests {
             let response = responder.write(b"").unwrap();
             initiator.read_under(of_initiator, &response).map(|_| {
                 let keys = initiator.finish().unwrap();
-                assert_eq!(keys.outbound_of_initiator, responder.finish().unwrap().outbound_of_initiator);
+                assert_eq!(
+                    keys.outbound_of_initiator,
+                    responder.finish().unwrap().outbound_of_initiator
+                );
                 (response, keys.outbound_of_initiator)
             })
         };
@@ -214,7 +251,11 @@ mod tests {
         for guess in [psk, *secret.hybrid_psk(&[7; 32])] {
             assert_eq!(handshake(&guess, &hybrid).unwrap_err(), NoiseError);
             let (response, derived) = handshake(&guess, &guess).unwrap();
-            assert_eq!(response[..32], recorded[..32], "the handshakes must differ only in the secret");
+            assert_eq!(
+                response[..32],
+                recorded[..32],
+                "the handshakes must differ only in the secret"
+            );
             assert_ne!(derived, keys);
         }
     }

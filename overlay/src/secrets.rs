@@ -27,7 +27,10 @@ impl Secrets {
     /// Starts with one secret and no previous ones.
     #[must_use]
     pub fn new(current: NetworkSecret) -> Self {
-        Self { current, earlier: vec![] }
+        Self {
+            current,
+            earlier: vec![],
+        }
     }
 
     pub(crate) fn with_earlier(current: NetworkSecret, mut earlier: Vec<PreviousSecret>) -> Self {
@@ -52,14 +55,23 @@ impl Secrets {
 
     /// The secret for an attempt with this number, if attempts try all of them in turn. Attempt 0 uses the current one.
     pub(crate) fn in_turn(&self, attempt: usize) -> &NetworkSecret {
-        self.all().nth(attempt % (self.earlier.len() + 1)).unwrap_or(&self.current)
+        self.all()
+            .nth(attempt % (self.earlier.len() + 1))
+            .unwrap_or(&self.current)
     }
 
     /// Starts to use a new secret. `unix_s` is the current time in seconds since 1970.
     pub fn replace(&mut self, secret: NetworkSecret, unix_s: u64) {
-        self.earlier.retain(|earlier| earlier.secret.bytes() != secret.bytes());
+        self.earlier
+            .retain(|earlier| earlier.secret.bytes() != secret.bytes());
         let last = std::mem::replace(&mut self.current, secret);
-        self.earlier.insert(0, PreviousSecret { secret: last, until_s: unix_s });
+        self.earlier.insert(
+            0,
+            PreviousSecret {
+                secret: last,
+                until_s: unix_s,
+            },
+        );
         self.earlier.truncate(EARLIER_SECRETS_MAX);
     }
 }

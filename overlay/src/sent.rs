@@ -56,9 +56,9 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         Message::Record { .. } => "record",
         Message::Close => "close",
         Message::Rest { .. } => "rest",
-        Message::CircuitOpen { .. } | Message::CircuitOpened { .. } | Message::CircuitClosed { .. } => {
-            "circuit"
-        }
+        Message::CircuitOpen { .. }
+        | Message::CircuitOpened { .. }
+        | Message::CircuitClosed { .. } => "circuit",
         Message::PunchRequest { .. } => "punch_request",
         Message::DialBack { .. } | Message::OtherPort { .. } => "dial_back",
         Message::RelayEnrolment { .. } => "relay_enrolment",

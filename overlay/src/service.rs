@@ -59,13 +59,19 @@ impl PublishedService {
     /// The name of the guest on which it runs; `None` if it is reached at the node's own addresses.
     #[must_use]
     pub fn guest(&self) -> Option<&str> {
-        self.labels.get(registry::zone::GUEST_LABEL).map(String::as_str)
+        self.labels
+            .get(registry::zone::GUEST_LABEL)
+            .map(String::as_str)
     }
 
     /// Whether this node serves it with HTTPS.
     #[must_use]
     pub fn is_https(&self) -> bool {
-        self.target.is_some() && self.labels.get(HTTPS_LABEL).is_some_and(|value| value == "true")
+        self.target.is_some()
+            && self
+                .labels
+                .get(HTTPS_LABEL)
+                .is_some_and(|value| value == "true")
     }
 
     /// The same service behind HTTPS on `port`. Without a target, requests go to its former port on this machine.
@@ -75,10 +81,17 @@ impl PublishedService {
         if self.protocol != Protocol::Tcp || self.guest().is_some() {
             return None;
         }
-        let target = self.target.or_else(|| format!("localhost:{}", self.port).parse().ok())?;
-        self.labels.insert(HTTPS_LABEL.to_owned(), "true".to_owned());
+        let target = self
+            .target
+            .or_else(|| format!("localhost:{}", self.port).parse().ok())?;
+        self.labels
+            .insert(HTTPS_LABEL.to_owned(), "true".to_owned());
         // `listening` would look at our own proxy.
-        let health = if self.health == HealthCheck::Listening { HealthCheck::Tcp } else { self.health };
+        let health = if self.health == HealthCheck::Listening {
+            HealthCheck::Tcp
+        } else {
+            self.health
+        };
         Some(Self {
             port,
             target: Some(target),
@@ -95,6 +108,10 @@ impl PublishedService {
     pub fn with_proxy_header(self) -> Option<Self> {
         let is_possible = self.protocol == Protocol::Tcp && self.guest().is_none();
         let proxies_loopback = self.target.is_none();
-        is_possible.then_some(Self { proxies_loopback, sends_proxy_header: true, ..self })
+        is_possible.then_some(Self {
+            proxies_loopback,
+            sends_proxy_header: true,
+            ..self
+        })
     }
 }

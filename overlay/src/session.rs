@@ -122,7 +122,11 @@ impl Session {
     pub(crate) fn take_counters(&self, count: u64) -> Result<u64, SessionError> {
         let first = self.counter.fetch_add(count, Relaxed);
         let is_within = first < REJECT_AFTER_COUNTER && count <= REJECT_AFTER_COUNTER - first;
-        if is_within { Ok(first) } else { Err(SessionError::Exhausted) }
+        if is_within {
+            Ok(first)
+        } else {
+            Err(SessionError::Exhausted)
+        }
     }
 
     /// Like [`Session::seal`], with a counter from [`Session::take_counters`].
@@ -135,7 +139,10 @@ impl Session {
         kind: PlaintextKind,
         buffer: &mut [u8],
     ) -> Result<(), SessionError> {
-        let sealed = Sealed { receiver: self.remote_index, counter };
+        let sealed = Sealed {
+            receiver: self.remote_index,
+            counter,
+        };
         let header = match kind {
             PlaintextKind::Data => sealed.data_header(),
             PlaintextKind::ChecksumOffloaded => sealed.checksum_offloaded_header(),
@@ -265,7 +272,10 @@ mod tests {
     use super::*;
 
     pub(super) fn pair(suite: Suite) -> (Session, Session) {
-        let keys = RawKeys { outbound_of_initiator: [1; 32].into(), outbound_of_responder: [2; 32].into() };
+        let keys = RawKeys {
+            outbound_of_initiator: [1; 32].into(),
+            outbound_of_responder: [2; 32].into(),
+        };
         (
             Session::new(&keys, Role::Initiator, suite, 10, 20, 0),
             Session::new(&keys, Role::Responder, suite, 20, 10, 0),
@@ -281,7 +291,9 @@ mod tests {
     fn open(session: &Session, datagram: &[u8]) -> Result<Vec<u8>, SessionError> {
         let mut buffer = datagram.to_vec();
         let sealed = Sealed::parse(&buffer).ok_or(SessionError::Malformed)?;
-        session.open(sealed, &mut buffer).map(|range| buffer[range].to_vec())
+        session
+            .open(sealed, &mut buffer)
+            .map(|range| buffer[range].to_vec())
     }
 
     #[test]
@@ -333,9 +345,18 @@ mod tests {
         a.counter.store(REJECT_AFTER_COUNTER - 1, Relaxed);
         let last = sealed(&a, b"last");
         assert_eq!(open(&b, &last), Ok(b"last".to_vec()));
-        assert_eq!(a.seal(PlaintextKind::Data, &mut [0; OVERHEAD]), Err(SessionError::Exhausted));
+        assert_eq!(
+            a.seal(PlaintextKind::Data, &mut [0; OVERHEAD]),
+            Err(SessionError::Exhausted)
+        );
         let mut beyond = [0; OVERHEAD];
-        beyond[..HEADER_LENGTH].copy_from_slice(&Sealed { receiver: 20, counter: 1 << 46 }.data_header());
+        beyond[..HEADER_LENGTH].copy_from_slice(
+            &Sealed {
+                receiver: 20,
+                counter: 1 << 46,
+            }
+            .data_header(),
+        );
         assert_eq!(open(&b, &beyond), Err(SessionError::Malformed));
     }
 

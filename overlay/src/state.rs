@@ -122,7 +122,10 @@ impl Identity {
             signing: self.signing.to_bytes().into(),
             noise: self.noise.to_bytes().into(),
             starts: self.starts,
-            kept_guest_key: self.kept_guest_key.as_ref().map(|key| key.to_bytes().into()),
+            kept_guest_key: self
+                .kept_guest_key
+                .as_ref()
+                .map(|key| key.to_bytes().into()),
         };
         encode(&form)
     }
@@ -203,7 +206,8 @@ impl Network {
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let earlier = self.secrets.earlier();
-        let stored = |it: &PreviousSecret| (it.secret.epoch(), (*it.secret.bytes()).into(), it.until_s);
+        let stored =
+            |it: &PreviousSecret| (it.secret.epoch(), (*it.secret.bytes()).into(), it.until_s);
         let form = NetworkForm {
             name: self.name.clone(),
             id: self.id(),
@@ -234,7 +238,10 @@ impl Network {
             return Err(StateError::Credential);
         }
         let root = form.root.map(|root| SigningKey::from_bytes(&root.into()));
-        if root.as_ref().is_some_and(|root| root.verifying_key().to_bytes() != *chain.root()) {
+        if root
+            .as_ref()
+            .is_some_and(|root| root.verifying_key().to_bytes() != *chain.root())
+        {
             return Err(StateError::Credential);
         }
         let current = NetworkSecret::new(form.epoch, form.secret.into());
@@ -242,7 +249,12 @@ impl Network {
             secret: NetworkSecret::new(epoch, secret.into()),
             until_s,
         };
-        let earlier = form.earlier.unwrap_or_default().into_iter().map(previous).collect();
+        let earlier = form
+            .earlier
+            .unwrap_or_default()
+            .into_iter()
+            .map(previous)
+            .collect();
         Ok(Self {
             name: form.name,
             chain,
@@ -258,7 +270,9 @@ impl Network {
 /// Whether an encoded chain ends with a credential, which is longer than the signature that now follows it.
 fn lacks_key_binding(chain: &[u8]) -> bool {
     let parts: Vec<ByteVec> = cbor::decode(chain).unwrap_or_default();
-    parts.last().is_some_and(|last| last.len() > SIGNATURE_LENGTH)
+    parts
+        .last()
+        .is_some_and(|last| last.len() > SIGNATURE_LENGTH)
 }
 
 /// An invite, as its issuer stores it.
@@ -337,7 +351,9 @@ pub struct LastSeen {
 /// Encodes [`StateFile::Records`].
 #[must_use]
 pub fn encode_records<'a>(records: impl Iterator<Item = &'a Record>) -> Zeroizing<Vec<u8>> {
-    let list: Vec<ByteVec> = records.map(|record| record.bytes().to_vec().into()).collect();
+    let list: Vec<ByteVec> = records
+        .map(|record| record.bytes().to_vec().into())
+        .collect();
     encode(&list)
 }
 
@@ -347,7 +363,10 @@ pub fn encode_records<'a>(records: impl Iterator<Item = &'a Record>) -> Zeroizin
 /// [`StateError::Malformed`].
 pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, StateError> {
     let list: Vec<ByteVec> = cbor::decode(bytes)?;
-    Ok(list.iter().filter_map(|bytes| Record::verify(bytes).ok()).collect())
+    Ok(list
+        .iter()
+        .filter_map(|bytes| Record::verify(bytes).ok())
+        .collect())
 }
 
 #[cfg(test)]
@@ -369,7 +388,10 @@ mod tests {
     fn identity_and_network_round_trip() {
         let (identity, network) = network();
         let read = Identity::decode(&identity.encode()).unwrap();
-        assert_eq!((read.node(), read.noise_key()), (identity.node(), identity.noise_key()));
+        assert_eq!(
+            (read.node(), read.noise_key()),
+            (identity.node(), identity.noise_key())
+        );
         let read = Network::decode(&network.encode(), &identity).unwrap();
         assert_eq!((read.chain, read.name), (network.chain, network.name));
         assert!(read.root.is_some());
@@ -380,7 +402,10 @@ mod tests {
         let (identity, mut network) = network();
         let epochs = |network: &Network| -> Vec<(u32, [u8; 32])> {
             let read = Network::decode(&network.encode(), &identity).unwrap();
-            read.secrets.all().map(|secret| (secret.epoch(), *secret.bytes())).collect()
+            read.secrets
+                .all()
+                .map(|secret| (secret.epoch(), *secret.bytes()))
+                .collect()
         };
         let first = *network.secrets.current().bytes();
         // An array of six elements is the format from before epochs existed.
@@ -396,8 +421,14 @@ mod tests {
     fn another_nodes_network_is_refused() {
         let (_, network) = network();
         let stranger = Identity::generate([9; 32]);
-        assert_eq!(Network::decode(&network.encode(), &stranger).err(), Some(StateError::Credential));
-        assert_eq!(Network::decode(b"", &stranger).err(), Some(StateError::Malformed));
+        assert_eq!(
+            Network::decode(&network.encode(), &stranger).err(),
+            Some(StateError::Credential)
+        );
+        assert_eq!(
+            Network::decode(b"", &stranger).err(),
+            Some(StateError::Malformed)
+        );
     }
 
     #[test]
@@ -421,8 +452,14 @@ mod tests {
         let read = decode::<IssuedInvite>(&encode(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));
         assert_eq!(read[0].used_by, invite.used_by);
-        let contact =
-            Contact { node: NodeId([1; 32]), noise_key: NoisePublicKey([2; 32]), candidates: vec![] };
-        assert_eq!(decode::<Contact>(&encode(&vec![contact.clone()])), Ok(vec![contact]));
+        let contact = Contact {
+            node: NodeId([1; 32]),
+            noise_key: NoisePublicKey([2; 32]),
+            candidates: vec![],
+        };
+        assert_eq!(
+            decode::<Contact>(&encode(&vec![contact.clone()])),
+            Ok(vec![contact])
+        );
     }
 }

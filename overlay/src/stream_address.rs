@@ -19,7 +19,10 @@ impl StreamAddress {
     #[must_use]
     pub fn server(&self) -> HostPort {
         match self {
-            Self::Ip(address) => HostPort { host: address.ip().to_string(), port: address.port() },
+            Self::Ip(address) => HostPort {
+                host: address.ip().to_string(),
+                port: address.port(),
+            },
             Self::Url(url) => url.server().clone(),
         }
     }

@@ -76,7 +76,10 @@ impl SharedFigures {
     pub(crate) fn store(&self, statistics: &shaper::Statistics) {
         self.rate.store(statistics.rate, Relaxed);
         self.loss_ppm.store(statistics.loss_ppm, Relaxed);
-        self.queue_us.store(statistics.queue.as_micros().try_into().unwrap_or(u32::MAX), Relaxed);
+        self.queue_us.store(
+            statistics.queue.as_micros().try_into().unwrap_or(u32::MAX),
+            Relaxed,
+        );
         self.is_saturated.store(statistics.is_saturated, Relaxed);
         self.repairs.fetch_add(statistics.repairs, Relaxed);
     }
@@ -137,7 +140,11 @@ pub struct PeerRow {
 impl PeerRow {
     /// Where to send datagrams on a path; `None` unless it is one of the peer's.
     pub(crate) fn destination(&self, remote: Remote) -> Option<Destination> {
-        self.way.iter().chain(&self.other_ways).find(|way| way.remote == remote).map(|way| way.to)
+        self.way
+            .iter()
+            .chain(&self.other_ways)
+            .find(|way| way.remote == remote)
+            .map(|way| way.to)
     }
 }
 
@@ -247,7 +254,11 @@ impl Routes {
     #[must_use]
     pub fn next(&self, destination: IpAddr) -> Option<usize> {
         let next = self.table.lookup(destination);
-        next.or_else(|| self.exit.of(destination).filter(|_| self.is_outside(destination)))
+        next.or_else(|| {
+            self.exit
+                .of(destination)
+                .filter(|_| self.is_outside(destination))
+        })
     }
 
     /// Whether an address is on the internet and in no subnet of the mesh.
@@ -264,7 +275,10 @@ impl Routes {
     pub fn permits(&self, source: IpAddr, peer: usize) -> bool {
         match self.table.lookup(source) {
             Some(owner) if owner == peer => true,
-            Some(_) => self.subnets.lookup(source).is_some_and(|place| self.routers[place].contains(&peer)),
+            Some(_) => self
+                .subnets
+                .lookup(source)
+                .is_some_and(|place| self.routers[place].contains(&peer)),
             None => self.exit.of(source) == Some(peer) && self.is_outside(source),
         }
     }
@@ -309,7 +323,12 @@ impl Tables {
     /// Whether an address is on the internet, and neither in the mesh nor in one of its subnets.
     #[must_use]
     pub fn is_internet(&self, address: IpAddr) -> bool {
-        self.routes.is_outside(address) && !self.routes.served.iter().any(|prefix| prefix.contains(&address))
+        self.routes.is_outside(address)
+            && !self
+                .routes
+                .served
+                .iter()
+                .any(|prefix| prefix.contains(&address))
     }
 
     /// Whether our exit carries the address family of this address.
@@ -328,12 +347,24 @@ impl Tables {
     /// the peer that owns `receiver`. This simulates a malicious member, to test the checks at the other end.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_spoofed_route(&self, source: IpAddr, destination: IpAddr, receiver: IpAddr) -> Self {
+    pub fn with_spoofed_route(
+        &self,
+        source: IpAddr,
+        destination: IpAddr,
+        receiver: IpAddr,
+    ) -> Self {
         let mut table = self.routes.table.clone();
         if let Some(position) = table.lookup(receiver) {
             table.insert(destination.into(), position);
         }
-        Self { routes: Arc::new(Routes { table, own: vec![source], ..Routes::default() }), ..self.clone() }
+        Self {
+            routes: Arc::new(Routes {
+                table,
+                own: vec![source],
+                ..Routes::default()
+            }),
+            ..self.clone()
+        }
     }
 
     /// Encrypts arbitrary bytes as a control message for the peer that owns a mesh address. `None` without a session or
@@ -343,14 +374,19 @@ impl Tables {
     pub fn seal_control(&self, receiver: IpAddr, message: &[u8]) -> Option<(Remote, Vec<u8>)> {
         let row = self.peer(self.routes.table.lookup(receiver)?)?;
         let mut datagram = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
-        row.session.as_ref()?.seal(PlaintextKind::Control, &mut datagram).ok()?;
+        row.session
+            .as_ref()?
+            .seal(PlaintextKind::Control, &mut datagram)
+            .ok()?;
         Some((row.remote.filter(Remote::is_direct)?, datagram))
     }
 
     /// The owner's filter, if there is one and this is one of our own addresses.
     #[inline]
     pub(crate) fn inbound_filter_at(&self, address: IpAddr) -> Option<&InboundFilter> {
-        self.inbound_filter.as_deref().filter(|_| self.routes.own.contains(&address))
+        self.inbound_filter
+            .as_deref()
+            .filter(|_| self.routes.own.contains(&address))
     }
 
     pub(crate) fn peer(&self, position: usize) -> Option<&PeerRow> {
@@ -359,7 +395,10 @@ impl Tables {
 
     /// Whether there is a session with the peer at a remote. Iterates over all peers.
     pub(crate) fn has_session_at(&self, remote: Remote) -> bool {
-        self.peers.iter().flatten().any(|row| row.session.is_some() && row.remote == Some(remote))
+        self.peers
+            .iter()
+            .flatten()
+            .any(|row| row.session.is_some() && row.remote == Some(remote))
     }
 
     /// The remote of a peer that is reached without a hop.
@@ -395,11 +434,20 @@ mod tests {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let routes = Routes {
             network: vec!["11.7.0.0/16".parse().unwrap()],
-            is_exit: ByFamily { v4: true, v6: false },
-            exit: ByFamily { v4: Some(3), v6: None },
+            is_exit: ByFamily {
+                v4: true,
+                v6: false,
+            },
+            exit: ByFamily {
+                v4: Some(3),
+                v6: None,
+            },
             ..Routes::default()
         };
-        assert_eq!((routes.next(ip("11.8.0.1")), routes.next(ip("11.7.0.1"))), (Some(3), None));
+        assert_eq!(
+            (routes.next(ip("11.8.0.1")), routes.next(ip("11.7.0.1"))),
+            (Some(3), None)
+        );
         assert!(routes.permits(ip("11.8.0.1"), 3) && !routes.permits(ip("11.7.0.1"), 3));
         assert!(routes.is_behind_host(ip("11.8.0.1")) && !routes.is_behind_host(ip("11.7.0.1")));
         assert!(!routes.is_behind_host(ip("2a00::1")) && routes.next(ip("2a00::1")).is_none());

@@ -36,8 +36,14 @@ impl VwirePath {
     /// The MTU for a device, in bytes. It always suffices for IPv6.
     #[must_use]
     pub fn mtu(&self, is_ethernet: bool) -> u16 {
-        let link = if is_ethernet { ETHERNET_LENGTH as u16 } else { 0 };
-        self.mtu.map_or(crate::limits::LOCAL_VWIRE_MTU, |mtu| mtu.saturating_sub(link).max(MTU_MIN))
+        let link = if is_ethernet {
+            ETHERNET_LENGTH as u16
+        } else {
+            0
+        };
+        self.mtu.map_or(crate::limits::LOCAL_VWIRE_MTU, |mtu| {
+            mtu.saturating_sub(link).max(MTU_MIN)
+        })
     }
 }
 
@@ -81,14 +87,22 @@ impl Vwires {
     /// Opens an end. Returns false if its address is in use with that peer.
     pub(crate) fn open(&mut self, end: &VwireEnd, port: u32) -> bool {
         let ends = self.0.entry(end.peer).or_default();
-        let Err(at) = ends.search(end.address) else { return false };
-        let entry = Entry { address: end.address, is_ethernet: end.is_ethernet, port };
+        let Err(at) = ends.search(end.address) else {
+            return false;
+        };
+        let entry = Entry {
+            address: end.address,
+            is_ethernet: end.is_ethernet,
+            port,
+        };
         Arc::make_mut(&mut ends.0).insert(at, entry);
         true
     }
 
     pub(crate) fn close(&mut self, end: &VwireEnd) {
-        let Some(ends) = self.0.get_mut(&end.peer) else { return };
+        let Some(ends) = self.0.get_mut(&end.peer) else {
+            return;
+        };
         if let Ok(at) = ends.search(end.address) {
             Arc::make_mut(&mut ends.0).remove(at);
         }

@@ -45,7 +45,12 @@ impl Key {
     }
 
     /// The key for a name, from the key of its node. `day` is the day of the request, so each renewal has a new key.
-    pub(crate) fn of_name(node: &ed25519_dalek::SigningKey, zone: &str, name: &Name, day: u32) -> Self {
+    pub(crate) fn of_name(
+        node: &ed25519_dalek::SigningKey,
+        zone: &str,
+        name: &Name,
+        day: u32,
+    ) -> Self {
         Self::derive(node, &format!("name {name}.{zone} {day}"))
     }
 
@@ -55,12 +60,18 @@ impl Key {
             let bytes = Zeroizing::new(wire::secret::derive(secret.as_bytes(), label.as_bytes()));
             SigningKey::from_slice(&bytes[..]).ok()
         };
-        Self((0..=u8::MAX).find_map(attempt).expect("only one number in 2^32 is not a valid key"))
+        Self(
+            (0..=u8::MAX)
+                .find_map(attempt)
+                .expect("only one number in 2^32 is not a valid key"),
+        )
     }
 
     pub(crate) fn public(&self) -> PublicKey {
         let point = self.0.verifying_key().to_sec1_point(false);
-        <[u8; 65]>::try_from(point.as_bytes()).expect("an uncompressed point has 65 bytes").into()
+        <[u8; 65]>::try_from(point.as_bytes())
+            .expect("an uncompressed point has 65 bytes")
+            .into()
     }
 
     /// The key in PKCS #8 format, DER-encoded.
@@ -75,8 +86,13 @@ impl Key {
 #[derive(Clone, Copy)]
 pub(crate) enum Level<'a> {
     Authority,
-    Intermediate { authority: &'a Signed },
-    Leaf { name: &'a Name, intermediate: &'a Signed },
+    Intermediate {
+        authority: &'a Signed,
+    },
+    Leaf {
+        name: &'a Name,
+        intermediate: &'a Signed,
+    },
 }
 
 impl Level<'_> {
@@ -87,9 +103,8 @@ impl Level<'_> {
         match self {
             Self::Authority => after(AUTHORITY_LIFE_DAYS),
             Self::Intermediate { .. } => after(INTERMEDIATE_LIFE_DAYS),
-            Self::Leaf { intermediate, .. } => {
-                after(CERTIFICATE_LIFE_DAYS).min(u32::from(intermediate.first_day) + INTERMEDIATE_LIFE_DAYS)
-            }
+            Self::Leaf { intermediate, .. } => after(CERTIFICATE_LIFE_DAYS)
+                .min(u32::from(intermediate.first_day) + INTERMEDIATE_LIFE_DAYS),
         }
     }
 }
@@ -97,32 +112,75 @@ impl Level<'_> {
 /// Derives the CA of a zone. The result depends only on the arguments.
 pub(crate) fn derive_authority(root: &ed25519_dalek::SigningKey, zone: &str) -> Option<Authority> {
     let key = Key::of_authority(root, zone);
-    let certificate = sign(zone, Level::Authority, key.public(), AUTHORITY_FIRST_DAY, &key)?;
+    let certificate = sign(
+        zone,
+        Level::Authority,
+        key.public(),
+        AUTHORITY_FIRST_DAY,
+        &key,
+    )?;
     let der = verify(zone, Level::Authority, &certificate)?;
     let signature = root.sign(&[ROOT_SIGNATURE_LABEL, &der].concat());
-    Some(Authority { certificate, root_signature: signature.to_bytes().into() })
+    Some(Authority {
+        certificate,
+        root_signature: signature.to_bytes().into(),
+    })
 }
 
 /// The CA's certificate in DER; `None` unless the root key has signed it for this zone.
-pub(crate) fn verify_authority(root: &[u8; 32], zone: &str, authority: &Authority) -> Option<Vec<u8>> {
+pub(crate) fn verify_authority(
+    root: &[u8; 32],
+    zone: &str,
+    authority: &Authority,
+) -> Option<Vec<u8>> {
     let der = verify(zone, Level::Authority, &authority.certificate)?;
-    verify_signature(root, &[ROOT_SIGNATURE_LABEL, &der].concat(), &authority.root_signature[..]).ok()?;
+    verify_signature(
+        root,
+        &[ROOT_SIGNATURE_LABEL, &der].concat(),
+        &authority.root_signature[..],
+    )
+    .ok()?;
     Some(der)
 }
 
 /// Signs a certificate for `key`. `None` if the zone is not ASCII.
-pub(crate) fn sign(zone: &str, level: Level<'_>, key: PublicKey, first_day: u16, by: &Key) -> Option<Signed> {
-    let to_be_signed = Form { zone, level, key: &key, first_day }.to_be_signed()?;
+pub(crate) fn sign(
+    zone: &str,
+    level: Level<'_>,
+    key: PublicKey,
+    first_day: u16,
+    by: &Key,
+) -> Option<Signed> {
+    let to_be_signed = Form {
+        zone,
+        level,
+        key: &key,
+        first_day,
+    }
+    .to_be_signed()?;
     let signature: Signature = by.0.sign(&to_be_signed);
     let signature = <[u8; 64]>::try_from(&signature.to_bytes()[..]).ok()?;
-    Some(Signed { key, first_day, signature: signature.into() })
+    Some(Signed {
+        key,
+        first_day,
+        signature: signature.into(),
+    })
 }
 
 /// The certificate in DER; `None` unless its issuer has signed exactly this form.
 pub(crate) fn verify(zone: &str, level: Level<'_>, signed: &Signed) -> Option<Vec<u8>> {
-    let to_be_signed = Form { zone, level, key: &signed.key, first_day: signed.first_day }.to_be_signed()?;
+    let to_be_signed = Form {
+        zone,
+        level,
+        key: &signed.key,
+        first_day: signed.first_day,
+    }
+    .to_be_signed()?;
 
-    let issuer = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &issuer_key(level, &signed.key)[..]);
+    let issuer = UnparsedPublicKey::new(
+        &ECDSA_P256_SHA256_FIXED,
+        &issuer_key(level, &signed.key)[..],
+    );
     issuer.verify(&to_be_signed, &signed.signature[..]).ok()?;
 
     let signature = Signature::from_slice(&signed.signature[..]).ok()?;
@@ -132,7 +190,11 @@ pub(crate) fn verify(zone: &str, level: Level<'_>, signed: &Signed) -> Option<Ve
 fn issuer_key<'a>(level: Level<'a>, own: &'a PublicKey) -> &'a PublicKey {
     match level {
         Level::Authority => own,
-        Level::Intermediate { authority: issuer } | Level::Leaf { intermediate: issuer, .. } => &issuer.key,
+        Level::Intermediate { authority: issuer }
+        | Level::Leaf {
+            intermediate: issuer,
+            ..
+        } => &issuer.key,
     }
 }
 
@@ -152,11 +214,16 @@ mod tests {
     fn the_forms_of_certificates_never_change() {
         let authority = derive_authority(&secret(1), ZONE).unwrap();
         let admin = Key::of_admin(&secret(2), ZONE);
-        let upper = Level::Intermediate { authority: &authority.certificate };
+        let upper = Level::Intermediate {
+            authority: &authority.certificate,
+        };
         let by = Key::of_authority(&secret(1), ZONE);
         let intermediate = sign(ZONE, upper, admin.public(), 20_000, &by).unwrap();
         let name = "web".parse().unwrap();
-        let lower = Level::Leaf { name: &name, intermediate: &intermediate };
+        let lower = Level::Leaf {
+            name: &name,
+            intermediate: &intermediate,
+        };
         let key = Key::of_name(&secret(3), ZONE, &name, 20_101);
         let leaf = sign(ZONE, lower, key.public(), 20_100, &admin).unwrap();
         let all = [
@@ -165,7 +232,10 @@ mod tests {
             verify(ZONE, lower, &leaf).unwrap(),
         ];
         let checksum = format!("{:?}", digest(&SHA256, &all.concat()));
-        assert_eq!(checksum, "SHA256:e50f7f812e2ba9ce98d47d115e3f006a3d6b0d32d3f8ca78bf04ac01fc318285");
+        assert_eq!(
+            checksum,
+            "SHA256:e50f7f812e2ba9ce98d47d115e3f006a3d6b0d32d3f8ca78bf04ac01fc318285"
+        );
     }
 
     #[test]
@@ -176,7 +246,10 @@ mod tests {
         assert!(verify_authority(&root, "com", &genuine).is_none());
         let forged = derive_authority(&secret(2), ZONE).unwrap();
         assert!(verify_authority(&root, ZONE, &forged).is_none());
-        let mixed = Authority { certificate: forged.certificate, ..genuine };
+        let mixed = Authority {
+            certificate: forged.certificate,
+            ..genuine
+        };
         assert!(verify_authority(&root, ZONE, &mixed).is_none());
         let for_others = derive_authority(&secret(1), "example.com").unwrap();
         assert!(

@@ -24,7 +24,9 @@ pub fn unix_ms() -> u64 {
 }
 
 fn since_1970() -> Duration {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -36,11 +38,20 @@ mod tests {
         let before = now();
         let ms = unix_ms();
         let s = unix_s();
-        assert!(s >= ms / 1000 && s - ms / 1000 <= 1, "the clocks must agree: {ms} ms and {s} s");
-        assert!(s > 1_700_000_000, "the machine's clock must be set, but shows {s}");
+        assert!(
+            s >= ms / 1000 && s - ms / 1000 <= 1,
+            "the clocks must agree: {ms} ms and {s} s"
+        );
+        assert!(
+            s > 1_700_000_000,
+            "the machine's clock must be set, but shows {s}"
+        );
         assert!(now() >= before);
         // A thread that loses the processor between its two reads gets too large a value.
         let least = || (0..10).map(|_| suspended()).min().unwrap();
-        assert!(least() <= least() + Duration::from_millis(1), "the suspended time must not decrease");
+        assert!(
+            least() <= least() + Duration::from_millis(1),
+            "the suspended time must not decrease"
+        );
     }
 }

@@ -28,7 +28,11 @@ impl<K: Copy + PartialEq> Connections<K> {
     /// Allows this many connections for each caller, and this many in total. Both must be at least 1.
     #[must_use]
     pub fn new(per_caller_max: usize, all_max: usize) -> Self {
-        Self { open: vec![], per_caller_max, all_max }
+        Self {
+            open: vec![],
+            per_caller_max,
+            all_max,
+        }
     }
 
     /// Adds a connection that `task` serves and on which `calls` are answered. Closes another connection if a limit
@@ -38,25 +42,37 @@ impl<K: Copy + PartialEq> Connections<K> {
         let crowded = if self.count(caller) >= self.per_caller_max {
             Some(caller)
         } else if self.open.len() >= self.all_max {
-            self.open.iter().map(|open| open.caller).max_by_key(|caller| self.count(*caller))
+            self.open
+                .iter()
+                .map(|open| open.caller)
+                .max_by_key(|caller| self.count(*caller))
         } else {
             None
         };
         if let Some(crowded) = crowded {
             self.close_one(crowded);
         }
-        self.open.push(Open { caller, task, calls });
+        self.open.push(Open {
+            caller,
+            task,
+            calls,
+        });
     }
 
     fn count(&self, caller: K) -> usize {
-        self.open.iter().filter(|open| open.caller == caller).count()
+        self.open
+            .iter()
+            .filter(|open| open.caller == caller)
+            .count()
     }
 
     /// Closes the oldest idle connection of a caller, or its oldest connection if none is idle.
     fn close_one(&mut self, caller: K) {
         let is_idle = |open: &Open<K>| open.caller == caller && open.calls.0.load(Relaxed) == 0;
         let place = self.open.iter().position(is_idle);
-        if let Some(place) = place.or_else(|| self.open.iter().position(|open| open.caller == caller)) {
+        if let Some(place) =
+            place.or_else(|| self.open.iter().position(|open| open.caller == caller))
+        {
             self.open.remove(place).task.abort();
         }
     }
@@ -101,7 +117,8 @@ mod tests {
             for caller in callers.chars() {
                 let task = tokio::spawn(std::future::pending());
                 let calls = Calls::default();
-                self.connections.add(caller, task.abort_handle(), calls.clone());
+                self.connections
+                    .add(caller, task.abort_handle(), calls.clone());
                 self.served.push((task, calls));
             }
         }
@@ -109,12 +126,17 @@ mod tests {
         async fn closed(&self) -> Vec<usize> {
             // An aborted task ends only when the runtime polls it again.
             tokio::task::yield_now().await;
-            (0..self.served.len()).filter(|number| self.served[*number].0.is_finished()).collect()
+            (0..self.served.len())
+                .filter(|number| self.served[*number].0.is_finished())
+                .collect()
         }
     }
 
     fn server() -> Server {
-        Server { connections: Connections::new(3, 6), served: vec![] }
+        Server {
+            connections: Connections::new(3, 6),
+            served: vec![],
+        }
     }
 
     #[tokio::test]
@@ -124,13 +146,25 @@ mod tests {
         assert!(server.closed().await.is_empty());
         let call = server.served[0].1.begin();
         server.accept("a");
-        assert_eq!(server.closed().await, [2], "only the caller's oldest idle connection may be closed");
+        assert_eq!(
+            server.closed().await,
+            [2],
+            "only the caller's oldest idle connection may be closed"
+        );
         drop(call);
         server.accept("a");
         assert_eq!(server.closed().await, [0, 2]);
-        let calls: Vec<_> = server.served.iter().map(|(_, calls)| calls.begin()).collect();
+        let calls: Vec<_> = server
+            .served
+            .iter()
+            .map(|(_, calls)| calls.begin())
+            .collect();
         server.accept("a");
-        assert_eq!(server.closed().await, [0, 2, 3], "the oldest connection must be closed if all are busy");
+        assert_eq!(
+            server.closed().await,
+            [0, 2, 3],
+            "the oldest connection must be closed if all are busy"
+        );
         drop(calls);
     }
 
@@ -144,6 +178,10 @@ mod tests {
         server.served[0].0.abort();
         server.closed().await;
         server.accept("f");
-        assert_eq!(server.closed().await, [0, 1], "a finished connection must not count");
+        assert_eq!(
+            server.closed().await,
+            [0, 1],
+            "a finished connection must not count"
+        );
     }
 }

@@ -44,7 +44,11 @@ pub trait Device: Send + Sized + 'static {
     ///
     /// # Errors
     /// Any error means that this packet was dropped.
-    fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize>;
+    fn send<'a>(
+        &self,
+        offload: Offload,
+        parts: impl Iterator<Item = &'a [u8]>,
+    ) -> io::Result<usize>;
 }
 
 /// The offloads of a device: it segments the superpackets that we write, and completes their checksums.

@@ -42,21 +42,31 @@ pub fn bind_privileged(ip: IpAddr) -> Result<(UdpSocket, TcpListener), Problem> 
 #[must_use]
 pub fn explain(error: &io::Error, address: SocketAddr) -> Problem {
     let cause = match obstacle(error) {
-        Obstacle::InUse => ListenObstacle::InUse { port: address.port() },
+        Obstacle::InUse => ListenObstacle::InUse {
+            port: address.port(),
+        },
         Obstacle::NotPermitted => ListenObstacle::NotPermitted,
         Obstacle::NoFamily => ListenObstacle::NoIpv6,
-        Obstacle::Other => ListenObstacle::Other { reason: error.to_string() },
+        Obstacle::Other => ListenObstacle::Other {
+            reason: error.to_string(),
+        },
     };
-    Problem::DnsCannotListen { address: address.to_string(), cause }
+    Problem::DnsCannotListen {
+        address: address.to_string(),
+        cause,
+    }
 }
 
 /// `addresses` must not be empty.
-fn bind_first_free(addresses: impl Iterator<Item = SocketAddr>) -> Result<(UdpSocket, TcpListener), Problem> {
+fn bind_first_free(
+    addresses: impl Iterator<Item = SocketAddr>,
+) -> Result<(UdpSocket, TcpListener), Problem> {
     let mut addresses = addresses.peekable();
     loop {
         let address = addresses.next().expect("the last address ends the loop");
         match bind_both(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && addresses.peek().is_some() => {}
+            Err(error)
+                if error.kind() == io::ErrorKind::AddrInUse && addresses.peek().is_some() => {}
             outcome => return outcome.map_err(|error| explain(&error, address)),
         }
     }
@@ -88,10 +98,19 @@ mod tests {
         let address = udp.local_addr().unwrap();
         let error = bind(address).unwrap_err();
         let is_in_use = |problem: &Problem| {
-            matches!(problem, Problem::DnsCannotListen { cause: ListenObstacle::InUse { .. }, .. })
+            matches!(
+                problem,
+                Problem::DnsCannotListen {
+                    cause: ListenObstacle::InUse { .. },
+                    ..
+                }
+            )
         };
         assert!(is_in_use(&error));
-        assert!(error.to_string().contains(&format!(":{}`", address.port())), "{error}");
+        assert!(
+            error.to_string().contains(&format!(":{}`", address.port())),
+            "{error}"
+        );
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         assert!(is_in_use(&bind(tcp.local_addr().unwrap()).unwrap_err()));
     }

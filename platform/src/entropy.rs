@@ -13,7 +13,9 @@ pub fn seed() -> [u8; 32] {
 /// Fills `bytes` with random data. Right after boot, this waits until the kernel's generator is initialised.
 pub fn fill(bytes: &mut [u8]) {
     // A node must not run without randomness, and there is no fallback.
-    SystemRandom::new().fill(bytes).expect("the kernel provides random bytes");
+    SystemRandom::new()
+        .fill(bytes)
+        .expect("the kernel provides random bytes");
 }
 
 #[cfg(test)]

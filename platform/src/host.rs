@@ -59,7 +59,11 @@ pub trait Host: Send + Sync {
 
     /// Like [`Host::undo`], for the changes that a killed node left in the journal. Returns a name, such as "resolver
     /// configuration", or an error for each part that had changes. Changes that cannot be undone stay in the journal.
-    async fn recover(&mut self, is_restart: bool, journal: &dyn Journal) -> Vec<Result<&'static str>>;
+    async fn recover(
+        &mut self,
+        is_restart: bool,
+        journal: &dyn Journal,
+    ) -> Vec<Result<&'static str>>;
 
     /// Closes a kill switch after a reboot, before there is a node. One that is still in place keeps its exceptions. Needs
     /// no journal, because the state directory may be damaged.

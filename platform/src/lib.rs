@@ -80,7 +80,12 @@ pub mod user_dirs;
 #[cfg(target_os = "linux")]
 #[cfg_attr(
     feature = "portable",
-    expect(dead_code, unreachable_pub, unused_imports, reason = "`portable/` replaces a part")
+    expect(
+        dead_code,
+        unreachable_pub,
+        unused_imports,
+        reason = "`portable/` replaces a part"
+    )
 )]
 mod linux;
 #[cfg(any(target_os = "macos", all(test, unix)))]

@@ -106,7 +106,10 @@ pub fn has_allowed_host(request: &Parts, hosts: &[String]) -> bool {
     let host = named.next().and_then(|host| host.to_str().ok());
     let another = named.next();
     // The request line may contain a host too.
-    let also = request.uri.authority().is_none_or(|authority| is_ours(authority.as_str()));
+    let also = request
+        .uri
+        .authority()
+        .is_none_or(|authority| is_ours(authority.as_str()));
     also && another.is_none() && host.is_some_and(is_ours)
 }
 
@@ -114,7 +117,9 @@ pub fn has_allowed_host(request: &Parts, hosts: &[String]) -> bool {
 #[must_use]
 pub fn text(kind: &'static str, body: Bytes) -> HttpResponse {
     let mut answer = Response::new(Full::new(body));
-    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    answer
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     answer
 }
 

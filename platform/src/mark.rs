@@ -14,10 +14,16 @@ pub const MARK: u32 = 0x484d;
 #[must_use]
 pub fn addresses_to_internet() -> Vec<IpAddr> {
     // Root DNS servers. Any other internet address would work too.
-    let somewhere = [IpAddr::from([198, 41, 0, 4]), IpAddr::from([0x2001, 0x503, 0xba3e, 0, 0, 0, 2, 0x30])];
+    let somewhere = [
+        IpAddr::from([198, 41, 0, 4]),
+        IpAddr::from([0x2001, 0x503, 0xba3e, 0, 0, 0, 2, 0x30]),
+    ];
     let towards = |there: IpAddr| {
-        let any: IpAddr =
-            if there.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr = if there.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         let socket = UdpSocket::bind((any, 0)).ok()?;
         mark(&socket).ok()?;
         socket.connect((there, 53)).ok()?;

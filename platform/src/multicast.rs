@@ -66,21 +66,28 @@ impl Multicast {
     pub fn join(&mut self, interfaces: &[Interface]) -> Vec<(Interface, io::Error)> {
         let wanted = &interfaces[..interfaces.len().min(INTERFACES_MAX)];
         self.joined.retain(|index, joined| {
-            wanted.iter().any(|interface| interface.index == *index && interface.name == joined.name)
+            wanted
+                .iter()
+                .any(|interface| interface.index == *index && interface.name == joined.name)
         });
         let mut failed = Vec::new();
         for interface in wanted {
-            let joined = self.joined.entry(interface.index).or_insert_with(|| Joined {
-                name: interface.name.clone(),
-                sockets: std::array::from_fn(|_| Err(io::ErrorKind::NotConnected.into())),
-            });
+            let joined = self
+                .joined
+                .entry(interface.index)
+                .or_insert_with(|| Joined {
+                    name: interface.name.clone(),
+                    sockets: std::array::from_fn(|_| Err(io::ErrorKind::NotConnected.into())),
+                });
             for (socket, group) in joined.sockets.iter_mut().zip(groups(interface.index)) {
                 if socket.is_err() {
                     *socket = open_member(interface, group);
                 }
             }
             if let [Err(error), Err(_)] = &joined.sockets {
-                let error = error.raw_os_error().map_or(error.kind().into(), io::Error::from_raw_os_error);
+                let error = error
+                    .raw_os_error()
+                    .map_or(error.kind().into(), io::Error::from_raw_os_error);
                 failed.push((interface.clone(), error));
             }
         }
@@ -89,7 +96,10 @@ impl Multicast {
 
     /// The interfaces on which the group is joined in at least one family, with their index.
     pub fn interfaces(&self) -> impl Iterator<Item = (u32, &str)> {
-        let working = self.joined.iter().filter(|(_, joined)| joined.sockets.iter().any(Result::is_ok));
+        let working = self
+            .joined
+            .iter()
+            .filter(|(_, joined)| joined.sockets.iter().any(Result::is_ok));
         working.map(|(index, joined)| (*index, joined.name.as_str()))
     }
 
@@ -120,7 +130,11 @@ impl Multicast {
             for socket in joined.sockets.iter().flatten() {
                 if let Poll::Ready((length, from)) = poll_one(socket, context, buffer) {
                     self.first = interface.wrapping_add(1);
-                    return Poll::Ready(ReceivedBeacon { from, interface, length });
+                    return Poll::Ready(ReceivedBeacon {
+                        from,
+                        interface,
+                        length,
+                    });
                 }
             }
         }
@@ -154,18 +168,27 @@ impl MulticastClient {
 
     /// Sends a datagram to the group on every interface, in both families. Returns how many were sent.
     pub fn send(&self, bytes: &[u8]) -> usize {
-        self.0.iter().filter(|(socket, group)| socket.send_to(bytes, group).is_ok()).count()
+        self.0
+            .iter()
+            .filter(|(socket, group)| socket.send_to(bytes, group).is_ok())
+            .count()
     }
 
     /// Returns the length and sender of an answer, if one has arrived. Never waits. Truncates the answer if it is
     /// longer than the buffer.
     pub fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
-        self.0.iter().find_map(|(socket, _)| socket.recv_from(buffer).ok())
+        self.0
+            .iter()
+            .find_map(|(socket, _)| socket.recv_from(buffer).ok())
     }
 }
 
 /// Skips pending socket errors, so that the waker is registered in the end.
-fn poll_one(socket: &UdpSocket, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<(usize, SocketAddr)> {
+fn poll_one(
+    socket: &UdpSocket,
+    context: &mut Context<'_>,
+    buffer: &mut [u8],
+) -> Poll<(usize, SocketAddr)> {
     /// Maximum number of consecutive errors to skip: one if the device is gone, and some in reserve.
     const ERRORS_MAX: usize = 4;
     for _ in 0..ERRORS_MAX {
@@ -182,7 +205,10 @@ fn poll_one(socket: &UdpSocket, context: &mut Context<'_>, buffer: &mut [u8]) ->
 
 /// The addresses of both groups on an interface.
 fn groups(interface: u32) -> [SocketAddr; 2] {
-    [(GROUP_V4, PORT).into(), SocketAddrV6::new(GROUP_V6, PORT, 0, interface).into()]
+    [
+        (GROUP_V4, PORT).into(),
+        SocketAddrV6::new(GROUP_V6, PORT, 0, interface).into(),
+    ]
 }
 
 fn open_member(interface: &Interface, group: SocketAddr) -> io::Result<UdpSocket> {
@@ -193,8 +219,11 @@ fn open_member(interface: &Interface, group: SocketAddr) -> io::Result<UdpSocket
 
 fn open_client(interface: &Interface, group: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket = open(interface, group)?;
-    let any: IpAddr =
-        if group.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if group.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     socket.bind(&SocketAddr::new(any, 0).into())?;
     Ok(socket.into())
 }

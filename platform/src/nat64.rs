@@ -14,7 +14,8 @@ use wire::address::{is_internet, is_private_range};
 /// The name whose synthesised addresses reveal the prefix (RFC 7050).
 pub const DISCOVERY_NAME: &str = "ipv4only.arpa.";
 /// The real addresses of that name.
-const DISCOVERY_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 0, 170), Ipv4Addr::new(192, 0, 0, 171)];
+const DISCOVERY_ADDRESSES: [Ipv4Addr; 2] =
+    [Ipv4Addr::new(192, 0, 0, 170), Ipv4Addr::new(192, 0, 0, 171)];
 /// The lengths that a prefix can have (RFC 6052 section 2.2).
 const PREFIX_LENGTHS: [u8; 6] = [96, 64, 56, 48, 40, 32];
 /// The byte of an IPv6 address that the IPv4 address skips (RFC 6052 section 2.2).
@@ -40,13 +41,17 @@ impl Nat64 {
     pub fn from_addresses(addresses: &[IpAddr], mut direct: Vec<IpNet>) -> Option<Self> {
         direct.retain(|network| network.addr().is_ipv4());
         // Servers rotate their answers, which must not look like a change.
-        let prefix = addresses.iter().filter_map(|address| prefix_of(*address)).min()?;
+        let prefix = addresses
+            .iter()
+            .filter_map(|address| prefix_of(*address))
+            .min()?;
         Some(Self { prefix, direct })
     }
 
     fn translates(&self, ip: Ipv4Addr) -> bool {
         let ip = IpAddr::V4(ip);
-        let is_in_reach = is_internet(ip) || (self.prefix != WELL_KNOWN && is_private_range(&ip.into()));
+        let is_in_reach =
+            is_internet(ip) || (self.prefix != WELL_KNOWN && is_private_range(&ip.into()));
         is_in_reach && !self.direct.iter().any(|network| network.contains(&ip))
     }
 
@@ -73,15 +78,22 @@ pub fn prefix() -> Option<Ipv6Net> {
 
 /// The address to which a socket must send to reach `remote`. Takes no lock.
 pub(crate) fn outbound(remote: SocketAddr) -> SocketAddr {
-    let IpAddr::V4(ip) = remote.ip() else { return remote };
-    let synthesised = CURRENT.load().as_ref().and_then(|nat64| nat64.synthesise(ip));
+    let IpAddr::V4(ip) = remote.ip() else {
+        return remote;
+    };
+    let synthesised = CURRENT
+        .load()
+        .as_ref()
+        .and_then(|nat64| nat64.synthesise(ip));
     synthesised.map_or(remote, |ip| (ip, remote.port()).into())
 }
 
 /// The IPv4 address behind a synthesised one. Returns other addresses unchanged. Takes no lock.
 #[must_use]
 pub fn inbound(remote: SocketAddr) -> SocketAddr {
-    let IpAddr::V6(ip) = remote.ip() else { return remote };
+    let IpAddr::V6(ip) = remote.ip() else {
+        return remote;
+    };
     let original = CURRENT.load().as_ref().and_then(|nat64| nat64.original(ip));
     original.map_or(remote, |ip| (ip, remote.port()).into())
 }
@@ -89,10 +101,15 @@ pub fn inbound(remote: SocketAddr) -> SocketAddr {
 /// The prefix of a synthesised address of [`DISCOVERY_NAME`], if a router can serve it.
 fn prefix_of(address: IpAddr) -> Option<Ipv6Net> {
     let IpAddr::V6(ip) = address else { return None };
-    let is_routed =
-        is_internet(address) || ip.is_unique_local() || WELL_KNOWN.contains(&ip) || LOCAL_USE.contains(&ip);
-    let mut prefixes = PREFIX_LENGTHS.into_iter().map(|length| Ipv6Net::new_assert(ip, length).trunc());
-    let fits = |prefix: &Ipv6Net| extract(*prefix, ip).is_some_and(|ip| DISCOVERY_ADDRESSES.contains(&ip));
+    let is_routed = is_internet(address)
+        || ip.is_unique_local()
+        || WELL_KNOWN.contains(&ip)
+        || LOCAL_USE.contains(&ip);
+    let mut prefixes = PREFIX_LENGTHS
+        .into_iter()
+        .map(|length| Ipv6Net::new_assert(ip, length).trunc());
+    let fits =
+        |prefix: &Ipv6Net| extract(*prefix, ip).is_some_and(|ip| DISCOVERY_ADDRESSES.contains(&ip));
     prefixes.find(fits).filter(|_| is_routed)
 }
 
@@ -124,7 +141,10 @@ mod tests {
     use super::*;
 
     fn discover(address: &str) -> Option<Nat64> {
-        Nat64::from_addresses(&[address.parse().unwrap()], vec!["172.17.0.0/16".parse().unwrap()])
+        Nat64::from_addresses(
+            &[address.parse().unwrap()],
+            vec!["172.17.0.0/16".parse().unwrap()],
+        )
     }
 
     #[test]
@@ -155,8 +175,13 @@ mod tests {
 
     #[test]
     fn other_answers_are_no_prefix() {
-        for address in ["192.0.0.170", "::ffff:192.0.0.170", "fe80::c000:aa", "ff02::c000:aa", "2001:db8::1"]
-        {
+        for address in [
+            "192.0.0.170",
+            "::ffff:192.0.0.170",
+            "fe80::c000:aa",
+            "ff02::c000:aa",
+            "2001:db8::1",
+        ] {
             assert_eq!(discover(address), None, "{address}");
         }
     }
@@ -170,7 +195,11 @@ mod tests {
         for local in ["127.0.0.1", "169.254.0.1", "172.17.0.2", "224.0.0.1"] {
             let local = local.parse().unwrap();
             assert_eq!(own.synthesise(local), None);
-            assert_eq!(own.original(embed(own.prefix, local)), None, "a sender must not pose as {local}");
+            assert_eq!(
+                own.original(embed(own.prefix, local)),
+                None,
+                "a sender must not pose as {local}"
+            );
         }
     }
 }

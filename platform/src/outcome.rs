@@ -46,22 +46,37 @@ impl Outcome {
 
     /// A problem that impairs the node.
     pub fn warning(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
-        Self::Warning(Trouble { reason: reason.into(), to_do: to_do.into() })
+        Self::Warning(Trouble {
+            reason: reason.into(),
+            to_do: to_do.into(),
+        })
     }
 
     /// A problem that stops the node.
     pub fn failed(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
-        Self::Failed(Trouble { reason: reason.into(), to_do: to_do.into() })
+        Self::Failed(Trouble {
+            reason: reason.into(),
+            to_do: to_do.into(),
+        })
     }
 
     /// Combines all outcomes of the worst kind in `found`. Returns `otherwise` if `found` is empty.
     pub fn worst(found: Vec<Self>, otherwise: impl FnOnce() -> Self) -> Self {
-        found.into_iter().reduce(Self::and).unwrap_or_else(otherwise)
+        found
+            .into_iter()
+            .reduce(Self::and)
+            .unwrap_or_else(otherwise)
     }
 
     /// Combines two outcomes of the same kind. If the kinds differ, returns the worse one.
     fn and(self, other: Self) -> Self {
-        let join = |one: String, other: String| if one == other { one } else { format!("{one}; {other}") };
+        let join = |one: String, other: String| {
+            if one == other {
+                one
+            } else {
+                format!("{one}; {other}")
+            }
+        };
         let both = |one: Trouble, other: Trouble| Trouble {
             reason: join(one.reason, other.reason),
             to_do: join(one.to_do, other.to_do),
@@ -131,6 +146,9 @@ mod tests {
             Outcome::failed("d", "do b"),
         ];
         assert_eq!(Outcome::worst(found, well), Outcome::failed("b; d", "do b"));
-        assert_eq!(Outcome::worst(vec![Outcome::skipped("c"), well()], well), Outcome::skipped("c"));
+        assert_eq!(
+            Outcome::worst(vec![Outcome::skipped("c"), well()], well),
+            Outcome::skipped("c")
+        );
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::io::ErrorKind::{InvalidInput, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+use std::io::ErrorKind::{
+    InvalidInput, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
+};
 use std::path::{Path, PathBuf};
 
 use crate::family::folders::{config_root, run_root, state_root};
@@ -45,8 +47,9 @@ fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
         let entries = folder.read_dir().into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok())
     };
-    let running: BTreeSet<String> =
-        names(run_root).filter_map(|name| Some(name.strip_suffix(".sock")?.to_owned())).collect();
+    let running: BTreeSet<String> = names(run_root)
+        .filter_map(|name| Some(name.strip_suffix(".sock")?.to_owned()))
+        .collect();
     let has_membership = |name: &String| {
         let found = state_root.join(name).join(MEMBERSHIP_NAME).metadata();
         is_member(name, found.err().map(|error| error.kind()), &running)
@@ -54,13 +57,19 @@ fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
     // Earlier versions created `state_root` so that only root can list it.
     let all = names(state_root).chain(running.iter().cloned());
     let valid = all.filter(|name| name.parse::<wire::Name>().is_ok());
-    valid.filter(has_membership).collect::<BTreeSet<_>>().into_iter().collect()
+    valid
+        .filter(has_membership)
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect()
 }
 
 /// Whether this machine is in a network, given the `error` from looking for its membership. Other users cannot look
 /// into a state directory, which may be left from a failed `join`. For them, only networks with a running node count, unless none runs.
 fn is_member(network: &str, error: Option<io::ErrorKind>, running: &BTreeSet<String>) -> bool {
-    error.is_none_or(|error| error == PermissionDenied && (running.is_empty() || running.contains(network)))
+    error.is_none_or(|error| {
+        error == PermissionDenied && (running.is_empty() || running.contains(network))
+    })
 }
 
 /// The paths of one network.
@@ -85,9 +94,14 @@ impl Paths {
         match state_dir {
             Some(directory) => {
                 let moved = spare::find(directory).map(|spare| spare.join(SOCKET_NAME));
-                let socket =
-                    moved.filter(|moved| moved.exists()).unwrap_or_else(|| directory.join(SOCKET_NAME));
-                Self { state_dir: directory.to_owned(), socket, config }
+                let socket = moved
+                    .filter(|moved| moved.exists())
+                    .unwrap_or_else(|| directory.join(SOCKET_NAME));
+                Self {
+                    state_dir: directory.to_owned(),
+                    socket,
+                    config,
+                }
             }
             None => Self {
                 state_dir: state_root().join(network),
@@ -105,7 +119,10 @@ impl Paths {
     pub fn bind(&mut self) -> io::Result<Socket> {
         let bound = Socket::bind(&self.socket);
         if let Err(error) = &bound
-            && matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem | InvalidInput)
+            && matches!(
+                error.kind(),
+                StorageFull | QuotaExceeded | ReadOnlyFilesystem | InvalidInput
+            )
             && self.socket.starts_with(&self.state_dir)
             && let Ok(spare) = spare::create(&self.state_dir)
         {
@@ -138,7 +155,10 @@ mod tests {
             networks_in(root.path(), Path::new("/nonexistent"))
         };
         assert_eq!(default_network(&create("failed", "identity.state")), "home");
-        assert_eq!(default_network(&create("office", MEMBERSHIP_NAME)), "office");
+        assert_eq!(
+            default_network(&create("office", MEMBERSHIP_NAME)),
+            "office"
+        );
         assert_eq!(create("office.bak", MEMBERSHIP_NAME), ["office"]);
         assert_eq!(default_network(&create("lab", MEMBERSHIP_NAME)), "home");
     }

@@ -20,7 +20,13 @@ fn label(hostname: &str) -> Option<String> {
     let first = hostname.trim().split('.').next()?;
     let mapped: String = first
         .chars()
-        .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' })
+        .map(|c| {
+            if c.is_ascii_alphanumeric() {
+                c.to_ascii_lowercase()
+            } else {
+                '-'
+            }
+        })
         .take(LABEL_LENGTH_MAX)
         .collect();
     let label = mapped.trim_matches('-');
@@ -40,7 +46,9 @@ pub fn close_stdout() {
     // SAFETY: no value owns standard output, and the lock, which is never released, keeps other threads from it.
     #[cfg(unix)]
     drop(unsafe {
-        <std::fs::File as std::os::fd::FromRawFd>::from_raw_fd(std::os::fd::AsRawFd::as_raw_fd(&stdout))
+        <std::fs::File as std::os::fd::FromRawFd>::from_raw_fd(std::os::fd::AsRawFd::as_raw_fd(
+            &stdout,
+        ))
     });
     // SAFETY: as above.
     #[cfg(windows)]
@@ -68,13 +76,20 @@ mod tests {
             (".", None),
             ("___", None),
         ] {
-            assert_eq!(label(hostname).as_deref(), expected, "wrong label for {hostname:?}");
+            assert_eq!(
+                label(hostname).as_deref(),
+                expected,
+                "wrong label for {hostname:?}"
+            );
         }
     }
 
     #[test]
     fn a_label_is_cut_to_63_bytes() {
         assert_eq!(label(&"a".repeat(200)).map(|l| l.len()), Some(63));
-        assert_eq!(label(&format!("{}-b", "a".repeat(62))).map(|l| l.len()), Some(62));
+        assert_eq!(
+            label(&format!("{}-b", "a".repeat(62))).map(|l| l.len()),
+            Some(62)
+        );
     }
 }

@@ -36,7 +36,10 @@ pub fn listen(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpLis
 ///
 /// # Errors
 /// Any system error.
-pub fn listen_beside_streams(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpListener> {
+pub fn listen_beside_streams(
+    address: SocketAddr,
+    interface: Option<&str>,
+) -> io::Result<TcpListener> {
     let socket = open(address, interface, Type::STREAM, Protocol::TCP)?;
     share_port(&socket)?;
     start_listening(socket, address, BACKLOG)
@@ -47,7 +50,11 @@ pub(crate) fn listen_with_backlog(
     interface: Option<&str>,
     backlog: i32,
 ) -> io::Result<TcpListener> {
-    start_listening(open(address, interface, Type::STREAM, Protocol::TCP)?, address, backlog)
+    start_listening(
+        open(address, interface, Type::STREAM, Protocol::TCP)?,
+        address,
+        backlog,
+    )
 }
 
 fn start_listening(socket: Socket, address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
@@ -68,7 +75,12 @@ pub fn receive(address: SocketAddr, interface: Option<&str>) -> io::Result<UdpSo
     Ok(socket.into())
 }
 
-fn open(address: SocketAddr, interface: Option<&str>, kind: Type, protocol: Protocol) -> io::Result<Socket> {
+fn open(
+    address: SocketAddr,
+    interface: Option<&str>,
+    kind: Type,
+    protocol: Protocol,
+) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
     socket.set_nonblocking(true)?;
     if address.is_ipv6() {
@@ -147,7 +159,10 @@ mod tests {
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn binds_an_unassigned_address() {
         // TEST-NET-1: no machine has this address.
-        let address = listen("192.0.2.1:0".parse().unwrap(), None).unwrap().local_addr().unwrap();
+        let address = listen("192.0.2.1:0".parse().unwrap(), None)
+            .unwrap()
+            .local_addr()
+            .unwrap();
         assert_ne!(address.port(), 0);
     }
 
@@ -168,6 +183,9 @@ mod tests {
         assert!(near.nodelay().unwrap());
         reset_when_closed(&near);
         drop(near);
-        assert_eq!(far.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+        assert_eq!(
+            far.read(&mut [0]).unwrap_err().kind(),
+            io::ErrorKind::ConnectionReset
+        );
     }
 }

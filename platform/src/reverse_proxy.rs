@@ -6,25 +6,45 @@ use hyper::header::{CONNECTION, HOST, HeaderName, HeaderValue, UPGRADE};
 use hyper::{HeaderMap, Request, Response, Uri, Version};
 
 /// Headers that apply to one connection (RFC 9110, section 7.6.1). hyper handles `Transfer-Encoding` itself.
-const HOP_BY_HOP: [&str; 6] =
-    ["connection", "keep-alive", "proxy-authorization", "proxy-connection", "te", "upgrade"];
+const HOP_BY_HOP: [&str; 6] = [
+    "connection",
+    "keep-alive",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "upgrade",
+];
 
 /// Prepares a request that arrived over HTTPS from `address`: replaces the client's claims about its origin, and
 /// removes the headers whose names match `is_reserved`.
 ///
 /// `is_reserved` gets names in lower case, with a hyphen for each punctuation mark: CGI and its successors cannot tell
 /// `X_Name` or `X.Name` from `X-Name`.
-pub fn prepare_request<B>(request: &mut Request<B>, address: IpAddr, is_reserved: impl Fn(&str) -> bool) {
+pub fn prepare_request<B>(
+    request: &mut Request<B>,
+    address: IpAddr,
+    is_reserved: impl Fn(&str) -> bool,
+) {
     // A service that is also a proxy would follow an absolute URL, or another `Host`.
-    *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    *request.uri_mut() = request
+        .uri()
+        .path_and_query()
+        .cloned()
+        .map(Uri::from)
+        .unwrap_or_default();
     let headers = request.headers_mut();
     if let Some(first) = headers.remove(HOST) {
         headers.insert(HOST, first);
     }
     remove_hop_by_hop(headers);
     let is_removed = |name: &&HeaderName| {
-        let name = name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        name.starts_with("x-forwarded-") || name == "forwarded" || name == "x-real-ip" || is_reserved(&name)
+        let name = name
+            .as_str()
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        name.starts_with("x-forwarded-")
+            || name == "forwarded"
+            || name == "x-real-ip"
+            || is_reserved(&name)
     };
     let removed: Vec<_> = headers.keys().filter(is_removed).cloned().collect();
     for name in removed {
@@ -42,7 +62,10 @@ pub fn prepare_response<B>(response: &mut Response<B>) {
 
 /// Adds a header, unless its value is empty or invalid.
 pub fn append(headers: &mut HeaderMap, name: &'static str, value: impl AsRef<[u8]>) {
-    if let Some(value) = HeaderValue::from_bytes(value.as_ref()).ok().filter(|value| !value.is_empty()) {
+    if let Some(value) = HeaderValue::from_bytes(value.as_ref())
+        .ok()
+        .filter(|value| !value.is_empty())
+    {
         headers.append(name, value);
     }
 }
@@ -56,11 +79,16 @@ pub fn host(headers: &HeaderMap) -> Option<&str> {
 /// Removes hop-by-hop headers, except for upgrades to WebSocket. After an upgrade to HTTP/2, requests would
 /// bypass rewriting.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    let upgrade = headers.remove(UPGRADE).filter(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"));
+    let upgrade = headers
+        .remove(UPGRADE)
+        .filter(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"));
     for name in HOP_BY_HOP {
         headers.remove(name);
     }
     if let Some(upgrade) = upgrade {
-        headers.extend([(UPGRADE, upgrade), (CONNECTION, HeaderValue::from_static("Upgrade"))]);
+        headers.extend([
+            (UPGRADE, upgrade),
+            (CONNECTION, HeaderValue::from_static("Upgrade")),
+        ]);
     }
 }

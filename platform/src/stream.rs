@@ -19,7 +19,11 @@ const HTTPS_PORT: u16 = 443;
 /// # Errors
 /// Any system error, for example if the port is in use or privileged.
 pub fn listen(local: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(local), Type::STREAM, Some(Protocol::TCP))?;
+    let socket = Socket::new(
+        Domain::for_address(local),
+        Type::STREAM,
+        Some(Protocol::TCP),
+    )?;
     if local.is_ipv6() {
         socket.set_only_v6(!local.ip().is_unspecified())?;
     }
@@ -51,7 +55,11 @@ fn check_free(port: u16) -> io::Result<()> {
 /// Any system error.
 pub async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
     let remote = crate::nat64::outbound(remote);
-    let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if remote.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     bypass_mesh(&socket, remote)?;
     socket.connect(remote).await
 }

@@ -50,19 +50,34 @@ pub(crate) async fn feed(program: &str, arguments: &[&str], input: &str) -> Resu
 }
 
 /// Like [`run`], with `input` on its standard input. Does not block the thread.
-pub(crate) async fn exchange(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+pub(crate) async fn exchange(
+    program: &str,
+    arguments: &[&str],
+    input: &str,
+) -> Result<String, String> {
     let mut command = tokio::process::Command::new(program);
-    command.args(arguments).envs(ENVIRONMENT).stdout(Stdio::piped());
+    command
+        .args(arguments)
+        .envs(ENVIRONMENT)
+        .stdout(Stdio::piped());
     match tokio::time::timeout(TIME_MAX, output(&mut command, input)).await {
-        Ok(Ok(output)) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(Ok(output)) if output.status.success() => {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        }
         Ok(Ok(output)) => Err(failed(program, &output.stderr)),
         Ok(Err(error)) => Err(not_run(program, &error)),
-        Err(_) => Err(format!("{program} did not exit within {} s", TIME_MAX.as_secs())),
+        Err(_) => Err(format!(
+            "{program} did not exit within {} s",
+            TIME_MAX.as_secs()
+        )),
     }
 }
 
 /// Runs a command with `input` on its standard input, and collects its error output. Cancelling this kills the program.
-pub(crate) async fn output(command: &mut tokio::process::Command, input: &str) -> io::Result<Output> {
+pub(crate) async fn output(
+    command: &mut tokio::process::Command,
+    input: &str,
+) -> io::Result<Output> {
     command.stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn()?;
     let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
@@ -73,7 +88,10 @@ pub(crate) async fn output(command: &mut tokio::process::Command, input: &str) -
 }
 
 fn failed(program: &str, stderr: &[u8]) -> String {
-    format!("{program} failed: {}", first_error_line(stderr, ERROR_TEXT_LENGTH_MAX))
+    format!(
+        "{program} failed: {}",
+        first_error_line(stderr, ERROR_TEXT_LENGTH_MAX)
+    )
 }
 
 fn not_run(program: &str, error: &io::Error) -> String {
@@ -92,17 +110,38 @@ fn run_within(
 }
 
 /// Like [`run`], for a prepared command. `input` must fit in a pipe.
-pub(crate) fn run_command(command: &mut Command, input: &str, time_max: Duration) -> Result<String, String> {
+pub(crate) fn run_command(
+    command: &mut Command,
+    input: &str,
+    time_max: Duration,
+) -> Result<String, String> {
     let program = &command.get_program().to_string_lossy().into_owned();
-    command.envs(ENVIRONMENT).stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
-    let spawned = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    command.envs(ENVIRONMENT).stdin(if input.is_empty() {
+        Stdio::null()
+    } else {
+        Stdio::piped()
+    });
+    let spawned = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
     if let Some(mut stdin) = child.stdin.take() {
         // A program that does not read its input may have ended already. Only its exit status matters.
         let _ = stdin.write_all(input.as_bytes());
     }
-    let stdout = collect(child.stdout.take().expect("stdout was configured as a pipe"));
-    let stderr = collect(child.stderr.take().expect("stderr was configured as a pipe"));
+    let stdout = collect(
+        child
+            .stdout
+            .take()
+            .expect("stdout was configured as a pipe"),
+    );
+    let stderr = collect(
+        child
+            .stderr
+            .take()
+            .expect("stderr was configured as a pipe"),
+    );
     let deadline = clock::now() + time_max;
     let status = loop {
         match child.try_wait() {
@@ -111,14 +150,22 @@ pub(crate) fn run_command(command: &mut Command, input: &str, time_max: Duration
             Ok(None) | Err(_) => {
                 let _gone_already = child.kill();
                 let _reaped = child.wait();
-                return Err(format!("{program} did not exit within {} s", time_max.as_secs()));
+                return Err(format!(
+                    "{program} did not exit within {} s",
+                    time_max.as_secs()
+                ));
             }
         }
     };
     if !status.success() {
-        return Err(failed(program, &stderr.recv_timeout(TIME_MAX).unwrap_or_default()));
+        return Err(failed(
+            program,
+            &stderr.recv_timeout(TIME_MAX).unwrap_or_default(),
+        ));
     }
-    let stdout = stdout.recv_timeout(TIME_MAX).map_err(|_| format!("{program} printed nothing"))?;
+    let stdout = stdout
+        .recv_timeout(TIME_MAX)
+        .map_err(|_| format!("{program} printed nothing"))?;
     Ok(String::from_utf8_lossy(&stdout).into_owned())
 }
 
@@ -126,7 +173,11 @@ pub(crate) fn run_command(command: &mut Command, input: &str, time_max: Duration
 pub(crate) fn first_error_line(stderr: &[u8], length_max: usize) -> String {
     let stderr = String::from_utf8_lossy(stderr);
     let first = stderr.lines().map(str::trim).find(|line| !line.is_empty());
-    first.unwrap_or("it gave no reason").chars().take(length_max).collect()
+    first
+        .unwrap_or("it gave no reason")
+        .chars()
+        .take(length_max)
+        .collect()
 }
 
 /// Reads a stream to its end and discards everything beyond the limit, so that the program never blocks on its
@@ -135,7 +186,10 @@ fn collect(mut stream: impl Read + Send + 'static) -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let mut bytes = Vec::new();
-        let _ended = stream.by_ref().take(OUTPUT_SIZE_MAX).read_to_end(&mut bytes);
+        let _ended = stream
+            .by_ref()
+            .take(OUTPUT_SIZE_MAX)
+            .read_to_end(&mut bytes);
         let _ended = io::copy(&mut stream, &mut io::sink());
         let _nobody_waits = sender.send(bytes);
     });
@@ -148,19 +202,34 @@ mod tests {
 
     #[test]
     fn output_and_failures_of_programs_are_captured() {
-        assert_eq!(run("sh", &["-c", "echo heard; echo not >&2"]).as_deref(), Ok("heard\n"));
+        assert_eq!(
+            run("sh", &["-c", "echo heard; echo not >&2"]).as_deref(),
+            Ok("heard\n")
+        );
         let failed = run("sh", &["-c", "echo; echo no such thing >&2; exit 3"]);
         assert_eq!(failed.unwrap_err(), "sh failed: no such thing");
-        assert_eq!(run("no-such-program", &[]).unwrap_err(), "no-such-program is not installed");
+        assert_eq!(
+            run("no-such-program", &[]).unwrap_err(),
+            "no-such-program is not installed"
+        );
     }
 
     #[tokio::test]
     async fn a_program_gets_its_input_and_its_failure_is_reported() {
-        assert_eq!(feed("sh", &["-c", "read word; test $word = eaten"], "eaten\n").await, Ok(()));
+        assert_eq!(
+            feed("sh", &["-c", "read word; test $word = eaten"], "eaten\n").await,
+            Ok(())
+        );
         let failed = feed("sh", &["-c", "cat >&2; exit 3"], "no such thing\n").await;
         assert_eq!(failed.unwrap_err(), "sh failed: no such thing");
-        assert_eq!(feed("sh", &["-c", "true"], &"much\n".repeat(1 << 18)).await, Ok(()));
-        assert_eq!(feed("no-such-program", &[], "").await.unwrap_err(), "no-such-program is not installed");
+        assert_eq!(
+            feed("sh", &["-c", "true"], &"much\n".repeat(1 << 18)).await,
+            Ok(())
+        );
+        assert_eq!(
+            feed("no-such-program", &[], "").await.unwrap_err(),
+            "no-such-program is not installed"
+        );
     }
 
     #[test]

@@ -22,6 +22,10 @@ impl Queues {
     /// The queues for this number of workers.
     #[must_use]
     pub fn for_workers(workers: NonZeroUsize) -> Self {
-        if workers.get() > 1 { Self::Several } else { Self::One }
+        if workers.get() > 1 {
+            Self::Several
+        } else {
+            Self::One
+        }
     }
 }

@@ -74,13 +74,17 @@ pub struct Udp {
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// Another program uses the port, for IPv4 or IPv6.
-    #[error("UDP port {port} is in use by another program: set another `listen.port`, or 0 for any free one")]
+    #[error(
+        "UDP port {port} is in use by another program: set another `listen.port`, or 0 for any free one"
+    )]
     PortInUse {
         /// The requested port.
         port: u16,
     },
     /// The port is privileged.
-    #[error("UDP port {port} needs root: set a `listen.port` of 1024 or higher, or 0 for any free one")]
+    #[error(
+        "UDP port {port} needs root: set a `listen.port` of 1024 or higher, or 0 for any free one"
+    )]
     NotPermitted {
         /// The requested port.
         port: u16,
@@ -106,7 +110,12 @@ impl Udp {
         for (id, pair) in [(SocketId::MAIN, &main), (TEST, &test)] {
             pair.add_to(&set, id)?;
         }
-        Ok(Self { main, test, spares: Spares::default(), set })
+        Ok(Self {
+            main,
+            test,
+            spares: Spares::default(),
+            set,
+        })
     }
 
     /// Sends one datagram to `remote` from the main socket.
@@ -136,8 +145,13 @@ impl Udp {
         }
         let remote = reachable(remote)?;
         let send = |half: &FamilySocket| {
-            let send =
-                |batch: &[u8]| half.send(remote, batch, (batch.len() > segment_size).then_some(segment_size));
+            let send = |batch: &[u8]| {
+                half.send(
+                    remote,
+                    batch,
+                    (batch.len() > segment_size).then_some(segment_size),
+                )
+            };
             send_in_batches(bytes, segment_size, || half.segments_max(), send)
         };
         self.with(socket, remote, send)
@@ -178,7 +192,9 @@ impl Udp {
         segment_size: usize,
     ) -> io::Result<()> {
         let remote = reachable(remote)?;
-        self.with(socket, remote, |half| half.send_as(Fragmenting::Anywhere, remote, bytes, segment_size))
+        self.with(socket, remote, |half| {
+            half.send_as(Fragmenting::Anywhere, remote, bytes, segment_size)
+        })
     }
 
     /// Sends one datagram to `remote` and forbids fragmentation on the whole path. Returns false if the datagram is
@@ -186,9 +202,15 @@ impl Udp {
     ///
     /// # Errors
     /// See [`Udp::send_from`].
-    pub fn send_whole(&self, socket: SocketId, remote: SocketAddr, bytes: &[u8]) -> io::Result<bool> {
+    pub fn send_whole(
+        &self,
+        socket: SocketId,
+        remote: SocketAddr,
+        bytes: &[u8],
+    ) -> io::Result<bool> {
         let remote = reachable(remote)?;
-        let send = |half: &FamilySocket| half.send_as(Fragmenting::Never, remote, bytes, bytes.len());
+        let send =
+            |half: &FamilySocket| half.send_as(Fragmenting::Never, remote, bytes, bytes.len());
         match self.with(socket, remote, send) {
             Err(error) if is_too_long(&error) => Ok(false),
             result => result.map(|()| true),
@@ -208,9 +230,15 @@ impl Udp {
             spare => {
                 let act = |half: &FamilySocket| {
                     let fits = half.local.is_ipv4() == remote.is_ipv4();
-                    if fits { act(half) } else { Err(Errno::AFNOSUPPORT.into()) }
+                    if fits {
+                        act(half)
+                    } else {
+                        Err(Errno::AFNOSUPPORT.into())
+                    }
                 };
-                self.spares.with(spare, act).unwrap_or_else(|| Err(no_such_socket(spare)))
+                self.spares
+                    .with(spare, act)
+                    .unwrap_or_else(|| Err(no_such_socket(spare)))
             }
         }
     }
@@ -308,7 +336,10 @@ impl Udp {
     /// datagrams leave through that interface, whatever the best route is. Returns the open ones, whose ids are
     /// [`SocketId::uplink`] of the interface's position; an interface that does not exist has none.
     pub fn keep_uplinks(&self, interfaces: &[String]) -> Vec<SocketId> {
-        let indices: Vec<Option<u32>> = interfaces.iter().map(|name| interface_index(name)).collect();
+        let indices: Vec<Option<u32>> = interfaces
+            .iter()
+            .map(|name| interface_index(name))
+            .collect();
         self.spares.keep_uplinks(&indices, &self.set)
     }
 
@@ -320,12 +351,16 @@ impl Udp {
     /// Gives a spare socket buffers as large as the main ones, because it will carry data after a successful hole
     /// punch. Does nothing if there is no such socket.
     pub fn enlarge_spare(&self, id: SocketId) {
-        let _absent = self.spares.with(id, |half| set_buffers(&half.socket, SOCKET_BUFFER_SIZE));
+        let _absent = self
+            .spares
+            .with(id, |half| set_buffers(&half.socket, SOCKET_BUFFER_SIZE));
     }
 
     /// Tries segmentation again on interfaces that have refused it.
     pub fn retry_segmentation(&self) {
-        self.main.sockets().for_each(FamilySocket::retry_segmentation);
+        self.main
+            .sockets()
+            .for_each(FamilySocket::retry_segmentation);
     }
 
     /// The number of open spare sockets, including those for single addresses.
@@ -385,7 +420,9 @@ impl Lane {
     /// # Errors
     /// Any error of the kernel. The socket remains usable.
     pub fn receive_batch(&self, family: Family, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
-        self.pair.of(family).map_or(Ok(0), |half| half.receive_batch(buffers))
+        self.pair
+            .of(family)
+            .map_or(Ok(0), |half| half.receive_batch(buffers))
     }
 }
 
@@ -397,7 +434,8 @@ fn reachable(remote: SocketAddr) -> io::Result<SocketAddr> {
     let valid = match remote {
         SocketAddr::V4(remote) => remote.ip().octets()[0] != 0,
         SocketAddr::V6(remote) => {
-            !remote.ip().is_unspecified() && (!remote.ip().is_unicast_link_local() || remote.scope_id() != 0)
+            !remote.ip().is_unspecified()
+                && (!remote.ip().is_unicast_link_local() || remote.scope_id() != 0)
         }
     };
     if valid && remote.port() != 0 {
@@ -416,7 +454,10 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 fn no_such_socket(socket: SocketId) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("there is no socket {}", socket.0))
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("there is no socket {}", socket.0),
+    )
 }
 
 #[cfg(test)]

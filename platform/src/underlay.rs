@@ -79,8 +79,12 @@ impl LocalAddress {
     /// source addresses of packets to the internet.
     pub(crate) fn new(ip: IpAddr, is_first_of_lan: bool, outward: &[IpAddr]) -> Self {
         // Without a route to the internet, only neighbours can send datagrams.
-        let is_nearby = is_private(ip) || !outward.iter().any(|other| other.is_ipv4() == ip.is_ipv4());
-        Self { ip, is_answered_from: outward.contains(&ip) || (is_first_of_lan && is_nearby) }
+        let is_nearby =
+            is_private(ip) || !outward.iter().any(|other| other.is_ipv4() == ip.is_ipv4());
+        Self {
+            ip,
+            is_answered_from: outward.contains(&ip) || (is_first_of_lan && is_nearby),
+        }
     }
 }
 
@@ -108,7 +112,11 @@ impl Bridge {
     /// The prefixes of the containers on all of these bridges.
     #[must_use]
     pub fn all_containers(bridges: &[Self]) -> Vec<IpNet> {
-        bridges.iter().flat_map(|bridge| &bridge.containers).copied().collect()
+        bridges
+            .iter()
+            .flat_map(|bridge| &bridge.containers)
+            .copied()
+            .collect()
     }
 }
 

@@ -31,17 +31,28 @@ impl UserDirs {
     #[must_use]
     pub fn find() -> Option<Self> {
         let uid = Some(effective_uid()).filter(|uid| *uid != 0)?;
-        let named = |variable| env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+        let named = |variable| {
+            env::var_os(variable)
+                .map(PathBuf::from)
+                .filter(|path| path.is_absolute())
+        };
         if cfg!(windows) {
             let root = named("LOCALAPPDATA")?.join("hopmesh");
-            return Some(Self { config_root: root.clone(), state_root: root });
+            return Some(Self {
+                config_root: root.clone(),
+                state_root: root,
+            });
         }
         // After `su`, the variables may still name the directories of another user.
         let home = env::home_dir().filter(|home| home.is_absolute() && is_own(home));
         let at_home = |folder| Some(home.as_ref()?.join(folder));
-        let state = named("XDG_STATE_HOME").filter(|path| is_own(path)).or_else(|| at_home(".local/state"));
-        let state_root =
-            state.map_or_else(|| format!("/var/tmp/hopmesh-{uid}").into(), |it| it.join("hopmesh"));
+        let state = named("XDG_STATE_HOME")
+            .filter(|path| is_own(path))
+            .or_else(|| at_home(".local/state"));
+        let state_root = state.map_or_else(
+            || format!("/var/tmp/hopmesh-{uid}").into(),
+            |it| it.join("hopmesh"),
+        );
         let config = named("XDG_CONFIG_HOME").or_else(|| at_home(".config"));
         Some(Self {
             config_root: config.map_or_else(|| state_root.clone(), |it| it.join("hopmesh")),
@@ -68,11 +79,18 @@ impl UserDirs {
     /// The sorted names of the networks that the user is in, whether or not their nodes run.
     #[must_use]
     pub fn networks(&self) -> Vec<String> {
-        let entries =
-            self.state_root.read_dir().into_iter().filter(|_| self.is_trusted()).flatten().flatten();
+        let entries = self
+            .state_root
+            .read_dir()
+            .into_iter()
+            .filter(|_| self.is_trusted())
+            .flatten()
+            .flatten();
         let members = entries.filter(|entry| entry.path().join(MEMBERSHIP_NAME).exists());
         let names = members.filter_map(|entry| entry.file_name().into_string().ok());
-        let mut names: Vec<String> = names.filter(|name| name.parse::<wire::Name>().is_ok()).collect();
+        let mut names: Vec<String> = names
+            .filter(|name| name.parse::<wire::Name>().is_ok())
+            .collect();
         names.sort();
         names
     }
@@ -81,13 +99,17 @@ impl UserDirs {
     #[must_use]
     pub fn paths(&self, network: &str) -> Paths {
         let config = self.config_root.join(format!("{network}.toml"));
-        Paths { config, ..Paths::new(Some(network), Some(&self.state_root.join(network))) }
+        Paths {
+            config,
+            ..Paths::new(Some(network), Some(&self.state_root.join(network)))
+        }
     }
 
     /// The configuration file of a network, unless another user may have written it.
     #[must_use]
     pub fn config(&self, network: &str) -> Option<PathBuf> {
-        (self.config_root != self.state_root || self.is_trusted()).then(|| self.paths(network).config)
+        (self.config_root != self.state_root || self.is_trusted())
+            .then(|| self.paths(network).config)
     }
 
     /// Any user can create a directory or a link in `/var/tmp`.
@@ -104,8 +126,14 @@ pub fn is_own(path: &Path) -> bool {
         return false;
     }
     let uid = effective_uid();
-    let mut existing = path.ancestors().filter_map(|path| Some((path, path.symlink_metadata().ok()?)));
-    let Some((path, link)) = existing.next() else { return false };
+    let mut existing = path
+        .ancestors()
+        .filter_map(|path| Some((path, path.symlink_metadata().ok()?)));
+    let Some((path, link)) = existing.next() else {
+        return false;
+    };
     [0, uid].contains(&file::owner(path, &link))
-        && path.metadata().is_ok_and(|target| file::owner(path, &target) == uid)
+        && path
+            .metadata()
+            .is_ok_and(|target| file::owner(path, &target) == uid)
 }

@@ -8,8 +8,18 @@ fn main() {
 }
 
 fn document(rules: usize) -> String {
-    let rule = |n| format!("[[allow]]\nfrom = 'tag:t{}'\nto = 'node:m{} tcp/{}'\n", n % 20, n % 200, n + 1);
-    format!("default = 'deny'\n{}", (0..rules).map(rule).collect::<String>())
+    let rule = |n| {
+        format!(
+            "[[allow]]\nfrom = 'tag:t{}'\nto = 'node:m{} tcp/{}'\n",
+            n % 20,
+            n % 200,
+            n + 1
+        )
+    };
+    format!(
+        "default = 'deny'\n{}",
+        (0..rules).map(rule).collect::<String>()
+    )
 }
 
 #[divan::bench(args = [1, 100, 1000])]
@@ -25,13 +35,21 @@ fn compile(bencher: divan::Bencher<'_, '_>, rules: usize) {
         host: None,
         node: wire::NodeId([n; 32]),
         former_name: None,
-        tags: vec![format!("t{}", n % 20).parse().expect("the name is a valid label")],
+        tags: vec![
+            format!("t{}", n % 20)
+                .parse()
+                .expect("the name is a valid label"),
+        ],
         addresses: vec![[10, 7, 0, n].into()],
         is_exit: false,
         is_admin: false,
         is_provisional: false,
     };
-    let inventory = Inventory { machines: (0..200).map(machine).collect(), ..Inventory::default() };
-    let document = Arc::new(Document::parse(&document(rules)).expect("the generated document is valid"));
+    let inventory = Inventory {
+        machines: (0..200).map(machine).collect(),
+        ..Inventory::default()
+    };
+    let document =
+        Arc::new(Document::parse(&document(rules)).expect("the generated document is valid"));
     bencher.bench(|| Table::compile(document.clone(), inventory.clone(), &[]));
 }

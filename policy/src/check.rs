@@ -35,14 +35,24 @@ impl Table {
     /// Runs the document's expectations, and looks for probable mistakes.
     #[must_use]
     pub fn check(&self) -> Findings {
-        let failure =
-            |section: &Section| section.pairs().find_map(|(from, to)| self.failure(section, from, to));
+        let failure = |section: &Section| {
+            section
+                .pairs()
+                .find_map(|(from, to)| self.failure(section, from, to))
+        };
         let renamed = |(former, current)| {
-            format!("{former} is now called {current}, and rules with the old name will stop matching")
+            format!(
+                "{former} is now called {current}, and rules with the old name will stop matching"
+            )
         };
         let mut warnings: Vec<String> = self.outdated_names().map(renamed).collect();
-        let is_idle = |to: &Destination| !to.selector.resource().is_some_and(Resource::is_for_workloads);
-        if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle) {
+        let is_idle = |to: &Destination| {
+            !to.selector
+                .resource()
+                .is_some_and(Resource::is_for_workloads)
+        };
+        if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle)
+        {
             warnings.push(
                 r#"rules other than deploy: and host: have no effect, because the default is "allow""#
                     .to_owned(),
@@ -52,13 +62,19 @@ impl Table {
         let matches = |it: &Selector| it.resource().is_some() || !self.matching(it).is_empty();
         let mut seen = BTreeSet::new();
         for section in &self.document.sections {
-            let unmatched = section.selectors().filter(|it| !matches(it) && seen.insert(*it));
-            warnings.extend(
-                unmatched.map(|it| format!("line {}: {it} matches nothing at the moment", section.line)),
-            );
+            let unmatched = section
+                .selectors()
+                .filter(|it| !matches(it) && seen.insert(*it));
+            warnings
+                .extend(unmatched.map(|it| {
+                    format!("line {}: {it} matches nothing at the moment", section.line)
+                }));
         }
-        let is_testable =
-            |section: &&Section| section.pairs().any(|(from, to)| matches(from) && matches(&to.selector));
+        let is_testable = |section: &&Section| {
+            section
+                .pairs()
+                .any(|(from, to)| matches(from) && matches(&to.selector))
+        };
         Findings {
             expectations: self.document.expectations().filter(is_testable).count(),
             failures: self.document.expectations().filter_map(failure).collect(),
@@ -69,19 +85,31 @@ impl Table {
     /// The former and the current name of each node that the rules call by its former name.
     pub fn outdated_names(&self) -> impl Iterator<Item = (&Name, &Name)> {
         let names = self.document.node_names();
-        let nodes = self.inventory.machines.iter().filter(|machine| machine.host.is_none());
+        let nodes = self
+            .inventory
+            .machines
+            .iter()
+            .filter(|machine| machine.host.is_none());
         nodes.filter_map(move |node| {
-            let former = node.former_name.as_ref().filter(|former| names.contains(former))?;
+            let former = node
+                .former_name
+                .as_ref()
+                .filter(|former| names.contains(former))?;
             Some((former, &node.name))
         })
     }
 
     /// The pairs of parties that the expectations are about.
     pub fn expected_pairs(&self) -> impl Iterator<Item = (usize, usize)> {
-        self.document.expectations().flat_map(Section::pairs).flat_map(|(from, to)| {
-            let destinations = self.matching(&to.selector);
-            self.matching(from).iter().flat_map(move |from| destinations.iter().map(move |to| (*from, *to)))
-        })
+        self.document
+            .expectations()
+            .flat_map(Section::pairs)
+            .flat_map(|(from, to)| {
+                let destinations = self.matching(&to.selector);
+                self.matching(from)
+                    .iter()
+                    .flat_map(move |from| destinations.iter().map(move |to| (*from, *to)))
+            })
     }
 
     /// Describes a pair of parties for which an expectation fails.
@@ -89,39 +117,75 @@ impl Table {
         let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
         let reason = match to.selector.resource() {
             Some(resource) => self.resource_failure(from, resource, expects_allowed)?,
-            None => self.explain(&self.counterexample(from, to, expects_allowed)?).reason,
+            None => {
+                self.explain(&self.counterexample(from, to, expects_allowed)?)
+                    .reason
+            }
         };
         let expected = if expects_allowed { "allowed" } else { "denied" };
-        Some(format!("line {} expects \"{expected}\" for {reason}", section.line))
+        Some(format!(
+            "line {} expects \"{expected}\" for {reason}",
+            section.line
+        ))
     }
 
-    fn counterexample(&self, from: &Selector, to: &Destination, expects_allowed: bool) -> Option<Question> {
+    fn counterexample(
+        &self,
+        from: &Selector,
+        to: &Destination,
+        expects_allowed: bool,
+    ) -> Option<Question> {
         // Two of each group, because a party is never tested against itself.
         let samples = |parties: &[usize], rows: &[RowSet]| -> Vec<usize> {
             let groups = groups(parties.iter().copied(), |party| &rows[party]);
-            groups.into_iter().flat_map(|group| group.into_iter().take(2)).collect()
+            groups
+                .into_iter()
+                .flat_map(|group| group.into_iter().take(2))
+                .collect()
         };
         let sources = samples(self.matching(from), &self.as_source);
-        self.resolve(to).into_iter().find_map(|(ports, mut destinations)| {
-            // Otherwise a new private replica would break every expectation that a machine reaches everyone.
-            destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
-            let destinations = samples(&destinations, &self.as_destination);
-            let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
-            pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {
-                // The links between programs connect all nodes, so they would decide every expectation without ports.
-                if ports.is_none()
-                    && self.rows(from, to).all(|row| matches!(row.origin, Origin::Links { .. }))
-                {
-                    return expects_allowed.then_some(Question { from, to, ports: None });
-                }
-                if expects_allowed {
-                    return Some(Question { from, to, ports: ports.clone() })
-                        .filter(|it| !self.is_allowed(it));
-                }
-                let open = self.ports(from, to).intersection(ports.as_ref().unwrap_or(&Ports::all()));
-                (!open.is_empty()).then_some(Question { from, to, ports: Some(open) })
+        self.resolve(to)
+            .into_iter()
+            .find_map(|(ports, mut destinations)| {
+                // Otherwise a new private replica would break every expectation that a machine reaches everyone.
+                destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
+                let destinations = samples(&destinations, &self.as_destination);
+                let pairs = sources
+                    .iter()
+                    .flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
+                pairs
+                    .filter(|(from, to)| from != to)
+                    .find_map(|(from, to)| {
+                        // The links between programs connect all nodes, so they would decide every expectation without ports.
+                        if ports.is_none()
+                            && self
+                                .rows(from, to)
+                                .all(|row| matches!(row.origin, Origin::Links { .. }))
+                        {
+                            return expects_allowed.then_some(Question {
+                                from,
+                                to,
+                                ports: None,
+                            });
+                        }
+                        if expects_allowed {
+                            return Some(Question {
+                                from,
+                                to,
+                                ports: ports.clone(),
+                            })
+                            .filter(|it| !self.is_allowed(it));
+                        }
+                        let open = self
+                            .ports(from, to)
+                            .intersection(ports.as_ref().unwrap_or(&Ports::all()));
+                        (!open.is_empty()).then_some(Question {
+                            from,
+                            to,
+                            ports: Some(open),
+                        })
+                    })
             })
-        })
     }
 }
 
@@ -133,9 +197,15 @@ impl Table {
 pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     assert_eq!(before.parties, after.parties);
     let parties = 0..after.parties.len();
-    let senders = parties.clone().filter(|party| !matches!(after.parties[*party], Party::Internet(_)));
-    let sources = groups(senders, |party| (&before.as_source[party], &after.as_source[party]));
-    let destinations = groups(parties, |party| (&before.as_destination[party], &after.as_destination[party]));
+    let senders = parties
+        .clone()
+        .filter(|party| !matches!(after.parties[*party], Party::Internet(_)));
+    let sources = groups(senders, |party| {
+        (&before.as_source[party], &after.as_source[party])
+    });
+    let destinations = groups(parties, |party| {
+        (&before.as_destination[party], &after.as_destination[party])
+    });
     let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
     for from in &sources {
         let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
@@ -143,16 +213,27 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
             let old = before.ports(from[0], to[0]);
             let new = after.ports(from[0], to[0]);
             for change in [(false, old.without(&new)), (true, new.without(&old))] {
-                of_source.entry(change).or_default().extend(to.iter().filter(|to| from[..] != [**to]));
+                of_source
+                    .entry(change)
+                    .or_default()
+                    .extend(to.iter().filter(|to| from[..] != [**to]));
             }
         }
         for ((is_gained, ports), to) in of_source {
             if !ports.is_empty() && !to.is_empty() {
-                changes.entry((is_gained, ports, to)).or_default().extend(from);
+                changes
+                    .entry((is_gained, ports, to))
+                    .or_default()
+                    .extend(from);
             }
         }
     }
-    let labels = |parties: BTreeSet<usize>| parties.into_iter().map(|party| after.label(party)).collect();
+    let labels = |parties: BTreeSet<usize>| {
+        parties
+            .into_iter()
+            .map(|party| after.label(party))
+            .collect()
+    };
     let change = |((is_gained, ports, to), from)| AccessChange {
         is_gained,
         sources: labels(from),
@@ -161,12 +242,17 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     };
     let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
     changes.extend(crate::grants::changes(before, after));
-    changes.sort_by(|one, other| (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources)));
+    changes.sort_by(|one, other| {
+        (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources))
+    });
     changes
 }
 
 /// Groups parties that the rules treat alike, so that the work does not grow with the square of their number.
-fn groups<K: Ord>(parties: impl Iterator<Item = usize>, key: impl Fn(usize) -> K) -> Vec<Vec<usize>> {
+fn groups<K: Ord>(
+    parties: impl Iterator<Item = usize>,
+    key: impl Fn(usize) -> K,
+) -> Vec<Vec<usize>> {
     let mut groups = BTreeMap::<K, Vec<usize>>::new();
     parties.for_each(|party| groups.entry(key(party)).or_default().push(party));
     groups.into_values().collect()

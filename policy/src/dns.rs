@@ -13,7 +13,9 @@
 mod entry;
 
 use crate::files;
-use crate::limits::{DNS_DOMAINS_MAX, DNS_NAMES_MAX, DNS_SERVERS_MAX, DNS_TEXT_LENGTH_MAX, DNS_VALUES_MAX};
+use crate::limits::{
+    DNS_DOMAINS_MAX, DNS_NAMES_MAX, DNS_SERVERS_MAX, DNS_TEXT_LENGTH_MAX, DNS_VALUES_MAX,
+};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -80,7 +82,9 @@ pub enum DnsError {
     )]
     OutsideMesh(IpAddr),
     /// A name would have a CNAME and other records (RFC 1034 section 3.6.2).
-    #[error("a name with a CNAME cannot have other records: remove them with `hopmesh dns remove` first")]
+    #[error(
+        "a name with a CNAME cannot have other records: remove them with `hopmesh dns remove` first"
+    )]
     Alias,
     /// Aliases would lead back to their start.
     #[error("this CNAME would lead back to itself: choose another target")]
@@ -97,12 +101,20 @@ impl Entries {
     /// Reads the entries in a version of the policy, up to the limits.
     #[must_use]
     pub fn read(files: &PolicyFiles) -> Self {
-        let records = || read_files(files, RECORDS, DNS_VALUES_MAX).filter(|(name, _)| !name.is_root());
-        let inside = records().filter(|(name, _)| name.in_zone().is_some()).take(DNS_NAMES_MAX);
-        let outside = records().filter(|(name, _)| name.in_zone().is_none()).take(DNS_DOMAINS_MAX);
-        let servers =
-            read_files(files, SERVERS, DNS_SERVERS_MAX).filter(|(name, _)| name.in_zone().is_none());
-        Self { records: inside.chain(outside).collect(), servers: servers.take(DNS_DOMAINS_MAX).collect() }
+        let records =
+            || read_files(files, RECORDS, DNS_VALUES_MAX).filter(|(name, _)| !name.is_root());
+        let inside = records()
+            .filter(|(name, _)| name.in_zone().is_some())
+            .take(DNS_NAMES_MAX);
+        let outside = records()
+            .filter(|(name, _)| name.in_zone().is_none())
+            .take(DNS_DOMAINS_MAX);
+        let servers = read_files(files, SERVERS, DNS_SERVERS_MAX)
+            .filter(|(name, _)| name.in_zone().is_none());
+        Self {
+            records: inside.chain(outside).collect(),
+            servers: servers.take(DNS_DOMAINS_MAX).collect(),
+        }
     }
 
     /// The names in the zone that records occupy, so that no new machine or service may take them.
@@ -112,25 +124,34 @@ impl Entries {
 
     /// The names in the zone to which aliases lead.
     pub fn alias_targets(&self) -> impl Iterator<Item = Name> {
-        self.records.values().flatten().filter_map(|value| match value {
-            Value::Cname(target) => target.reserved_name(),
-            Value::A(_) | Value::Aaaa(_) | Value::Txt(_) => None,
-        })
+        self.records
+            .values()
+            .flatten()
+            .filter_map(|value| match value {
+                Value::Cname(target) => target.reserved_name(),
+                Value::A(_) | Value::Aaaa(_) | Value::Txt(_) => None,
+            })
     }
 
     /// The machines that are name servers.
     pub fn machines(&self) -> impl Iterator<Item = &Name> {
-        self.servers.values().flatten().filter_map(|server| match server {
-            Server::Machine(name) => Some(name),
-            Server::Address(_) => None,
-        })
+        self.servers
+            .values()
+            .flatten()
+            .filter_map(|server| match server {
+                Server::Machine(name) => Some(name),
+                Server::Address(_) => None,
+            })
     }
 
     /// The records of `name` with another one.
     fn with_record(&self, name: &DomainName, value: &Value) -> Result<Vec<Value>, DnsError> {
         let mut values = self.records.get(name).cloned().unwrap_or_default();
         let is_alias = value.kind() == Kind::Cname;
-        if values.iter().any(|other| (other.kind() == Kind::Cname) != is_alias) {
+        if values
+            .iter()
+            .any(|other| (other.kind() == Kind::Cname) != is_alias)
+        {
             return Err(DnsError::Alias);
         }
         if matches!(value, Value::Cname(target) if self.leads_to(target, name)) {
@@ -138,10 +159,18 @@ impl Entries {
         }
         if values.is_empty() {
             let is_inside = name.in_zone().is_some();
-            let count = self.records.keys().filter(|other| other.in_zone().is_some() == is_inside).count();
+            let count = self
+                .records
+                .keys()
+                .filter(|other| other.in_zone().is_some() == is_inside)
+                .count();
             match is_inside {
                 true => check_limit(count + 1, DNS_NAMES_MAX, "names with records in the zone")?,
-                false => check_limit(count + 1, DNS_DOMAINS_MAX, "names with records outside the zone")?,
+                false => check_limit(
+                    count + 1,
+                    DNS_DOMAINS_MAX,
+                    "names with records outside the zone",
+                )?,
             }
         }
         values.retain(|_| !is_alias);
@@ -154,9 +183,11 @@ impl Entries {
 
     /// Whether the aliases that start at `from` reach `to`.
     fn leads_to(&self, from: &DomainName, to: &DomainName) -> bool {
-        let chain = std::iter::successors(Some(from), |name| match self.records.get(*name)?.first()? {
-            Value::Cname(target) => Some(target),
-            Value::A(_) | Value::Aaaa(_) | Value::Txt(_) => None,
+        let chain = std::iter::successors(Some(from), |name| {
+            match self.records.get(*name)?.first()? {
+                Value::Cname(target) => Some(target),
+                Value::A(_) | Value::Aaaa(_) | Value::Txt(_) => None,
+            }
         });
         // Concurrent changes may have created a loop elsewhere.
         chain.take(self.records.len() + 1).any(|name| name == to)
@@ -171,9 +202,12 @@ impl Change {
     pub fn apply(&self, files: &PolicyFiles) -> Result<PolicyFiles, DnsError> {
         let entries = Entries::read(files);
         match self {
-            Self::Add(name, value) => {
-                Ok(write_file(files, RECORDS, name, &entries.with_record(name, value)?))
-            }
+            Self::Add(name, value) => Ok(write_file(
+                files,
+                RECORDS,
+                name,
+                &entries.with_record(name, value)?,
+            )),
             Self::Remove(name, kind, value) => {
                 let mut values = entries.records.get(name).cloned().unwrap_or_default();
                 let is_selected = |other: &mut Value| {
@@ -190,7 +224,11 @@ impl Change {
                 match entries.servers.contains_key(domain) {
                     true => {}
                     false if servers.is_empty() => return Err(DnsError::NotFound),
-                    false => check_limit(entries.servers.len() + 1, DNS_DOMAINS_MAX, "forwarded domains")?,
+                    false => check_limit(
+                        entries.servers.len() + 1,
+                        DNS_DOMAINS_MAX,
+                        "forwarded domains",
+                    )?,
                 }
                 Ok(write_file(files, SERVERS, domain, servers))
             }
@@ -208,11 +246,19 @@ pub fn records_in(file: &str) -> Option<&str> {
 #[must_use]
 pub fn servers_in(file: &str) -> Option<&str> {
     let domain = file.strip_prefix(SERVERS)?.trim_end_matches('.');
-    Some(if domain.is_empty() { DomainName::EVERYTHING } else { domain })
+    Some(if domain.is_empty() {
+        DomainName::EVERYTHING
+    } else {
+        domain
+    })
 }
 
 fn check_limit(count: usize, limit: usize, subject: &'static str) -> Result<(), DnsError> {
-    if count <= limit { Ok(()) } else { Err(DnsError::TooMany(limit, subject)) }
+    if count <= limit {
+        Ok(())
+    } else {
+        Err(DnsError::TooMany(limit, subject))
+    }
 }
 
 fn read_files<T: FromStr>(
@@ -222,12 +268,21 @@ fn read_files<T: FromStr>(
 ) -> impl Iterator<Item = (DomainName, Vec<T>)> {
     files.iter().filter_map(move |(file, text)| {
         let name = file.strip_prefix(prefix)?.parse().ok()?;
-        let lines: Vec<T> = text.lines().filter_map(|line| line.parse().ok()).take(lines_max).collect();
+        let lines: Vec<T> = text
+            .lines()
+            .filter_map(|line| line.parse().ok())
+            .take(lines_max)
+            .collect();
         (!lines.is_empty()).then_some((name, lines))
     })
 }
 
-fn write_file(files: &PolicyFiles, prefix: &str, name: &DomainName, lines: &[impl ToString]) -> PolicyFiles {
+fn write_file(
+    files: &PolicyFiles,
+    prefix: &str,
+    name: &DomainName,
+    lines: &[impl ToString],
+) -> PolicyFiles {
     let text: String = lines.iter().map(|line| line.to_string() + "\n").collect();
     files::with(files, &format!("{prefix}{name}"), &text)
 }

@@ -82,7 +82,11 @@ impl Document {
     /// # Errors
     /// The first mistake.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
-        Parser { text, line_ends: text.match_indices('\n').map(|(at, _)| at).collect() }.document()
+        Parser {
+            text,
+            line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
+        }
+        .document()
     }
 
     /// Whether the default is `allow`, so that no packet needs a decision.
@@ -94,63 +98,97 @@ impl Document {
     /// The node names in the rules. A machine that takes such a name gets its access.
     #[must_use]
     pub fn node_names(&self) -> BTreeSet<Name> {
-        self.rules().flat_map(Section::selectors).filter_map(Selector::node_name).cloned().collect()
+        self.rules()
+            .flat_map(Section::selectors)
+            .filter_map(Selector::node_name)
+            .cloned()
+            .collect()
     }
 
     /// All prefixes in the document.
     pub fn prefixes(&self) -> impl Iterator<Item = IpNet> {
-        let prefix =
-            |selector: &Selector| if let Selector::Net(prefix) = selector { Some(*prefix) } else { None };
-        self.sections.iter().flat_map(Section::selectors).filter_map(prefix)
+        let prefix = |selector: &Selector| {
+            if let Selector::Net(prefix) = selector {
+                Some(*prefix)
+            } else {
+                None
+            }
+        };
+        self.sections
+            .iter()
+            .flat_map(Section::selectors)
+            .filter_map(prefix)
     }
 
     /// All service names in the document.
     pub fn services(&self) -> impl Iterator<Item = &Name> {
         let selectors = self.sections.iter().flat_map(Section::selectors);
-        selectors
-            .filter_map(|selector| if let Selector::Service(name) = selector { name.as_ref() } else { None })
+        selectors.filter_map(|selector| {
+            if let Selector::Service(name) = selector {
+                name.as_ref()
+            } else {
+                None
+            }
+        })
     }
 
     /// Whether the document contains `service:*`, so that its inventory needs all services.
     #[must_use]
     pub fn names_all_services(&self) -> bool {
-        self.sections.iter().flat_map(Section::selectors).any(|selector| *selector == Selector::Service(None))
+        self.sections
+            .iter()
+            .flat_map(Section::selectors)
+            .any(|selector| *selector == Selector::Service(None))
     }
 
     /// Whether a rule grants `deploy` or `host`.
     #[must_use]
     pub fn grants_workloads(&self) -> bool {
-        self.rules().flat_map(Section::resources).any(Resource::is_for_workloads)
+        self.rules()
+            .flat_map(Section::resources)
+            .any(Resource::is_for_workloads)
     }
 
     /// The first protocol revision whose nodes can read this document. Older nodes deny all traffic.
     #[must_use]
     pub fn revision(&self) -> Revision {
         let selectors = self.sections.iter().flat_map(Section::selectors);
-        selectors.map(Selector::revision).fold(Revision::THIRD, Revision::max)
+        selectors
+            .map(Selector::revision)
+            .fold(Revision::THIRD, Revision::max)
     }
 
     pub(crate) fn rules(&self) -> impl Iterator<Item = &Section> {
-        self.sections.iter().filter(|section| section.kind == SectionKind::Allow)
+        self.sections
+            .iter()
+            .filter(|section| section.kind == SectionKind::Allow)
     }
 
     pub(crate) fn expectations(&self) -> impl Iterator<Item = &Section> {
-        self.sections.iter().filter(|section| section.kind != SectionKind::Allow)
+        self.sections
+            .iter()
+            .filter(|section| section.kind != SectionKind::Allow)
     }
 }
 
 impl Section {
     pub(crate) fn selectors(&self) -> impl Iterator<Item = &Selector> {
-        self.from.iter().chain(self.to.iter().map(|destination| &destination.selector))
+        self.from
+            .iter()
+            .chain(self.to.iter().map(|destination| &destination.selector))
     }
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = &Resource> {
-        self.to.iter().filter_map(|destination| destination.selector.resource())
+        self.to
+            .iter()
+            .filter_map(|destination| destination.selector.resource())
     }
 
     /// Each source with each destination.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&Selector, &Destination)> {
-        self.from.iter().flat_map(|from| self.to.iter().map(move |to| (from, to)))
+        self.from
+            .iter()
+            .flat_map(|from| self.to.iter().map(move |to| (from, to)))
     }
 }
 
@@ -161,12 +199,17 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn document(&self) -> Result<Document, DocumentError> {
-        const NO_DEFAULT: &str = r#"the document must begin with default = "deny" or default = "allow""#;
+        const NO_DEFAULT: &str =
+            r#"the document must begin with default = "deny" or default = "allow""#;
         if self.text.len() > FILES_LENGTH_MAX {
-            return Err(self.error(FILES_LENGTH_MAX, "the document is too long: combine rules with tags"));
+            return Err(self.error(
+                FILES_LENGTH_MAX,
+                "the document is too long: combine rules with tags",
+            ));
         }
-        let raw: RawDocument = toml::from_str(self.text)
-            .map_err(|error| self.error(error.span().map_or(0, |span| span.start), error.message()))?;
+        let raw: RawDocument = toml::from_str(self.text).map_err(|error| {
+            self.error(error.span().map_or(0, |span| span.start), error.message())
+        })?;
         let default = raw.default.ok_or_else(|| self.error(0, NO_DEFAULT))?;
         let allows_all = match &self.text[default.span()] {
             r#""allow""# | "'allow'" => true,
@@ -179,7 +222,12 @@ impl Parser<'_> {
         sections.sort_by_key(|section| section.line);
         let default_line = self.line(default.span().start);
         let default_span = default.span();
-        let document = Document { allows_all, default_line, default_span, sections };
+        let document = Document {
+            allows_all,
+            default_line,
+            default_span,
+            sections,
+        };
         if document.rules().map(|rule| rule.to.len()).sum::<usize>() > DESTINATIONS_MAX
             || document.expectations().flat_map(Section::pairs).count() > EXPECTATIONS_MAX
         {
@@ -191,26 +239,45 @@ impl Parser<'_> {
         Ok(document)
     }
 
-    fn section(&self, raw: &Spanned<RawSection>, is_expectation: bool) -> Result<Section, DocumentError> {
+    fn section(
+        &self,
+        raw: &Spanned<RawSection>,
+        is_expectation: bool,
+    ) -> Result<Section, DocumentError> {
         let start = raw.span().start;
         let RawSection { from, to, is } = raw.get_ref();
         // Merging concurrent changes relies on each section having lines of its own.
         let before = &self.text[..start];
-        if !self.text[start..].starts_with("[[") || !before.trim_end_matches([' ', '\t']).ends_with('\n') {
-            return Err(self.error(start, "write each entry below its own [[allow]] or [[expect]]"));
+        if !self.text[start..].starts_with("[[")
+            || !before.trim_end_matches([' ', '\t']).ends_with('\n')
+        {
+            return Err(self.error(
+                start,
+                "write each entry below its own [[allow]] or [[expect]]",
+            ));
         }
         let kind = match (is_expectation, is.as_ref().map(|is| is.get_ref().as_str())) {
             (false, None) => SectionKind::Allow,
             (false, Some(_)) => {
-                return Err(self.error(start, "rules can only allow: remove `is`, or write [[expect]]"));
+                return Err(self.error(
+                    start,
+                    "rules can only allow: remove `is`, or write [[expect]]",
+                ));
             }
             (true, Some("allowed")) => SectionKind::Expect { is_allowed: true },
             (true, Some("denied")) => SectionKind::Expect { is_allowed: false },
             (true, _) => {
-                return Err(self.error(start, r#"an expectation needs is = "allowed" or is = "denied""#));
+                return Err(self.error(
+                    start,
+                    r#"an expectation needs is = "allowed" or is = "denied""#,
+                ));
             }
         };
-        let end = from.span().end.max(to.span().end).max(is.as_ref().map_or(0, |is| is.span().end));
+        let end = from
+            .span()
+            .end
+            .max(to.span().end)
+            .max(is.as_ref().map_or(0, |is| is.span().end));
         let section = Section {
             kind,
             from: self.list("from", from, Selector::source)?,
@@ -219,7 +286,9 @@ impl Parser<'_> {
             last_line: self.line(end),
         };
         let mistake = section.pairs().find_map(|(from, to)| mismatch(from, to));
-        mistake.map_or(Ok(section), |message| Err(self.error(from.span().start, message)))
+        mistake.map_or(Ok(section), |message| {
+            Err(self.error(from.span().start, message))
+        })
     }
 
     fn list<T>(
@@ -233,11 +302,13 @@ impl Parser<'_> {
             RawList::Several(entries) => entries,
         };
         let parsed = match entries.len() {
-            0 => {
-                Err(format!(r#"`{key}` is empty: write "everyone" for all machines, or delete the section"#))
-            }
+            0 => Err(format!(
+                r#"`{key}` is empty: write "everyone" for all machines, or delete the section"#
+            )),
             1..=LIST_LENGTH_MAX => entries.iter().map(|entry| parse(entry)).collect(),
-            _ => Err(format!("`{key}` has more than {LIST_LENGTH_MAX} entries: use a tag")),
+            _ => Err(format!(
+                "`{key}` has more than {LIST_LENGTH_MAX} entries: use a tag"
+            )),
         };
         parsed.map_err(|message| self.error(raw.span().start, message))
     }
@@ -247,7 +318,10 @@ impl Parser<'_> {
     }
 
     fn error(&self, offset: usize, message: impl Into<String>) -> DocumentError {
-        DocumentError { line: self.line(offset), message: message.into() }
+        DocumentError {
+            line: self.line(offset),
+            message: message.into(),
+        }
     }
 }
 
@@ -258,5 +332,8 @@ fn mismatch(from: &Selector, to: &Destination) -> Option<String> {
         (Selector::Net(_), Some(_)) => "only nodes and guests can use resources",
         _ => return None,
     };
-    Some(format!("{from} cannot be a source for {}, because {why}: write separate sections", to.text))
+    Some(format!(
+        "{from} cannot be a source for {}, because {why}: write separate sections",
+        to.text
+    ))
 }

@@ -39,11 +39,20 @@ impl Table {
     ///
     /// # Errors
     /// A message for the user if a text matches nothing.
-    pub fn questions(&self, from: &str, to: &str, ports: Option<&Ports>) -> Result<Vec<Question>, String> {
+    pub fn questions(
+        &self,
+        from: &str,
+        to: &str,
+        ports: Option<&Ports>,
+    ) -> Result<Vec<Question>, String> {
         let sources = self.find(from, None)?.into_iter().map(|(_, party)| party);
         let destinations = self.find(to, ports)?;
         let of_source = |from| {
-            destinations.iter().map(move |(ports, to)| Question { from, to: *to, ports: ports.clone() })
+            destinations.iter().map(move |(ports, to)| Question {
+                from,
+                to: *to,
+                ports: ports.clone(),
+            })
         };
         Ok(sources.flat_map(of_source).collect())
     }
@@ -54,7 +63,11 @@ impl Table {
         ports: Option<&Ports>,
     ) -> Result<Vec<(Option<Ports>, usize)>, String> {
         let address = text.parse::<IpAddr>().ok();
-        if let Some(party) = self.inventory.find(text).or_else(|| self.party_at(address?, None)) {
+        if let Some(party) = self
+            .inventory
+            .find(text)
+            .or_else(|| self.party_at(address?, None))
+        {
             return Ok(vec![(ports.cloned(), party)]);
         }
         if address.is_some() {
@@ -63,10 +76,16 @@ impl Table {
             ));
         }
         let destination = text.parse().or_else(|_| format!("service:{text}").parse());
-        let groups = destination.map(|destination| self.resolve(&destination)).unwrap_or_default();
+        let groups = destination
+            .map(|destination| self.resolve(&destination))
+            .unwrap_or_default();
         let mut found = vec![];
         for (published, parties) in groups {
-            found.extend(parties.into_iter().map(|party| (ports.or(published.as_ref()).cloned(), party)));
+            found.extend(
+                parties
+                    .into_iter()
+                    .map(|party| (ports.or(published.as_ref()).cloned(), party)),
+            );
         }
         if found.is_empty() {
             return Err(format!(
@@ -81,7 +100,12 @@ impl Table {
     pub fn is_allowed(&self, question: &Question) -> bool {
         let allowed = self.ports(question.from, question.to);
         question.from == question.to
-            || question.ports.as_ref().map_or(!allowed.is_empty(), |ports| ports.without(&allowed).is_empty())
+            || question
+                .ports
+                .as_ref()
+                .map_or(!allowed.is_empty(), |ports| {
+                    ports.without(&allowed).is_empty()
+                })
     }
 
     /// Decides a question and gives the reason.
@@ -89,25 +113,44 @@ impl Table {
     pub fn explain(&self, question: &Question) -> Explanation {
         let Question { from, to, .. } = *question;
         let is_allowed = self.is_allowed(question);
-        let ports = question.ports.clone().unwrap_or_else(|| self.ports(from, to));
+        let ports = question
+            .ports
+            .clone()
+            .unwrap_or_else(|| self.ports(from, to));
         let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
-        let mut origins = self.rows(from, to).filter(is_relevant).map(|row| &row.origin);
+        let mut origins = self
+            .rows(from, to)
+            .filter(is_relevant)
+            .map(|row| &row.origin);
         let (why, document, line) = match origins.next() {
-            _ if from == to => ("this traffic does not enter the mesh".to_owned(), None, None),
+            _ if from == to => (
+                "this traffic does not enter the mesh".to_owned(),
+                None,
+                None,
+            ),
             Some(origin) => self.describe(origin, from),
-            None if self.is_private[to] => {
-                ("a private replica accepts only the replicas and hosts of its set".to_owned(), None, None)
-            }
+            None if self.is_private[to] => (
+                "a private replica accepts only the replicas and hosts of its set".to_owned(),
+                None,
+                None,
+            ),
             None => self.denial(),
         };
-        let mut details: Vec<String> =
-            origins.map(|origin| format!("also: {}", self.describe(origin, from).0)).collect();
+        let mut details: Vec<String> = origins
+            .map(|origin| format!("also: {}", self.describe(origin, from).0))
+            .collect();
         if !is_allowed && !self.is_private[to] {
             details.extend(self.closest_rule(question));
             details.extend(self.rego_errors.get(&(from, to)).cloned());
         }
         let subject = format!("{} → {} {ports}", self.label(from), self.label(to));
-        Explanation { is_allowed, reason: format!("{}: {why}", subject.trim_end()), document, line, details }
+        Explanation {
+            is_allowed,
+            reason: format!("{}: {why}", subject.trim_end()),
+            document,
+            line,
+            details,
+        }
     }
 
     /// The reason for a denial, with its document and line.
@@ -118,7 +161,11 @@ impl Table {
     }
 
     /// The reason for a row, with its document and line.
-    pub(crate) fn describe(&self, origin: &Origin, from: usize) -> (String, Option<String>, Option<usize>) {
+    pub(crate) fn describe(
+        &self,
+        origin: &Origin,
+        from: usize,
+    ) -> (String, Option<String>, Option<usize>) {
         match origin {
             Origin::Default => {
                 let line = self.document.default_line;
@@ -149,18 +196,27 @@ impl Table {
     }
 
     fn source_in<'a>(&self, rule: &'a Section, party: usize) -> Option<&'a Selector> {
-        rule.from.iter().find(|selector| self.matching(selector).contains(&party))
+        rule.from
+            .iter()
+            .find(|selector| self.matching(selector).contains(&party))
     }
 
     /// Describes the rule that differs from the question in the fewest of source, destination and ports. Among equals,
     /// a rule for the right destination is closest.
     fn closest_rule(&self, question: &Question) -> Option<String> {
-        let all = self.document.rules().flat_map(|rule| rule.to.iter().map(move |to| (rule, to)));
+        let all = self
+            .document
+            .rules()
+            .flat_map(|rule| rule.to.iter().map(move |to| (rule, to)));
         let all = all.filter(|(_, to)| to.selector.resource().is_none());
-        let (rule, to, mismatches) =
-            all.map(|(rule, to)| (rule, to, self.mismatches(rule, to, question))).min_by_key(
-                |(_, to, mismatches)| (mismatches.len(), !self.matching(&to.selector).contains(&question.to)),
-            )?;
+        let (rule, to, mismatches) = all
+            .map(|(rule, to)| (rule, to, self.mismatches(rule, to, question)))
+            .min_by_key(|(_, to, mismatches)| {
+                (
+                    mismatches.len(),
+                    !self.matching(&to.selector).contains(&question.to),
+                )
+            })?;
         Some(closest(rule, &to.text, &mismatches))
     }
 
@@ -169,14 +225,21 @@ impl Table {
         if self.source_in(rule, question.from).is_none() {
             mismatches.push(self.is_not(question.from, &rule.from));
         }
-        let resolved = self.resolve(to).into_iter().find(|(_, parties)| parties.contains(&question.to));
+        let resolved = self
+            .resolve(to)
+            .into_iter()
+            .find(|(_, parties)| parties.contains(&question.to));
         if resolved.is_none() {
             mismatches.push(self.is_not(question.to, std::slice::from_ref(&to.selector)));
         }
-        let allowed =
-            resolved.map_or_else(|| to.ports.clone(), |(ports, _)| ports).unwrap_or_else(Ports::all);
-        let missing =
-            question.ports.clone().unwrap_or_default().without(&allowed.union(&crate::Traffic::PING.into()));
+        let allowed = resolved
+            .map_or_else(|| to.ports.clone(), |(ports, _)| ports)
+            .unwrap_or_else(Ports::all);
+        let missing = question
+            .ports
+            .clone()
+            .unwrap_or_default()
+            .without(&allowed.union(&crate::Traffic::PING.into()));
         if !missing.is_empty() {
             mismatches.push(format!("it does not include {missing}"));
         }
@@ -187,12 +250,20 @@ impl Table {
         if let (Party::Machine(_), [exit @ Selector::Exit(_)]) = (self.parties[party], selectors) {
             return format!("{exit} is the internet behind an exit, and not a machine");
         }
-        let sentence = format!("{} does not match {}", self.label(party), list(selectors, " or "));
-        let names_tag = selectors.iter().any(|selector| matches!(selector.without_user(), Selector::Tag(_)));
+        let sentence = format!(
+            "{} does not match {}",
+            self.label(party),
+            list(selectors, " or ")
+        );
+        let names_tag = selectors
+            .iter()
+            .any(|selector| matches!(selector.without_user(), Selector::Tag(_)));
         if !names_tag {
             return sentence;
         }
-        let Party::Machine(at) = self.parties[party] else { return sentence };
+        let Party::Machine(at) = self.parties[party] else {
+            return sentence;
+        };
         match &self.inventory.machines[at].tags[..] {
             [] => format!("{sentence} (it has no tags)"),
             tags => format!("{sentence} (its tags: {})", list(tags, ", ")),
@@ -204,9 +275,16 @@ impl Table {
 pub(crate) fn closest(rule: &Section, to: &str, mismatches: &[String]) -> String {
     let line = rule.line;
     let from = list(&rule.from, ", ");
-    format!("closest rule: {RULES} line {line} allows {from} → {to}, but {}", mismatches.join(", and "))
+    format!(
+        "closest rule: {RULES} line {line} allows {from} → {to}, but {}",
+        mismatches.join(", and ")
+    )
 }
 
 fn list(items: &[impl ToString], separator: &str) -> String {
-    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
+    items
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(separator)
 }

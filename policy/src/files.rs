@@ -26,19 +26,26 @@ pub fn rules(files: &PolicyFiles) -> &str {
 /// Whether this is the name of a Rego document: letters, digits, `-` and `_`, followed by `.rego`.
 #[must_use]
 pub fn is_rego(name: &str) -> bool {
-    name.strip_suffix(".rego").is_some_and(|stem| stem.replace('_', "-").parse::<Name>().is_ok())
+    name.strip_suffix(".rego")
+        .is_some_and(|stem| stem.replace('_', "-").parse::<Name>().is_ok())
 }
 
 /// The Rego documents.
 #[must_use]
 pub fn rego(files: &PolicyFiles) -> PolicyFiles {
-    files.iter().filter(|(name, _)| is_rego(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
+    files
+        .iter()
+        .filter(|(name, _)| is_rego(name))
+        .map(|(name, text)| (name.clone(), text.clone()))
+        .collect()
 }
 
 /// Whether a Rego document may define `data.hopmesh.grants`. Otherwise no evaluation is spent on grants.
 #[must_use]
 pub fn may_grant(files: &PolicyFiles) -> bool {
-    files.iter().any(|(name, text)| is_rego(name) && text.contains("grants"))
+    files
+        .iter()
+        .any(|(name, text)| is_rego(name) && text.contains("grants"))
 }
 
 /// The name of the file with a guest's tags. It contains the IPv6 address, which is derived from the host and the guest's
@@ -46,7 +53,10 @@ pub fn may_grant(files: &PolicyFiles) -> bool {
 #[must_use]
 pub fn of_guest(name: &Name, addresses: &[IpAddr]) -> String {
     let address = addresses.iter().find(|address| address.is_ipv6());
-    format!("tags of {name} ({})", address.map(ToString::to_string).unwrap_or_default())
+    format!(
+        "tags of {name} ({})",
+        address.map(ToString::to_string).unwrap_or_default()
+    )
 }
 
 /// The name of the guest whose tags are in this file; `None` for other files.
@@ -58,7 +68,10 @@ pub fn guest_of(file: &str) -> Option<&str> {
 /// The tags of a guest.
 #[must_use]
 pub fn guest_tags(files: &PolicyFiles, name: &Name, addresses: &[IpAddr]) -> Vec<Name> {
-    let lines = files.get(&of_guest(name, addresses)).into_iter().flat_map(|text| text.lines());
+    let lines = files
+        .get(&of_guest(name, addresses))
+        .into_iter()
+        .flat_map(|text| text.lines());
     lines.filter_map(|tag| tag.parse().ok()).collect()
 }
 
@@ -73,7 +86,11 @@ pub fn with(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
 
 /// Combines two concurrent changes. Also returns the names of files that cannot be merged; for them, `ours` applies.
 #[must_use]
-pub fn merge(base: &PolicyFiles, ours: &PolicyFiles, theirs: &PolicyFiles) -> (PolicyFiles, Vec<String>) {
+pub fn merge(
+    base: &PolicyFiles,
+    ours: &PolicyFiles,
+    theirs: &PolicyFiles,
+) -> (PolicyFiles, Vec<String>) {
     let mut merged = PolicyFiles::new();
     let mut conflicts = vec![];
     for name in names(ours, theirs) {
@@ -97,10 +114,16 @@ pub fn merge(base: &PolicyFiles, ours: &PolicyFiles, theirs: &PolicyFiles) -> (P
 #[must_use]
 pub fn differences(before: &PolicyFiles, after: &PolicyFiles) -> Vec<String> {
     let mut lines = vec![];
-    for name in names(before, after).into_iter().filter(|name| before.get(*name) != after.get(*name)) {
+    for name in names(before, after)
+        .into_iter()
+        .filter(|name| before.get(*name) != after.get(*name))
+    {
         let [old, new] = [before, after].map(|files| match Document::parse(text(files, name)) {
             Ok(document) if name == RULES => merge::summary(&document),
-            Ok(_) | Err(_) => text(files, name).lines().map(|line| format!("{name}: {line}")).collect(),
+            Ok(_) | Err(_) => text(files, name)
+                .lines()
+                .map(|line| format!("{name}: {line}"))
+                .collect(),
         });
         lines.extend(old.difference(&new).map(|line| format!("- {line}")));
         lines.extend(new.difference(&old).map(|line| format!("+ {line}")));
@@ -114,5 +137,9 @@ fn names<'a>(one: &'a PolicyFiles, other: &'a PolicyFiles) -> BTreeSet<&'a Strin
 }
 
 fn text<'a>(files: &'a PolicyFiles, name: &str) -> &'a str {
-    if name == RULES { rules(files) } else { files.get(name).map_or("", String::as_str) }
+    if name == RULES {
+        rules(files)
+    } else {
+        files.get(name).map_or("", String::as_str)
+    }
 }

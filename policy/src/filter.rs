@@ -42,28 +42,45 @@ impl Filter {
     /// `internet` is a number from [`Table::internet_behind`]. Successive filters share `flows`. `keys` must be secret
     /// random numbers.
     #[must_use]
-    pub fn new(table: Arc<Table>, internet: Option<usize>, flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
-        Self { table, internet, tracker: Tracker::new(flows, keys) }
+    pub fn new(
+        table: Arc<Table>,
+        internet: Option<usize>,
+        flows: Arc<FlowTable>,
+        keys: [u64; 6],
+    ) -> Self {
+        Self {
+            table,
+            internet,
+            tracker: Tracker::new(flows, keys),
+        }
     }
 
     /// Whether a packet may be delivered. The caller has verified its source; `is_senders` tells whether another
     /// address belongs to the same sender.
     #[inline]
-    pub fn accepts(&self, packet: &Packet, bytes: &[u8], is_senders: impl Fn(IpAddr) -> bool) -> bool {
+    pub fn accepts(
+        &self,
+        packet: &Packet,
+        bytes: &[u8],
+        is_senders: impl Fn(IpAddr) -> bool,
+    ) -> bool {
         self.tracker.accepted.contains(packet, bytes) || self.judge(packet, bytes, is_senders)
     }
 
     /// Records a packet that this side sends, so that replies to it are accepted.
     #[inline]
     pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
-        self.tracker.note_sent(packet, bytes, |flow| self.allows(flow));
+        self.tracker
+            .note_sent(packet, bytes, |flow| self.allows(flow));
     }
 
     /// Whether a machine may see a broadcast of this side, because a rule allows it or the request that it may answer.
     /// Records a query, so that replies are accepted. The destination in `copy` must be that machine.
     #[must_use]
     pub fn release_broadcast(&self, copy: &Packet, bytes: &[u8]) -> bool {
-        let Some((flow, role)) = Flow::of(copy, bytes) else { return false };
+        let Some((flow, role)) = Flow::of(copy, bytes) else {
+            return false;
+        };
         if role == Role::LaterFragment {
             return self.allows_any(&flow) || self.allows_any(&flow.reversed());
         }
@@ -87,7 +104,9 @@ impl Filter {
             self.tracker.accepted.insert(packet, bytes);
             return true;
         }
-        let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
+        let Some((flow, role)) = Flow::of(packet, bytes) else {
+            return false;
+        };
         let request = flow.reversed();
         let is_accepted = match role {
             Role::Request => self.allows(&flow),
@@ -96,11 +115,14 @@ impl Filter {
             Role::Segment => self.allows(&flow) || self.is_our_connection(&request),
             // A reset reveals nothing and reaches no program, and it must arrive when a connection is forbidden.
             Role::Reset => {
-                self.is_machine(flow.destination) || self.allows(&flow) || self.is_our_connection(&request)
+                self.is_machine(flow.destination)
+                    || self.allows(&flow)
+                    || self.is_our_connection(&request)
             }
             // The destination discards it unless the first fragment is accepted too.
             Role::LaterFragment => {
-                self.allows_any(&flow) || (self.allows_any(&request) || self.may_be_service(&request))
+                self.allows_any(&flow)
+                    || (self.allows_any(&request) || self.may_be_service(&request))
             }
             Role::Error(quoted) => {
                 quoted.source == flow.destination
@@ -112,7 +134,8 @@ impl Filter {
         };
         if is_accepted {
             self.tracker.accepted.insert(packet, bytes);
-            if flow.protocol == TCP && role == Role::Request && flow.reversed().may_be_from_client() {
+            if flow.protocol == TCP && role == Role::Request && flow.reversed().may_be_from_client()
+            {
                 self.tracker.flows.note_accepted(&flow);
             }
         }
@@ -139,7 +162,9 @@ impl Filter {
     fn may_be_service(&self, flow: &Flow) -> bool {
         [TCP, UDP].contains(&flow.protocol)
             && self.is_machine(flow.destination)
-            && self.party_at(flow.source).is_some_and(|from| self.table.has_unknown_service[from])
+            && self
+                .party_at(flow.source)
+                .is_some_and(|from| self.table.has_unknown_service[from])
     }
 
     fn allows(&self, flow: &Flow) -> bool {
@@ -152,18 +177,23 @@ impl Filter {
     }
 
     fn allows_traffic(&self, flow: &Flow, traffic: Traffic) -> bool {
-        let parties = self.party_at(flow.source).zip(self.party_at(flow.destination));
+        let parties = self
+            .party_at(flow.source)
+            .zip(self.party_at(flow.destination));
         parties.is_some_and(|(from, to)| self.table.allows(from, to, traffic))
     }
 
     /// With the default `allow`, a filter exists only to protect private replicas.
     fn is_open(&self, destination: IpAddr) -> bool {
         self.table.document.allows_all
-            && self.party_at(destination).is_some_and(|to| !self.table.is_private[to])
+            && self
+                .party_at(destination)
+                .is_some_and(|to| !self.table.is_private[to])
     }
 
     fn is_machine(&self, address: IpAddr) -> bool {
-        self.party_at(address).is_some_and(|party| matches!(self.table.parties[party], Party::Machine(_)))
+        self.party_at(address)
+            .is_some_and(|party| matches!(self.table.parties[party], Party::Machine(_)))
     }
 
     fn party_at(&self, address: IpAddr) -> Option<usize> {

@@ -11,7 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy)]
 enum Cause<'a> {
     Default,
-    Rule { line: usize, from: &'a Selector, to: &'a Resource },
+    Rule {
+        line: usize,
+        from: &'a Selector,
+        to: &'a Resource,
+    },
     Rego(&'a str),
 }
 
@@ -19,7 +23,10 @@ impl Table {
     /// The grants of the machine at a position of the inventory.
     #[must_use]
     pub fn grants(&self, machine: usize) -> BTreeSet<Grant> {
-        self.held(machine).into_iter().map(|(grant, _)| grant).collect()
+        self.held(machine)
+            .into_iter()
+            .map(|(grant, _)| grant)
+            .collect()
     }
 
     /// Whether [`Table::with_rego`] has added an answer about the grants of a machine.
@@ -46,8 +53,13 @@ impl Table {
         uid: Option<u32>,
         to: &Resource,
     ) -> Result<Explanation, String> {
-        let all = self.find(from, None)?.into_iter().map(|(_, party)| self.explain_use(party, uid, to));
-        Ok(all.min_by_key(|it| it.is_allowed).expect("`find` returns at least one party"))
+        let all = self
+            .find(from, None)?
+            .into_iter()
+            .map(|(_, party)| self.explain_use(party, uid, to));
+        Ok(all
+            .min_by_key(|it| it.is_allowed)
+            .expect("`find` returns at least one party"))
     }
 
     /// Describes a machine for which an expectation about a resource fails.
@@ -58,36 +70,68 @@ impl Table {
         is_allowed: bool,
     ) -> Option<String> {
         let wanted: Vec<Grant> = to.grants(from.uid()).collect();
-        let mut machines = self.matching(from).iter().copied().filter(|it| self.is_source(from, *it));
+        let mut machines = self
+            .matching(from)
+            .iter()
+            .copied()
+            .filter(|it| self.is_source(from, *it));
         machines.find_map(|machine| {
             if is_allowed {
                 let answer = self.explain_use(machine, from.uid(), to);
                 return (!answer.is_allowed).then_some(answer.reason);
             }
             let overlaps = |grant: &Grant| wanted.iter().any(|it| it.overlaps(grant));
-            let (_, cause) = self.held(machine).into_iter().find(|(grant, _)| overlaps(grant))?;
-            Some(format!("{} → {to}: {}", self.user(machine, from.uid()), self.cause(cause, machine).0))
+            let (_, cause) = self
+                .held(machine)
+                .into_iter()
+                .find(|(grant, _)| overlaps(grant))?;
+            Some(format!(
+                "{} → {to}: {}",
+                self.user(machine, from.uid()),
+                self.cause(cause, machine).0
+            ))
         })
     }
 
     fn held(&self, machine: usize) -> Vec<(Grant, Cause<'_>)> {
-        let Some(holder) = self.inventory.machines.get(machine) else { return vec![] };
+        let Some(holder) = self.inventory.machines.get(machine) else {
+            return vec![];
+        };
         let allows_all = self.document.allows_all;
         // Workloads run programs and hold secrets, so no default gives them to every member.
-        let is_default = |grant: &Grant| allows_all && (holder.is_admin || !grant.is_for_workloads());
+        let is_default =
+            |grant: &Grant| allows_all && (holder.is_admin || !grant.is_for_workloads());
         let defaults = Grant::everything().filter(is_default);
         let mut held: Vec<_> = defaults.map(|grant| (grant, Cause::Default)).collect();
-        for rule in self.document.rules().filter(|rule| rule.resources().next().is_some()) {
-            for from in rule.from.iter().filter(|from| self.is_source(from, machine)) {
-                for to in rule.resources().filter(|to| !allows_all || to.is_for_workloads()) {
-                    let cause = Cause::Rule { line: rule.line, from, to };
+        for rule in self
+            .document
+            .rules()
+            .filter(|rule| rule.resources().next().is_some())
+        {
+            for from in rule
+                .from
+                .iter()
+                .filter(|from| self.is_source(from, machine))
+            {
+                for to in rule
+                    .resources()
+                    .filter(|to| !allows_all || to.is_for_workloads())
+                {
+                    let cause = Cause::Rule {
+                        line: rule.line,
+                        from,
+                        to,
+                    };
                     held.extend(to.grants(from.uid()).map(|grant| (grant, cause)));
                 }
             }
         }
         if let Some(result) = self.rego_grants.get(&machine).filter(|_| !allows_all) {
-            let grants =
-                result.grants.iter().filter(|grant| holder.host.is_none() || grant.uid.is_none()).cloned();
+            let grants = result
+                .grants
+                .iter()
+                .filter(|grant| holder.host.is_none() || grant.uid.is_none())
+                .cloned();
             held.extend(grants.map(|grant| (grant, Cause::Rego(&result.document))));
         }
         held.retain(|(grant, _)| !(holder.is_provisional && grant.is_for_workloads()));
@@ -111,40 +155,88 @@ impl Table {
         let ((why, document, line), details) = match causes {
             Ok(mut causes) => {
                 causes.dedup();
-                (causes.remove(0), causes.iter().map(|(why, ..)| format!("also: {why}")).collect())
+                (
+                    causes.remove(0),
+                    causes
+                        .iter()
+                        .map(|(why, ..)| format!("also: {why}"))
+                        .collect(),
+                )
             }
-            Err(_) if machine >= self.inventory.machines.len() => {
-                (("only nodes and guests can use resources".to_owned(), None, None), vec![])
-            }
-            Err(missing) if missing.is_for_workloads() && self.inventory.machines[machine].is_provisional => {
-                (("no admin has confirmed this provisional member yet".to_owned(), None, None), vec![])
+            Err(_) if machine >= self.inventory.machines.len() => (
+                (
+                    "only nodes and guests can use resources".to_owned(),
+                    None,
+                    None,
+                ),
+                vec![],
+            ),
+            Err(missing)
+                if missing.is_for_workloads()
+                    && self.inventory.machines[machine].is_provisional =>
+            {
+                (
+                    (
+                        "no admin has confirmed this provisional member yet".to_owned(),
+                        None,
+                        None,
+                    ),
+                    vec![],
+                )
             }
             Err(missing) => {
                 let error = self.rego_errors.get(&(machine, machine)).cloned();
-                let for_admins =
-                    ("only admins have this grant unless a rule gives it".to_owned(), None, None);
-                let denial = if self.document.allows_all { for_admins } else { self.denial() };
-                (denial, self.closest_grant(machine, &missing).into_iter().chain(error).collect())
+                let for_admins = (
+                    "only admins have this grant unless a rule gives it".to_owned(),
+                    None,
+                    None,
+                );
+                let denial = if self.document.allows_all {
+                    for_admins
+                } else {
+                    self.denial()
+                };
+                (
+                    denial,
+                    self.closest_grant(machine, &missing)
+                        .into_iter()
+                        .chain(error)
+                        .collect(),
+                )
             }
         };
         let reason = format!("{} → {to}: {why}", self.user(machine, uid));
-        Explanation { is_allowed, reason, document, line, details }
+        Explanation {
+            is_allowed,
+            reason,
+            document,
+            line,
+            details,
+        }
     }
 
     fn cause(&self, cause: Cause<'_>, machine: usize) -> (String, Option<String>, Option<usize>) {
         match cause {
             Cause::Default => self.describe(&Origin::Default, machine),
-            Cause::Rule { line, from, to } => {
-                (format!("{RULES} line {line} allows {from} → {to}"), Some(RULES.to_owned()), Some(line))
-            }
+            Cause::Rule { line, from, to } => (
+                format!("{RULES} line {line} allows {from} → {to}"),
+                Some(RULES.to_owned()),
+                Some(line),
+            ),
             Cause::Rego(document) => self.describe(&Origin::Rego(document.to_owned()), machine),
         }
     }
 
     /// Describes the rule that differs least from a missing grant. Among equals, one for the right resource is closest.
     fn closest_grant(&self, machine: usize, missing: &Grant) -> Option<String> {
-        let wanted = Grant { uid: None, ..missing.clone() };
-        let rules = self.document.rules().flat_map(|rule| rule.resources().map(move |to| (rule, to)));
+        let wanted = Grant {
+            uid: None,
+            ..missing.clone()
+        };
+        let rules = self
+            .document
+            .rules()
+            .flat_map(|rule| rule.resources().map(move |to| (rule, to)));
         let candidates = rules.map(|(rule, to)| {
             let is_other = !to.grants(None).any(|grant| grant.covers(&wanted));
             let mut mismatches = Vec::from_iter(self.source_mismatch(rule, machine, missing.uid));
@@ -156,8 +248,12 @@ impl Table {
     }
 
     fn source_mismatch(&self, rule: &Section, machine: usize, uid: Option<u32>) -> Option<String> {
-        let users: BTreeSet<Option<u32>> =
-            rule.from.iter().filter(|from| self.is_source(from, machine)).map(Selector::uid).collect();
+        let users: BTreeSet<Option<u32>> = rule
+            .from
+            .iter()
+            .filter(|from| self.is_source(from, machine))
+            .map(Selector::uid)
+            .collect();
         if users.is_empty() {
             return Some(self.is_not(machine, &rule.from));
         }
@@ -166,7 +262,10 @@ impl Table {
     }
 
     fn user(&self, machine: usize, uid: Option<u32>) -> String {
-        uid.map_or_else(|| self.label(machine), |uid| format!("{} uid/{uid}", self.label(machine)))
+        uid.map_or_else(
+            || self.label(machine),
+            |uid| format!("{} uid/{uid}", self.label(machine)),
+        )
     }
 }
 
@@ -174,7 +273,10 @@ impl Table {
 pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = AccessChange> {
     let mut alike = BTreeMap::<_, Vec<usize>>::new();
     for machine in 0..after.inventory.machines.len() {
-        alike.entry((before.grants(machine), after.grants(machine))).or_default().push(machine);
+        alike
+            .entry((before.grants(machine), after.grants(machine)))
+            .or_default()
+            .push(machine);
     }
     let mut changes = BTreeMap::<(bool, Vec<String>), BTreeSet<usize>>::new();
     for ((old, new), machines) in alike {
@@ -183,20 +285,32 @@ pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = Acc
         }
     }
     changes.retain(|(_, destinations), _| !destinations.is_empty());
-    changes.into_iter().map(|((is_gained, destinations), machines)| AccessChange {
-        is_gained,
-        sources: machines.into_iter().map(|machine| after.label(machine)).collect(),
-        destinations,
-        ports: Ports::default(),
-    })
+    changes
+        .into_iter()
+        .map(|((is_gained, destinations), machines)| AccessChange {
+            is_gained,
+            sources: machines
+                .into_iter()
+                .map(|machine| after.label(machine))
+                .collect(),
+            destinations,
+            ports: Ports::default(),
+        })
 }
 
 /// Describes everything that `grants` allow and `others` do not.
 fn without(grants: &BTreeSet<Grant>, others: &BTreeSet<Grant>) -> Vec<String> {
     let describe = |grant: &Grant| {
-        let shared: Vec<String> =
-            others.iter().filter(|it| it.overlaps(grant)).map(Grant::to_string).collect();
-        if shared.is_empty() { grant.to_string() } else { format!("{grant} (except {})", shared.join(", ")) }
+        let shared: Vec<String> = others
+            .iter()
+            .filter(|it| it.overlaps(grant))
+            .map(Grant::to_string)
+            .collect();
+        if shared.is_empty() {
+            grant.to_string()
+        } else {
+            format!("{grant} (except {})", shared.join(", "))
+        }
     };
     grants
         .difference(others)

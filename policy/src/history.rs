@@ -21,11 +21,23 @@ impl History {
     /// The history that consists of these chunks. Versions that `self` contains are not verified again.
     #[must_use]
     pub fn updated(&self, chunks: impl Iterator<Item = PolicyChunk>, network: &NetworkId) -> Self {
-        let chunks: BTreeMap<ChunkId, PolicyChunk> = chunks.map(|chunk| (chunk.id(), chunk)).collect();
-        let assemble = |id| PolicyVersion::assemble(id, &chunks, network).filter(|new| new.files().is_some());
-        let version = |id| self.versions.get(&id).cloned().or_else(|| assemble(id).map(Arc::new));
-        let ids = chunks.iter().filter(|(_, chunk)| chunk.is_first).map(|(id, _)| *id);
-        Self { versions: ids.filter_map(|id| Some((id, version(id)?))).collect() }
+        let chunks: BTreeMap<ChunkId, PolicyChunk> =
+            chunks.map(|chunk| (chunk.id(), chunk)).collect();
+        let assemble =
+            |id| PolicyVersion::assemble(id, &chunks, network).filter(|new| new.files().is_some());
+        let version = |id| {
+            self.versions
+                .get(&id)
+                .cloned()
+                .or_else(|| assemble(id).map(Arc::new))
+        };
+        let ids = chunks
+            .iter()
+            .filter(|(_, chunk)| chunk.is_first)
+            .map(|(id, _)| *id);
+        Self {
+            versions: ids.filter_map(|id| Some((id, version(id)?))).collect(),
+        }
     }
 
     /// All versions, latest first.
@@ -37,13 +49,20 @@ impl History {
     /// The highest number of a version; `None` if there is no policy.
     #[must_use]
     pub fn latest_number(&self) -> Option<u64> {
-        self.versions.values().map(|version| version.header.number).max()
+        self.versions
+            .values()
+            .map(|version| version.header.number)
+            .max()
     }
 
     /// Whether a parent of this version is missing: it has not arrived yet, or newer versions have displaced it.
     #[must_use]
     pub fn follows_gap(&self, version: &PolicyVersion) -> bool {
-        !version.header.parents.iter().all(|parent| self.versions.contains_key(parent))
+        !version
+            .header
+            .parents
+            .iter()
+            .all(|parent| self.versions.contains_key(parent))
     }
 
     /// The versions that apply, latest first.
@@ -67,10 +86,13 @@ impl History {
     /// The merged files of these versions, and the names of files that could not be merged.
     #[must_use]
     pub fn merged(&self, ids: &[ChunkId]) -> (PolicyFiles, Vec<String>) {
-        let files_of =
-            |version: Option<&PolicyVersion>| version.and_then(PolicyVersion::files).unwrap_or_default();
+        let files_of = |version: Option<&PolicyVersion>| {
+            version.and_then(PolicyVersion::files).unwrap_or_default()
+        };
         let mut versions = self.latest_first(ids).into_iter().take(HEADS_MAX);
-        let Some(latest) = versions.next() else { return Default::default() };
+        let Some(latest) = versions.next() else {
+            return Default::default();
+        };
         let mut merged = files_of(Some(latest));
         let mut conflicts = vec![];
         let mut included = self.ancestors(latest.id);
@@ -88,15 +110,25 @@ impl History {
     /// The files that two admins both started from, given the versions that both knew. These were already a merge if
     /// the previous changes had been concurrent too.
     fn base(&self, common: &BTreeSet<ChunkId>) -> PolicyFiles {
-        let latest = |ids: BTreeSet<ChunkId>| self.latest_first(&ids).first().map(|version| version.id);
-        let files_of =
-            |id: Option<ChunkId>| id.and_then(|id| self.versions.get(&id)?.files()).unwrap_or_default();
+        let latest =
+            |ids: BTreeSet<ChunkId>| self.latest_first(&ids).first().map(|version| version.id);
+        let files_of = |id: Option<ChunkId>| {
+            id.and_then(|id| self.versions.get(&id)?.files())
+                .unwrap_or_default()
+        };
         let mut base = PolicyFiles::new();
         let mut included = BTreeSet::new();
         for _ in 0..HEADS_MAX {
-            let Some(id) = latest(common - &included) else { break };
+            let Some(id) = latest(common - &included) else {
+                break;
+            };
             let ancestors = self.ancestors(id);
-            base = files::merge(&files_of(latest(&included & &ancestors)), &base, &files_of(Some(id))).0;
+            base = files::merge(
+                &files_of(latest(&included & &ancestors)),
+                &base,
+                &files_of(Some(id)),
+            )
+            .0;
             included.extend(ancestors);
         }
         base
@@ -115,8 +147,11 @@ impl History {
     }
 
     fn latest_first<'a>(&self, ids: impl IntoIterator<Item = &'a ChunkId>) -> Vec<&PolicyVersion> {
-        let mut versions: Vec<&PolicyVersion> =
-            ids.into_iter().filter_map(|id| self.versions.get(id)).map(Arc::as_ref).collect();
+        let mut versions: Vec<&PolicyVersion> = ids
+            .into_iter()
+            .filter_map(|id| self.versions.get(id))
+            .map(Arc::as_ref)
+            .collect();
         versions.sort_by_key(|version| Reverse((version.header.number, version.id)));
         versions
     }

@@ -73,12 +73,19 @@ impl Machine {
     /// The display name: `laptop`, or `phone@laptop` for a guest.
     #[must_use]
     pub fn label(&self) -> String {
-        self.host.as_ref().map_or_else(|| self.name.to_string(), |host| format!("{}@{host}", self.name))
+        self.host.as_ref().map_or_else(
+            || self.name.to_string(),
+            |host| format!("{}@{host}", self.name),
+        )
     }
 
     /// The valid names of the node, or of the guest's host.
     fn node_names(&self) -> impl Iterator<Item = Option<Name>> {
-        [self.host.as_ref().unwrap_or(&self.name)].into_iter().chain(&self.former_name).cloned().map(Some)
+        [self.host.as_ref().unwrap_or(&self.name)]
+            .into_iter()
+            .chain(&self.former_name)
+            .cloned()
+            .map(Some)
     }
 }
 
@@ -86,25 +93,40 @@ impl Inventory {
     /// The position of a node.
     #[must_use]
     pub fn position_of(&self, node: NodeId) -> Option<usize> {
-        self.machines.iter().position(|machine| machine.node == node && machine.host.is_none())
+        self.machines
+            .iter()
+            .position(|machine| machine.node == node && machine.host.is_none())
     }
 
     /// The position of the machine with this label or mesh address, or of the only guest with this name.
     #[must_use]
     pub fn find(&self, text: &str) -> Option<usize> {
-        let has_address = |machine: &Machine| text.parse().is_ok_and(|ip| machine.addresses.contains(&ip));
-        let exact = self.machines.iter().position(|machine| machine.label() == text || has_address(machine));
-        let mut named = (0..self.machines.len()).filter(|at| self.machines[*at].name.as_str() == text);
+        let has_address =
+            |machine: &Machine| text.parse().is_ok_and(|ip| machine.addresses.contains(&ip));
+        let exact = self
+            .machines
+            .iter()
+            .position(|machine| machine.label() == text || has_address(machine));
+        let mut named =
+            (0..self.machines.len()).filter(|at| self.machines[*at].name.as_str() == text);
         exact.or_else(|| named.next().filter(|_| named.next().is_none()))
     }
 
     /// All parties in order, if subnets are divided at these prefixes.
     pub(crate) fn parties(&self, prefixes: impl Iterator<Item = IpNet>) -> Vec<Party> {
-        let inside = prefixes.filter(|prefix| self.subnets.iter().any(|subnet| subnet.contains(prefix)));
+        let inside =
+            prefixes.filter(|prefix| self.subnets.iter().any(|subnet| subnet.contains(prefix)));
         let subnets: BTreeSet<IpNet> = inside.chain(self.subnets.iter().copied()).collect();
         let positions = 0..self.machines.len();
-        let exits = positions.clone().filter(|at| self.machines[*at].is_exit).map(Party::Internet);
-        positions.map(Party::Machine).chain(subnets.into_iter().map(Party::Subnet)).chain(exits).collect()
+        let exits = positions
+            .clone()
+            .filter(|at| self.machines[*at].is_exit)
+            .map(Party::Internet);
+        positions
+            .map(Party::Machine)
+            .chain(subnets.into_iter().map(Party::Subnet))
+            .chain(exits)
+            .collect()
     }
 
     /// All selectors that match a party.
@@ -112,23 +134,39 @@ impl Inventory {
         let machine = match party {
             Party::Machine(at) => &self.machines[at],
             Party::Subnet(prefix) => {
-                return std::iter::successors(Some(prefix), IpNet::supernet).map(Selector::Net).collect();
+                return std::iter::successors(Some(prefix), IpNet::supernet)
+                    .map(Selector::Net)
+                    .collect();
             }
             Party::Internet(at) => {
-                return self.machines[at].node_names().chain([None]).map(Selector::Exit).collect();
+                return self.machines[at]
+                    .node_names()
+                    .chain([None])
+                    .map(Selector::Exit)
+                    .collect();
             }
         };
         let mut selectors = vec![Selector::Everyone];
         selectors.extend(machine.tags.iter().cloned().map(Selector::Tag));
         if machine.host.is_some() {
             let name = || Some(machine.name.clone());
-            selectors.extend(machine.node_names().map(|host| Selector::Guest { name: name(), host }));
-            selectors
-                .extend(machine.node_names().chain([None]).map(|host| Selector::Guest { name: None, host }));
+            selectors.extend(
+                machine
+                    .node_names()
+                    .map(|host| Selector::Guest { name: name(), host }),
+            );
+            selectors.extend(
+                machine
+                    .node_names()
+                    .chain([None])
+                    .map(|host| Selector::Guest { name: None, host }),
+            );
         } else {
             selectors.extend(machine.node_names().chain([None]).map(Selector::Node));
         }
-        let services = self.services_of(machine).flat_map(|service| [Some(service.name.clone()), None]);
+        let services = self
+            .services_of(machine)
+            .flat_map(|service| [Some(service.name.clone()), None]);
         selectors.extend(services.map(Selector::Service));
         selectors
     }

@@ -18,11 +18,17 @@ impl<'a> Statements<'a> {
     fn of(document: &'a Document) -> Self {
         let mut all = BTreeMap::<_, Vec<Ports>>::new();
         for section in &document.sections {
-            section
-                .pairs()
-                .for_each(|(from, to)| all.entry(subject(section, from, to)).or_default().push(ports(to)));
+            section.pairs().for_each(|(from, to)| {
+                all.entry(subject(section, from, to))
+                    .or_default()
+                    .push(ports(to))
+            });
         }
-        Self(all.into_iter().map(|(subject, ports)| (subject, ports.into_iter().collect())).collect())
+        Self(
+            all.into_iter()
+                .map(|(subject, ports)| (subject, ports.into_iter().collect()))
+                .collect(),
+        )
     }
 
     fn ports(&self, subject: &Subject<'a>) -> Ports {
@@ -40,11 +46,22 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
     let in_base = Statements::of(&old);
     let in_ours = Statements::of(&our);
     let in_theirs = Statements::of(&their);
-    let allows_all = if our.allows_all == old.allows_all { their.allows_all } else { our.allows_all };
+    let allows_all = if our.allows_all == old.allows_all {
+        their.allows_all
+    } else {
+        our.allows_all
+    };
 
     let mut ours = ours.to_owned();
-    ours.replace_range(our.default_span.clone(), &format!("{:?}", default_word(allows_all)));
-    let mut merged: Vec<String> = ours.lines().take(our.default_line).map(str::to_owned).collect();
+    ours.replace_range(
+        our.default_span.clone(),
+        &format!("{:?}", default_word(allows_all)),
+    );
+    let mut merged: Vec<String> = ours
+        .lines()
+        .take(our.default_line)
+        .map(str::to_owned)
+        .collect();
     merged.extend(sections(&ours, &our, |it, ports| {
         ports.without(&in_base.ports(it).without(&in_theirs.ports(it)))
     }));
@@ -52,9 +69,16 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
         let base = in_base.ports(it);
         let ours = in_ours.ports(it);
         let adds_nothing = ports.without(&base).without(&ours).is_empty();
-        if adds_nothing { Ports::default() } else { ports.without(&base.without(&ours)) }
+        if adds_nothing {
+            Ports::default()
+        } else {
+            ports.without(&base.without(&ours))
+        }
     }));
-    let end = our.sections.last().map_or(our.default_line, |section| section.last_line);
+    let end = our
+        .sections
+        .last()
+        .map_or(our.default_line, |section| section.last_line);
     merged.extend(ours.lines().skip(end).map(str::to_owned));
     Some(merged.join("\n") + "\n").filter(|text| Document::parse(text).is_ok())
 }
@@ -63,17 +87,32 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
 pub(crate) fn summary(document: &Document) -> BTreeSet<String> {
     let line = |kind, from: &Selector, to: &str| match kind {
         SectionKind::Allow => format!("allow {from} → {to}"),
-        SectionKind::Expect { is_allowed } => format!("expect {from} → {to} is {}", verdict_word(is_allowed)),
+        SectionKind::Expect { is_allowed } => {
+            format!("expect {from} → {to} is {}", verdict_word(is_allowed))
+        }
     };
     let default = format!("default {}", default_word(document.allows_all));
     let of_section = |section: &Section| {
-        section.pairs().map(|(from, to)| line(section.kind, from, &to.text)).collect::<Vec<_>>()
+        section
+            .pairs()
+            .map(|(from, to)| line(section.kind, from, &to.text))
+            .collect::<Vec<_>>()
     };
-    document.sections.iter().flat_map(of_section).chain([default]).collect()
+    document
+        .sections
+        .iter()
+        .flat_map(of_section)
+        .chain([default])
+        .collect()
 }
 
 fn subject<'a>(section: &Section, from: &'a Selector, to: &'a Destination) -> Subject<'a> {
-    (section.kind, from, &to.selector, (section.kind != SectionKind::Allow).then_some(&to.text))
+    (
+        section.kind,
+        from,
+        &to.selector,
+        (section.kind != SectionKind::Allow).then_some(&to.text),
+    )
 }
 
 fn ports(to: &Destination) -> Ports {
@@ -87,13 +126,28 @@ fn sections<'a>(
     keep: impl Fn(&Subject<'a>, Ports) -> Ports,
 ) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
-    let copy = |from: usize, to: usize| lines.iter().take(to).skip(from).map(|line| (*line).to_owned());
+    let copy = |from: usize, to: usize| {
+        lines
+            .iter()
+            .take(to)
+            .skip(from)
+            .map(|line| (*line).to_owned())
+    };
     let mut result = vec![];
     let mut start = document.default_line;
     for section in &document.sections {
-        let reduce = |(from, to)| Some((from, reduced(to, keep(&subject(section, from, to), ports(to)))?));
+        let reduce = |(from, to)| {
+            Some((
+                from,
+                reduced(to, keep(&subject(section, from, to), ports(to)))?,
+            ))
+        };
         let kept: Vec<(&Selector, String)> = section.pairs().filter_map(reduce).collect();
-        if kept.iter().map(|(_, to)| to).eq(section.pairs().map(|(_, to)| &to.text)) {
+        if kept
+            .iter()
+            .map(|(_, to)| to)
+            .eq(section.pairs().map(|(_, to)| &to.text))
+        {
             result.extend(copy(start, section.last_line));
         } else if !kept.is_empty() {
             result.extend(copy(start, section.line - 1));
@@ -119,18 +173,30 @@ fn reduced(to: &Destination, mut left: Ports) -> Option<String> {
 /// Writes statements as sections. Sources with the same destinations share one.
 fn write(kind: SectionKind, statements: &[(&Selector, String)]) -> String {
     let mut by_source = BTreeMap::<&Selector, Vec<&str>>::new();
-    statements.iter().for_each(|(from, to)| by_source.entry(from).or_default().push(to));
+    statements
+        .iter()
+        .for_each(|(from, to)| by_source.entry(from).or_default().push(to));
     let mut by_destinations = BTreeMap::<Vec<&str>, Vec<String>>::new();
-    by_source
-        .into_iter()
-        .for_each(|(from, to)| by_destinations.entry(to).or_default().push(from.to_string()));
+    by_source.into_iter().for_each(|(from, to)| {
+        by_destinations
+            .entry(to)
+            .or_default()
+            .push(from.to_string())
+    });
     let section = |(to, from)| match kind {
         SectionKind::Allow => format!("[[allow]]\nfrom = {from:?}\nto = {to:?}"),
         SectionKind::Expect { is_allowed } => {
-            format!("[[expect]]\nfrom = {from:?}\nto = {to:?}\nis = {:?}", verdict_word(is_allowed))
+            format!(
+                "[[expect]]\nfrom = {from:?}\nto = {to:?}\nis = {:?}",
+                verdict_word(is_allowed)
+            )
         }
     };
-    by_destinations.into_iter().map(section).collect::<Vec<_>>().join("\n\n")
+    by_destinations
+        .into_iter()
+        .map(section)
+        .collect::<Vec<_>>()
+        .join("\n\n")
 }
 
 fn default_word(allows_all: bool) -> &'static str {

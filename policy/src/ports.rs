@@ -41,7 +41,9 @@ impl Ports {
     }
 
     fn of(range: Range<u32>) -> Self {
-        Self { bounds: vec![range.start, range.end] }
+        Self {
+            bounds: vec![range.start, range.end],
+        }
     }
 
     fn of_protocol(protocol: u8) -> Self {
@@ -86,7 +88,10 @@ impl Ports {
         bounds.sort_unstable();
         let mut was_inside = false;
         bounds.retain(|bound| {
-            let is_inside = keeps(self.contains(Traffic(*bound)), other.contains(Traffic(*bound)));
+            let is_inside = keeps(
+                self.contains(Traffic(*bound)),
+                other.contains(Traffic(*bound)),
+            );
             std::mem::replace(&mut was_inside, is_inside) != is_inside
         });
         Self { bounds }
@@ -98,10 +103,14 @@ impl Ports {
 
     /// One word for each protocol in the set.
     fn words(&self) -> Vec<String> {
-        let of_range = |range: Range<u32>| (range.start / PORTS) as u8..=((range.end - 1) / PORTS) as u8;
+        let of_range =
+            |range: Range<u32>| (range.start / PORTS) as u8..=((range.end - 1) / PORTS) as u8;
         let mut protocols: Vec<u8> = self.ranges().flat_map(of_range).collect();
         protocols.dedup();
-        protocols.into_iter().map(|protocol| self.word(protocol)).collect()
+        protocols
+            .into_iter()
+            .map(|protocol| self.word(protocol))
+            .collect()
     }
 
     fn word(&self, protocol: u8) -> String {
@@ -120,7 +129,10 @@ impl Ports {
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first}-{last}"),
         };
-        format!("{name}/{}", part.ranges().map(text).collect::<Vec<_>>().join(","))
+        format!(
+            "{name}/{}",
+            part.ranges().map(text).collect::<Vec<_>>().join(",")
+        )
     }
 }
 
@@ -155,7 +167,9 @@ impl FromStr for Ports {
                 "{word:?} is not a protocol with ports from 1 to 65535: write tcp/443, tcp/80,443, udp/6000-6100, tcp, ping, icmp or proto/47"
             )
         };
-        text.split_whitespace().map(|word| parse_word(word).ok_or_else(|| invalid(word))).collect()
+        text.split_whitespace()
+            .map(|word| parse_word(word).ok_or_else(|| invalid(word)))
+            .collect()
     }
 }
 
@@ -184,8 +198,17 @@ impl fmt::Display for Ports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_all() {
             f.write_str("everything")
-        } else if self.ranges().map(|range| range.end - range.start).sum::<u32>() > END / 2 {
-            write!(f, "everything except {}", Self::all().without(self).words().join(" "))
+        } else if self
+            .ranges()
+            .map(|range| range.end - range.start)
+            .sum::<u32>()
+            > END / 2
+        {
+            write!(
+                f,
+                "everything except {}",
+                Self::all().without(self).words().join(" ")
+            )
         } else {
             f.write_str(&self.words().join(" "))
         }

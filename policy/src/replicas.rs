@@ -27,38 +27,77 @@ impl Table {
     pub(crate) fn match_replicas(&mut self) -> BTreeMap<Name, ReplicaSet> {
         let mut sets = BTreeMap::<Name, ReplicaSet>::new();
         let mut grants = BTreeMap::new();
-        for guest in self.matching(&Selector::Guest { name: None, host: None }).to_vec() {
+        for guest in self
+            .matching(&Selector::Guest {
+                name: None,
+                host: None,
+            })
+            .to_vec()
+        {
             let machine = &self.inventory.machines[guest];
-            let Some((name, is_private)) = set_of(&machine.name) else { continue };
+            let Some((name, is_private)) = set_of(&machine.name) else {
+                continue;
+            };
             self.is_private[guest] = is_private;
 
             let set = sets.entry(name).or_insert_with_key(|name| {
                 let may_host = |node: &usize| {
                     let grants = grants.entry(*node).or_insert_with(|| self.grants(*node));
-                    grants.iter().any(|grant| grant.allows("host", name.as_str(), None))
+                    grants
+                        .iter()
+                        .any(|grant| grant.allows("host", name.as_str(), None))
                 };
-                let hosts = self.matching(&Selector::Node(None)).iter().copied().filter(may_host).collect();
-                ReplicaSet { hosts, ..ReplicaSet::default() }
+                let hosts = self
+                    .matching(&Selector::Node(None))
+                    .iter()
+                    .copied()
+                    .filter(may_host)
+                    .collect();
+                ReplicaSet {
+                    hosts,
+                    ..ReplicaSet::default()
+                }
             });
 
-            if set.hosts.iter().any(|host| self.inventory.machines[*host].node == machine.node) {
-                let parties = if is_private { &mut set.private } else { &mut set.replicas };
+            if set
+                .hosts
+                .iter()
+                .any(|host| self.inventory.machines[*host].node == machine.node)
+            {
+                let parties = if is_private {
+                    &mut set.private
+                } else {
+                    &mut set.replicas
+                };
                 parties.push(guest);
             }
         }
 
         for (name, set) in &sets {
-            self.matches.insert(Selector::Work(name.clone()), set.replicas.clone());
+            self.matches
+                .insert(Selector::Work(name.clone()), set.replicas.clone());
         }
         sets
     }
 
     /// Allows the traffic to private replicas, and the health checks of the others.
     pub(crate) fn add_replica_rows(&mut self, sets: &BTreeMap<Name, ReplicaSet>) {
-        for ReplicaSet { hosts, replicas, private } in sets.values() {
-            self.add_row(&[&hosts[..], replicas, private].concat(), private, &Ports::all(), Origin::Replicas);
+        for ReplicaSet {
+            hosts,
+            replicas,
+            private,
+        } in sets.values()
+        {
+            self.add_row(
+                &[&hosts[..], replicas, private].concat(),
+                private,
+                &Ports::all(),
+                Origin::Replicas,
+            );
             for &replica in replicas {
-                let host = self.inventory.position_of(self.inventory.machines[replica].node);
+                let host = self
+                    .inventory
+                    .position_of(self.inventory.machines[replica].node);
                 self.add_row(host.as_slice(), &[replica], &Ports::all(), Origin::Replicas);
             }
         }
@@ -91,5 +130,8 @@ fn set_of(guest: &Name) -> Option<(Name, bool)> {
     }
 
     let of_private = prefix.strip_suffix(PRIVATE_SUFFIX);
-    Some((of_private.unwrap_or(prefix).parse().ok()?, of_private.is_some()))
+    Some((
+        of_private.unwrap_or(prefix).parse().ok()?,
+        of_private.is_some(),
+    ))
 }

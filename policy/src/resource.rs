@@ -17,21 +17,73 @@ pub(crate) struct Links {
     pub(crate) resources: &'static str,
 }
 
-const HUBS: Links = Links { port: 7883, programs: "hubs", resources: "topics or channels" };
-const MANAGERS: Links = Links { port: 7884, programs: "wire managers", resources: "network services" };
-const AGENTS: Links = Links { port: 7885, programs: "work agents", resources: "workloads" };
+const HUBS: Links = Links {
+    port: 7883,
+    programs: "hubs",
+    resources: "topics or channels",
+};
+const MANAGERS: Links = Links {
+    port: 7884,
+    programs: "wire managers",
+    resources: "network services",
+};
+const AGENTS: Links = Links {
+    port: 7885,
+    programs: "work agents",
+    resources: "workloads",
+};
 pub(crate) const LINKS: [&Links; 3] = [&HUBS, &MANAGERS, &AGENTS];
 
 /// All kinds of resources. Each action is also a kind.
 static KINDS: &[Kind] = &[
-    Kind { word: "topic", actions: &["publish", "subscribe"], syntax: Syntax::Filter, links: &HUBS },
-    Kind { word: "publish", actions: &["publish"], syntax: Syntax::Filter, links: &HUBS },
-    Kind { word: "subscribe", actions: &["subscribe"], syntax: Syntax::Filter, links: &HUBS },
-    Kind { word: "channel", actions: &["channel"], syntax: Syntax::Word, links: &HUBS },
-    Kind { word: "wire", actions: &["wire"], syntax: Syntax::Word, links: &MANAGERS },
-    Kind { word: "offer", actions: &["offer"], syntax: Syntax::Word, links: &MANAGERS },
-    Kind { word: "deploy", actions: &["deploy"], syntax: Syntax::Word, links: &AGENTS },
-    Kind { word: "host", actions: &["host"], syntax: Syntax::Word, links: &AGENTS },
+    Kind {
+        word: "topic",
+        actions: &["publish", "subscribe"],
+        syntax: Syntax::Filter,
+        links: &HUBS,
+    },
+    Kind {
+        word: "publish",
+        actions: &["publish"],
+        syntax: Syntax::Filter,
+        links: &HUBS,
+    },
+    Kind {
+        word: "subscribe",
+        actions: &["subscribe"],
+        syntax: Syntax::Filter,
+        links: &HUBS,
+    },
+    Kind {
+        word: "channel",
+        actions: &["channel"],
+        syntax: Syntax::Word,
+        links: &HUBS,
+    },
+    Kind {
+        word: "wire",
+        actions: &["wire"],
+        syntax: Syntax::Word,
+        links: &MANAGERS,
+    },
+    Kind {
+        word: "offer",
+        actions: &["offer"],
+        syntax: Syntax::Word,
+        links: &MANAGERS,
+    },
+    Kind {
+        word: "deploy",
+        actions: &["deploy"],
+        syntax: Syntax::Word,
+        links: &AGENTS,
+    },
+    Kind {
+        word: "host",
+        actions: &["host"],
+        syntax: Syntax::Word,
+        links: &AGENTS,
+    },
 ];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,12 +132,17 @@ impl Resource {
     /// Whether a text begins with a kind of resource and a colon.
     #[must_use]
     pub fn has_kind(text: &str) -> bool {
-        text.split_once(':').is_some_and(|(word, _)| Kind::named(word).is_some())
+        text.split_once(':')
+            .is_some_and(|(word, _)| Kind::named(word).is_some())
     }
 
     /// One grant for each action of this resource.
     pub fn grants(&self, uid: Option<u32>) -> impl Iterator<Item = Grant> {
-        self.kind.actions.iter().map(move |action| Grant { action, pattern: self.pattern.clone(), uid })
+        self.kind.actions.iter().map(move |action| Grant {
+            action,
+            pattern: self.pattern.clone(),
+            uid,
+        })
     }
 
     pub(crate) fn is_for_workloads(&self) -> bool {
@@ -106,23 +163,42 @@ impl FromStr for Resource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parts = text.split_once(':').and_then(|(word, pattern)| Some((Kind::named(word)?, pattern)));
-        let (kind, pattern) =
-            parts.ok_or_else(|| format!("{text:?} is not a resource: write one of {}", Self::forms()))?;
+        let parts = text
+            .split_once(':')
+            .and_then(|(word, pattern)| Some((Kind::named(word)?, pattern)));
+        let (kind, pattern) = parts
+            .ok_or_else(|| format!("{text:?} is not a resource: write one of {}", Self::forms()))?;
         let advice = match kind.syntax {
-            _ if pattern == "*" => return Ok(Self { kind, pattern: ALL.to_owned() }),
-            _ if !(1..=PATTERN_LENGTH_MAX).contains(&pattern.len()) || pattern.contains(char::is_control) => {
+            _ if pattern == "*" => {
+                return Ok(Self {
+                    kind,
+                    pattern: ALL.to_owned(),
+                });
+            }
+            _ if !(1..=PATTERN_LENGTH_MAX).contains(&pattern.len())
+                || pattern.contains(char::is_control) =>
+            {
                 &format!("write 1 to {PATTERN_LENGTH_MAX} bytes of printable text after the colon")
             }
             _ if pattern.trim() != pattern => "remove the spaces around the name",
-            _ if pattern.split_once(' ').is_some_and(|(_, rest)| rest.parse::<Ports>().is_ok()) => {
+            _ if pattern
+                .split_once(' ')
+                .is_some_and(|(_, rest)| rest.parse::<Ports>().is_ok()) =>
+            {
                 "a resource has no ports"
             }
             Syntax::Filter if !is_filter(pattern) => {
                 "write + for one whole level, and # at the end for all remaining levels, as in garden/+/sensor/#"
             }
-            Syntax::Word if pattern.contains(['+', '#', '*', ' ']) => "write one name, or * for all",
-            Syntax::Filter | Syntax::Word => return Ok(Self { kind, pattern: pattern.to_owned() }),
+            Syntax::Word if pattern.contains(['+', '#', '*', ' ']) => {
+                "write one name, or * for all"
+            }
+            Syntax::Filter | Syntax::Word => {
+                return Ok(Self {
+                    kind,
+                    pattern: pattern.to_owned(),
+                });
+            }
         };
         Err(format!("{text:?}: {advice}"))
     }
@@ -131,13 +207,23 @@ impl FromStr for Resource {
 /// MQTT 5, section 4.7.1. A level `*` is valid there, but in a rule it is a mistaken wildcard.
 fn is_filter(pattern: &str) -> bool {
     let is_level = |level: &str| level == "+" || (level != "*" && !level.contains(['+', '#']));
-    pattern == ALL || pattern.strip_suffix("/#").unwrap_or(pattern).split('/').all(is_level)
+    pattern == ALL
+        || pattern
+            .strip_suffix("/#")
+            .unwrap_or(pattern)
+            .split('/')
+            .all(is_level)
 }
 
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_star = self.kind.syntax == Syntax::Word && self.pattern == ALL;
-        write!(f, "{}:{}", self.kind.word, if is_star { "*" } else { &self.pattern })
+        write!(
+            f,
+            "{}:{}",
+            self.kind.word,
+            if is_star { "*" } else { &self.pattern }
+        )
     }
 }
 
@@ -162,7 +248,11 @@ impl Grant {
     /// Every action on every name.
     pub(crate) fn everything() -> impl Iterator<Item = Self> {
         let actions = KINDS.iter().filter(|kind| kind.actions == [kind.word]);
-        actions.map(|kind| Self { action: kind.word, pattern: ALL.to_owned(), uid: None })
+        actions.map(|kind| Self {
+            action: kind.word,
+            pattern: ALL.to_owned(),
+            uid: None,
+        })
     }
 
     pub(crate) fn covers(&self, other: &Self) -> bool {
@@ -171,7 +261,12 @@ impl Grant {
 
     /// Whether both allow the same action on some name to some user.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        if self.action != other.action || self.uid.zip(other.uid).is_some_and(|(one, other)| one != other) {
+        if self.action != other.action
+            || self
+                .uid
+                .zip(other.uid)
+                .is_some_and(|(one, other)| one != other)
+        {
             return false;
         }
         let mut ours = self.pattern.split('/');
@@ -199,7 +294,11 @@ impl Grant {
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match Kind::named(self.action) {
-            Some(kind) => Resource { kind, pattern: self.pattern.clone() }.fmt(f)?,
+            Some(kind) => Resource {
+                kind,
+                pattern: self.pattern.clone(),
+            }
+            .fmt(f)?,
             None => write!(f, "{}:{}", self.action, self.pattern)?,
         }
         self.uid.map_or(Ok(()), |uid| write!(f, " for uid/{uid}"))

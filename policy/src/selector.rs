@@ -65,27 +65,39 @@ impl Selector {
     pub(crate) fn source(text: &str) -> Result<Self, String> {
         let (machines, uid) = split_user(text)?;
         match (machines.parse()?, uid) {
-            (Self::Service(_) | Self::Exit(_) | Self::Resource(_), _) => {
-                Err(format!("{text} can only be a destination: name a node or a tag as the source"))
-            }
-            (Self::Guest { .. } | Self::Net(_), Some(_)) => {
-                Err(format!("{text:?}: only nodes know their users, so write {machines}"))
-            }
+            (Self::Service(_) | Self::Exit(_) | Self::Resource(_), _) => Err(format!(
+                "{text} can only be a destination: name a node or a tag as the source"
+            )),
+            (Self::Guest { .. } | Self::Net(_), Some(_)) => Err(format!(
+                "{text:?}: only nodes know their users, so write {machines}"
+            )),
             (selector, Some(uid)) => Ok(Self::User(Box::new(selector), uid)),
             (selector, None) => Ok(selector),
         }
     }
 
     pub(crate) fn uid(&self) -> Option<u32> {
-        if let Self::User(_, uid) = self { Some(*uid) } else { None }
+        if let Self::User(_, uid) = self {
+            Some(*uid)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn without_user(&self) -> &Self {
-        if let Self::User(machines, _) = self { machines } else { self }
+        if let Self::User(machines, _) = self {
+            machines
+        } else {
+            self
+        }
     }
 
     pub(crate) fn resource(&self) -> Option<&Resource> {
-        if let Self::Resource(resource) = self { Some(resource) } else { None }
+        if let Self::Resource(resource) = self {
+            Some(resource)
+        } else {
+            None
+        }
     }
 
     /// The node name that this selector depends on.
@@ -108,8 +120,14 @@ impl Selector {
 /// # Errors
 /// A message for the user if anything else follows the machines.
 pub fn split_user(text: &str) -> Result<(&str, Option<u32>), String> {
-    let Some((machines, user)) = text.split_once(' ') else { return Ok((text, None)) };
-    match user.trim().strip_prefix("uid/").and_then(|uid| uid.parse().ok()) {
+    let Some((machines, user)) = text.split_once(' ') else {
+        return Ok((text, None));
+    };
+    match user
+        .trim()
+        .strip_prefix("uid/")
+        .and_then(|uid| uid.parse().ok())
+    {
         Some(uid) => Ok((machines, Some(uid))),
         None => Err(format!(
             "{text:?}: a source can only be followed by a user's number, such as uid/1000; only destinations have ports"
@@ -121,18 +139,28 @@ impl FromStr for Selector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let name = |name: &str| name.parse::<Name>().map_err(|error| format!("{text:?}: {error}"));
+        let name = |name: &str| {
+            name.parse::<Name>()
+                .map_err(|error| format!("{text:?}: {error}"))
+        };
         let pattern = |text: &str| (text != "*").then(|| name(text)).transpose();
         match text.split_once(':') {
             None if text == "everyone" || text == "*" => Ok(Self::Everyone),
             Some(("node", node)) => pattern(node).map(Self::Node),
             Some(("tag", tag)) => name(tag).map(Self::Tag),
             Some(("work", set)) => name(set).map(Self::Work),
-            Some(("guest", "*")) => Ok(Self::Guest { name: None, host: None }),
+            Some(("guest", "*")) => Ok(Self::Guest {
+                name: None,
+                host: None,
+            }),
             Some(("guest", guest)) => {
-                let no_host = || format!("{text:?} does not name the guest's host: write {text}@NODE");
+                let no_host =
+                    || format!("{text:?} does not name the guest's host: write {text}@NODE");
                 let (guest, host) = guest.split_once('@').ok_or_else(no_host)?;
-                Ok(Self::Guest { name: pattern(guest)?, host: Some(name(host)?) })
+                Ok(Self::Guest {
+                    name: pattern(guest)?,
+                    host: Some(name(host)?),
+                })
             }
             Some(("net", prefix)) => parse_prefix(prefix).map(Self::Net),
             Some(("service", service)) => pattern(service).map(Self::Service),
@@ -147,12 +175,19 @@ impl FromStr for Selector {
 }
 
 fn parse_prefix(text: &str) -> Result<IpNet, String> {
-    match text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+    match text
+        .parse()
+        .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
+    {
         Ok(prefix) if prefix == prefix.trunc() => Ok(prefix),
-        Ok(prefix) => {
-            Err(format!("{text} has host bits: write net:{} or net:{}", prefix.trunc(), prefix.addr()))
-        }
-        Err(_) => Err(format!("{text:?} is not an address or a prefix, such as 192.168.1.0/24")),
+        Ok(prefix) => Err(format!(
+            "{text} has host bits: write net:{} or net:{}",
+            prefix.trunc(),
+            prefix.addr()
+        )),
+        Err(_) => Err(format!(
+            "{text:?} is not an address or a prefix, such as 192.168.1.0/24"
+        )),
     }
 }
 
@@ -165,7 +200,10 @@ impl fmt::Display for Selector {
             Self::Work(set) => write!(f, "work:{set}"),
             Self::Tag(tag) => write!(f, "tag:{tag}"),
             Self::Guest { host: None, .. } => f.write_str("guest:*"),
-            Self::Guest { name, host: Some(host) } => write!(f, "guest:{}@{host}", pattern(name)),
+            Self::Guest {
+                name,
+                host: Some(host),
+            } => write!(f, "guest:{}@{host}", pattern(name)),
             Self::Net(prefix) => write!(f, "net:{prefix}"),
             Self::Service(name) => write!(f, "service:{}", pattern(name)),
             Self::Exit(name) => write!(f, "exit:{}", pattern(name)),
@@ -182,13 +220,21 @@ impl FromStr for Destination {
         // Spaces can be part of a topic.
         let text = text.trim();
         if Resource::has_kind(text) {
-            return Ok(Self { selector: text.parse()?, ports: None, text: text.to_owned() });
+            return Ok(Self {
+                selector: text.parse()?,
+                ports: None,
+                text: text.to_owned(),
+            });
         }
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let (selector, ports) = match text.split_once(' ') {
             Some((selector, ports)) => (selector.parse()?, Some(ports.parse()?)),
             None => (text.parse()?, None),
         };
-        Ok(Self { selector, ports, text })
+        Ok(Self {
+            selector,
+            ports,
+            text,
+        })
     }
 }

@@ -77,10 +77,18 @@ impl RowSet {
     }
 
     fn intersection(&self, other: &Self) -> impl Iterator<Item = usize> {
-        self.0.iter().zip(&other.0).enumerate().flat_map(|(word, (ours, theirs))| {
-            let rests = std::iter::successors(Some(ours & theirs), |bits| Some(bits & bits.wrapping_sub(1)));
-            rests.take_while(|bits| *bits != 0).map(move |bits| word * 64 + bits.trailing_zeros() as usize)
-        })
+        self.0
+            .iter()
+            .zip(&other.0)
+            .enumerate()
+            .flat_map(|(word, (ours, theirs))| {
+                let rests = std::iter::successors(Some(ours & theirs), |bits| {
+                    Some(bits & bits.wrapping_sub(1))
+                });
+                rests
+                    .take_while(|bits| *bits != 0)
+                    .map(move |bits| word * 64 + bits.trailing_zeros() as usize)
+            })
     }
 }
 
@@ -139,15 +147,24 @@ impl Table {
             return table;
         }
         for rule in document.rules() {
-            let sources: Vec<usize> =
-                rule.from.iter().flat_map(|from| table.matching(from)).copied().collect();
-            rule.to.iter().for_each(|to| table.add_rule(&sources, to, rule.line));
+            let sources: Vec<usize> = rule
+                .from
+                .iter()
+                .flat_map(|from| table.matching(from))
+                .copied()
+                .collect();
+            rule.to
+                .iter()
+                .for_each(|to| table.add_rule(&sources, to, rule.line));
         }
         table.add_guest_dns();
         table.add_replica_rows(&sets);
         for links in LINKS {
-            let uses =
-                |rule: &&Section| rule.resources().flat_map(|to| to.grants(None)).any(|it| it.uses(links));
+            let uses = |rule: &&Section| {
+                rule.resources()
+                    .flat_map(|to| to.grants(None))
+                    .any(|it| it.uses(links))
+            };
             if let Some(rule) = document.rules().find(uses) {
                 table.add_links(links, RULES.to_owned(), Some(rule.line));
             }
@@ -158,16 +175,31 @@ impl Table {
     /// Adds the answers of Rego documents as rows.
     #[must_use]
     pub fn with_rego(mut self, results: &RegoResults) -> Self {
-        let positions: BTreeMap<Machine, usize> = self.inventory.machines.iter().cloned().zip(0..).collect();
-        for ((from, to), result @ RegoResult { document, ports, .. }) in results {
-            let Some(&from) = positions.get(from) else { continue };
-            let Some(&to) = positions.get(to) else { continue };
+        let positions: BTreeMap<Machine, usize> =
+            self.inventory.machines.iter().cloned().zip(0..).collect();
+        for (
+            (from, to),
+            result @ RegoResult {
+                document, ports, ..
+            },
+        ) in results
+        {
+            let Some(&from) = positions.get(from) else {
+                continue;
+            };
+            let Some(&to) = positions.get(to) else {
+                continue;
+            };
             if from == to {
                 self.rego_grants.insert(from, result.clone());
             }
             match ports {
                 Ok(ports) => self.add_row(&[from], &[to], ports, Origin::Rego(document.clone())),
-                Err(error) => _ = self.rego_errors.insert((from, to), format!("{document} failed: {error}")),
+                Err(error) => {
+                    _ = self
+                        .rego_errors
+                        .insert((from, to), format!("{document} failed: {error}"))
+                }
             }
         }
         for links in LINKS {
@@ -180,40 +212,77 @@ impl Table {
     }
 
     fn add_rule(&mut self, sources: &[usize], to: &Destination, line: usize) {
-        let origin = || Origin::Rule { line, to: to.text.clone() };
+        let origin = || Origin::Rule {
+            line,
+            to: to.text.clone(),
+        };
         for (ports, destinations) in self.resolve(to) {
-            self.add_row(sources, &destinations, &ports.unwrap_or_else(Ports::all), origin());
+            self.add_row(
+                sources,
+                &destinations,
+                &ports.unwrap_or_else(Ports::all),
+                origin(),
+            );
             // The users of an exit resolve names there.
             let exit = |party: &usize| {
-                if let Party::Internet(exit) = self.parties[*party] { Some(exit) } else { None }
+                if let Party::Internet(exit) = self.parties[*party] {
+                    Some(exit)
+                } else {
+                    None
+                }
             };
             let exits: Vec<usize> = destinations.iter().filter_map(exit).collect();
             self.add_row(sources, &exits, &dns(), origin());
         }
         if matches!(&to.selector, Selector::Service(Some(name)) if self.inventory.unknown_services.contains(name))
         {
-            sources.iter().for_each(|source| self.has_unknown_service[*source] = true);
+            sources
+                .iter()
+                .for_each(|source| self.has_unknown_service[*source] = true);
         }
     }
 
     fn add_guest_dns(&mut self) {
         let mut guests = BTreeMap::<NodeId, Vec<usize>>::new();
-        for guest in self.matching(&Selector::Guest { name: None, host: None }) {
-            guests.entry(self.inventory.machines[*guest].node).or_default().push(*guest);
+        for guest in self.matching(&Selector::Guest {
+            name: None,
+            host: None,
+        }) {
+            guests
+                .entry(self.inventory.machines[*guest].node)
+                .or_default()
+                .push(*guest);
         }
         for (host, guests) in guests {
-            self.add_row(&guests, self.inventory.position_of(host).as_slice(), &dns(), Origin::GuestDns);
+            self.add_row(
+                &guests,
+                self.inventory.position_of(host).as_slice(),
+                &dns(),
+                Origin::GuestDns,
+            );
         }
     }
 
     /// Unlike other rows, this one does not include ping.
     fn add_links(&mut self, links: &'static Links, document: String, line: Option<usize>) {
-        for node in self.matches.get(&Selector::Node(None)).into_iter().flatten() {
+        for node in self
+            .matches
+            .get(&Selector::Node(None))
+            .into_iter()
+            .flatten()
+        {
             self.as_source[*node].insert(self.rows.len());
             self.as_destination[*node].insert(self.rows.len());
         }
         let ports = Traffic::new(TCP, links.port).into();
-        self.rows.push(Row { ports, origin: Origin::Links { links, document, line } });
+        self.rows.push(Row {
+            ports,
+            origin: Origin::Links {
+                links,
+                document,
+                line,
+            },
+        });
     }
 
     pub(crate) fn add_row(
@@ -226,13 +295,19 @@ impl Table {
         if sources.is_empty() || destinations.is_empty() || ports.is_empty() {
             return;
         }
-        sources.iter().for_each(|party| self.as_source[*party].insert(self.rows.len()));
-        for party in
-            destinations.iter().filter(|party| origin == Origin::Replicas || !self.is_private[**party])
+        sources
+            .iter()
+            .for_each(|party| self.as_source[*party].insert(self.rows.len()));
+        for party in destinations
+            .iter()
+            .filter(|party| origin == Origin::Replicas || !self.is_private[**party])
         {
             self.as_destination[*party].insert(self.rows.len());
         }
-        self.rows.push(Row { ports: ports.union(&Traffic::PING.into()), origin });
+        self.rows.push(Row {
+            ports: ports.union(&Traffic::PING.into()),
+            origin,
+        });
     }
 
     /// The inventory that this table was compiled for.
@@ -250,7 +325,9 @@ impl Table {
     /// The number of the internet behind an exit.
     #[must_use]
     pub fn internet_behind(&self, exit: NodeId) -> Option<usize> {
-        self.parties.binary_search(&Party::Internet(self.inventory.position_of(exit)?)).ok()
+        self.parties
+            .binary_search(&Party::Internet(self.inventory.position_of(exit)?))
+            .ok()
     }
 
     /// The number of the party with an address. Addresses outside the mesh and its subnets belong to `internet`.
@@ -276,12 +353,16 @@ impl Table {
     }
 
     pub(crate) fn rows(&self, from: usize, to: usize) -> impl Iterator<Item = &Row> {
-        self.as_source[from].intersection(&self.as_destination[to]).map(|row| &self.rows[row])
+        self.as_source[from]
+            .intersection(&self.as_destination[to])
+            .map(|row| &self.rows[row])
     }
 
     /// The parties that a selector matches, in ascending order.
     pub(crate) fn matching(&self, selector: &Selector) -> &[usize] {
-        self.matches.get(selector.without_user()).map_or(&[], Vec::as_slice)
+        self.matches
+            .get(selector.without_user())
+            .map_or(&[], Vec::as_slice)
     }
 
     /// The parties of a destination, grouped by their ports: each instance of a service can have another port.
@@ -316,17 +397,32 @@ impl Table {
 
 fn addresses(inventory: &Inventory, parties: &[Party]) -> RouteTable<Option<usize>> {
     let prefixes = |party: &Party| match party {
-        Party::Machine(at) => inventory.machines[*at].addresses.iter().map(|ip| IpNet::from(*ip)).collect(),
+        Party::Machine(at) => inventory.machines[*at]
+            .addresses
+            .iter()
+            .map(|ip| IpNet::from(*ip))
+            .collect(),
         Party::Subnet(prefix) => vec![*prefix],
         Party::Internet(_) => vec![],
     };
     // Later entries replace earlier ones.
     let owned = parties.iter().enumerate().rev();
-    let owned =
-        owned.flat_map(|(number, party)| prefixes(party).into_iter().map(move |it| (it, Some(number))));
-    inventory.mesh.iter().map(|prefix| (*prefix, None)).chain(owned).collect()
+    let owned = owned.flat_map(|(number, party)| {
+        prefixes(party)
+            .into_iter()
+            .map(move |it| (it, Some(number)))
+    });
+    inventory
+        .mesh
+        .iter()
+        .map(|prefix| (*prefix, None))
+        .chain(owned)
+        .collect()
 }
 
 fn dns() -> Ports {
-    [TCP, UDP].into_iter().map(|protocol| Traffic::new(protocol, DNS_PORT).into()).collect()
+    [TCP, UDP]
+        .into_iter()
+        .map(|protocol| Traffic::new(protocol, DNS_PORT).into())
+        .collect()
 }

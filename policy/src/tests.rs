@@ -17,13 +17,19 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
     let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
     let subnets = prefixes(["192.168.9.0/24", "fd09:0:0:9::/64"]);
     let mesh = prefixes(["10.7.0.0/16", "fd07::/48"]);
-    let mut inventory = Inventory { subnets, mesh, ..Inventory::default() };
+    let mut inventory = Inventory {
+        subnets,
+        mesh,
+        ..Inventory::default()
+    };
     for (number, line) in (1u8..).zip(lines) {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let (name, host) =
-            words[0].split_once('@').map_or((words[0], None), |(name, host)| (name, Some(host)));
-        let node =
-            host.map_or(NodeId([number; 32]), |host| inventory.machines[inventory.find(host).unwrap()].node);
+        let (name, host) = words[0]
+            .split_once('@')
+            .map_or((words[0], None), |(name, host)| (name, Some(host)));
+        let node = host.map_or(NodeId([number; 32]), |host| {
+            inventory.machines[inventory.find(host).unwrap()].node
+        });
         let guest = host.map(|_| name.parse().unwrap());
         for (name, port) in words.iter().filter_map(|word| word.split_once('=')) {
             let traffic = Traffic::new(6, port.parse().unwrap());
@@ -58,13 +64,19 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
 
 /// A document that denies everything except these sources and destinations. Rule N starts in line 3 × N + 2.
 pub(crate) fn deny_except(rules: &[(&str, &str)]) -> String {
-    let rules: String =
-        rules.iter().map(|(from, to)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n")).collect();
+    let rules: String = rules
+        .iter()
+        .map(|(from, to)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n"))
+        .collect();
     format!("default = \"deny\"\n{rules}")
 }
 
 pub(crate) fn compile(text: &str, inventory: &Inventory) -> Table {
-    Table::compile(Arc::new(Document::parse(text).unwrap()), inventory.clone(), &[])
+    Table::compile(
+        Arc::new(Document::parse(text).unwrap()),
+        inventory.clone(),
+        &[],
+    )
 }
 
 fn can(table: &Table, from: &str, to: &str, ports: &str) -> Explanation {

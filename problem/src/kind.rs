@@ -2,7 +2,9 @@
 
 use serde::Serialize;
 
-use crate::{CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic};
+use crate::{
+    CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic,
+};
 
 /// A condition that the owner of a machine should know about. It lasts until its cause ends.
 ///
@@ -20,7 +22,10 @@ pub enum Problem {
     ReportedAsRevoked { machines: Vec<String> },
     /// These machines consider our credentials outdated. `ahead_s` is how far their clock is ahead,
     /// if it differs.
-    CredentialsRejected { machines: Vec<String>, ahead_s: Option<i64> },
+    CredentialsRejected {
+        machines: Vec<String>,
+        ahead_s: Option<i64>,
+    },
     /// Our credentials expire soon for these machines, which run an older version.
     CredentialsExpireSoon { left_s: u64, machines: Vec<String> },
     /// Another machine runs with the keys of this one.
@@ -59,7 +64,11 @@ pub enum Problem {
     ClocksDiffer { machines: Vec<String>, ahead_s: i64 },
     /// These machines have no protocol revision in common with this one. Each range has its lowest
     /// and its highest.
-    NoCommonRevision { machines: Vec<String>, theirs: [u16; 2], ours: [u16; 2] },
+    NoCommonRevision {
+        machines: Vec<String>,
+        theirs: [u16; 2],
+        ours: [u16; 2],
+    },
 
     // Connections.
     /// No peer answers.
@@ -71,9 +80,18 @@ pub enum Problem {
     /// A member that has joined with a link has a `stream.url`.
     StreamUrlNeedsInvite,
     /// The port for `stream.url` cannot be opened.
-    StreamPortUnavailable { url: String, port: u16, reason: String },
+    StreamPortUnavailable {
+        url: String,
+        port: u16,
+        reason: String,
+    },
     /// A web server has the port of `stream.url`.
-    StreamPortInUse { url: String, path: String, port: u16, free_port: u16 },
+    StreamPortInUse {
+        url: String,
+        path: String,
+        port: u16,
+        free_port: u16,
+    },
     /// An interface in `shaping.combine` does not exist.
     UplinkMissing { interface: String },
 
@@ -107,19 +125,33 @@ pub enum Problem {
     /// Rules call a machine by its former name.
     PolicyUsesFormerName { former: String, current: String },
     /// A Rego document has failed for these machines, so it allows them nothing.
-    RegoFailed { document: String, from: String, to: String, reason: String },
+    RegoFailed {
+        document: String,
+        from: String,
+        to: String,
+        reason: String,
+    },
 
     // Routes and exits.
     /// The chosen exit is unavailable, so internet traffic is blocked.
     ExitUnavailable { exit: String, cause: ExitAbsence },
     /// An exit cannot forward one address family.
-    ExitCannotForward { exit: String, is_ipv6: bool, cause: ForwardingObstacle, is_chosen: bool },
+    ExitCannotForward {
+        exit: String,
+        is_ipv6: bool,
+        cause: ForwardingObstacle,
+        is_chosen: bool,
+    },
     /// The file with the chosen exit is damaged, so the kill switch is closed.
     ExitChoiceLost,
     /// This machine is an exit, but has no route to the internet.
     ExitWithoutRoute,
     /// The router of a subnet cannot forward to it.
-    RouterCannotForward { router: String, prefix: String, cause: ForwardingObstacle },
+    RouterCannotForward {
+        router: String,
+        prefix: String,
+        cause: ForwardingObstacle,
+    },
     /// This machine advertises a subnet as `prefix`, but has no route to it.
     RouterWithoutRoute { subnet: String, prefix: String },
     /// A route without masquerading cannot work in userspace.
@@ -131,7 +163,12 @@ pub enum Problem {
     /// A subnet around this machine is routed through the mesh, and no router answers.
     LocalSubnetUnreachable { prefix: String, accept: Vec<String> },
     /// This machine uses a part of the network's range otherwise.
-    RangeInOtherUse { range: String, part: String, is_blocked: bool, accept: Vec<String> },
+    RangeInOtherUse {
+        range: String,
+        part: String,
+        is_blocked: bool,
+        accept: Vec<String>,
+    },
     /// The network's range overlaps with a local network.
     RangeOverlapsLocalNetwork { range: String, local: String },
 
@@ -143,23 +180,45 @@ pub enum Problem {
     /// A service in the configuration was refused.
     ServiceNotPublished { service: String, reason: String },
     /// The proxy of a service cannot listen.
-    ServiceNotProxied { service: String, target: String, reason: String },
+    ServiceNotProxied {
+        service: String,
+        target: String,
+        reason: String,
+    },
     /// A service fails its health check.
-    ServiceUnhealthy { service: String, version: Option<String>, server: String, reason: String },
+    ServiceUnhealthy {
+        service: String,
+        version: Option<String>,
+        server: String,
+        reason: String,
+    },
     /// The machines cannot store all published services.
     RegistryFull,
     /// A name has never had a certificate.
-    CertificateMissing { name: String, cause: CertificateError },
+    CertificateMissing {
+        name: String,
+        cause: CertificateError,
+    },
     /// The certificate of a name has expired, or this machine's clock is wrong.
-    CertificateInvalid { name: String, cause: CertificateError },
+    CertificateInvalid {
+        name: String,
+        cause: CertificateError,
+    },
     /// The certificate of a name is not being renewed.
-    CertificateExpiresSoon { name: String, days: u32, cause: CertificateError },
+    CertificateExpiresSoon {
+        name: String,
+        days: u32,
+        cause: CertificateError,
+    },
     /// This admin's intermediate certificate ends within a year.
     IntermediateExpiresSoon { days: u32 },
     /// The DNS server could not start.
     DnsServerFailed { reason: String },
     /// The DNS server cannot listen at one of its addresses.
-    DnsCannotListen { address: String, cause: ListenObstacle },
+    DnsCannotListen {
+        address: String,
+        cause: ListenObstacle,
+    },
     /// The DNS server does not listen on port 53, so the machine's resolver cannot use it.
     DnsNotOnPort53,
     /// The machine's resolver cannot be changed.
@@ -183,7 +242,11 @@ pub enum Problem {
     /// nftables is missing, or rejects all rules.
     NftablesFailed { reason: String },
     /// nftables rejects the rules of one feature.
-    NftablesRejectsRule { loss: Loss, modules: String, reason: String },
+    NftablesRejectsRule {
+        loss: Loss,
+        modules: String,
+        reason: String,
+    },
     /// A setting of the kernel cannot be changed.
     KernelSettingRefused { loss: Loss, reason: String },
     /// The interface did not get its new addresses.

@@ -53,7 +53,9 @@ impl Problem {
         let json = self.to_json();
         let fields = json["fields"].as_object().into_iter().flatten();
         let present = fields.filter(|(_, value)| !value.is_null());
-        present.map(|(name, value)| (name.clone(), text(value))).collect()
+        present
+            .map(|(name, value)| (name.clone(), text(value)))
+            .collect()
     }
 
     fn to_json(&self) -> Value {
@@ -62,13 +64,17 @@ impl Problem {
 }
 
 fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// The summary, and then the remedy.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Description { summary, remedy, .. } = self.describe();
+        let Description {
+            summary, remedy, ..
+        } = self.describe();
         match remedy {
             Some(remedy) => write!(f, "{summary} {remedy}"),
             None => f.write_str(&summary),
@@ -84,11 +90,20 @@ mod tests {
 
     #[test]
     fn a_problem_has_a_code_and_its_fields_as_texts() {
-        let problem = Problem::CredentialsRejected { machines: vec!["a".into(), "b".into()], ahead_s: None };
+        let problem = Problem::CredentialsRejected {
+            machines: vec!["a".into(), "b".into()],
+            ahead_s: None,
+        };
         assert_eq!(problem.code(), "credentials-rejected");
-        assert_eq!(problem.fields(), [("machines".to_owned(), r#"["a","b"]"#.to_owned())].into());
+        assert_eq!(
+            problem.fields(),
+            [("machines".to_owned(), r#"["a","b"]"#.to_owned())].into()
+        );
 
-        let problem = Problem::ExitUnavailable { exit: "e".into(), cause: ExitAbsence::NotOffered };
+        let problem = Problem::ExitUnavailable {
+            exit: "e".into(),
+            cause: ExitAbsence::NotOffered,
+        };
         assert_eq!(problem.fields()["cause"], "not-offered");
 
         assert_eq!(Problem::Ipv6Off.code(), "ipv6-off");
@@ -97,9 +112,15 @@ mod tests {
 
     #[test]
     fn a_long_list_of_machines_is_shortened_only_in_the_words() {
-        let problem =
-            Problem::ReportedAsRevoked { machines: ["a", "b", "c", "d", "e"].map(String::from).into() };
-        assert!(problem.to_string().starts_with("a, b, c and 2 more say that"), "{problem}");
+        let problem = Problem::ReportedAsRevoked {
+            machines: ["a", "b", "c", "d", "e"].map(String::from).into(),
+        };
+        assert!(
+            problem
+                .to_string()
+                .starts_with("a, b, c and 2 more say that"),
+            "{problem}"
+        );
         assert_eq!(problem.fields()["machines"], r#"["a","b","c","d","e"]"#);
     }
 }

@@ -3,8 +3,8 @@
 use wire::rough_time;
 
 use crate::{
-    CertificateError, Description, ExitAbsence, ForwardingObstacle, ListenObstacle, Loss, Problem, Severity,
-    Traffic,
+    CertificateError, Description, ExitAbsence, ForwardingObstacle, ListenObstacle, Loss, Problem,
+    Severity, Traffic,
 };
 
 /// Most names that one sentence lists.
@@ -20,7 +20,10 @@ const FIND_PORT: &str = cfg_select! {
 impl Problem {
     /// Describes the problem to a user of the command line on this system.
     #[must_use]
-    #[expect(clippy::too_many_lines, reason = "a table with one row for each problem")]
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table with one row for each problem"
+    )]
     pub fn describe(&self) -> Description {
         match self {
             // Membership.
@@ -34,7 +37,9 @@ impl Problem {
                 error(format!("{machines} {says} that this machine was revoked."))
                     .remedy("Ask an admin, or rejoin with `hopmesh leave` and a new invite.")
             }
-            Self::CredentialsRejected { machines, ahead_s } => credentials_rejected(machines, *ahead_s),
+            Self::CredentialsRejected { machines, ahead_s } => {
+                credentials_rejected(machines, *ahead_s)
+            }
             Self::CredentialsExpireSoon { left_s, machines } => {
                 let left = rough_time(*left_s);
                 let machines = listed(machines);
@@ -98,9 +103,9 @@ impl Problem {
                  machines refuse it.",
             )
             .remedy("Start an admin's machine, which replaces them."),
-            Self::RenewalRefused { reason } => {
-                error(format!("An admin refuses to renew this membership: {reason}."))
-            }
+            Self::RenewalRefused { reason } => error(format!(
+                "An admin refuses to renew this membership: {reason}."
+            )),
             Self::RenewalInvalid => error("An admin has sent a lease that is not valid now.")
                 .remedy("Check the clocks of both machines."),
             Self::RenewalUnanswered => warning(
@@ -117,19 +122,27 @@ impl Problem {
             // Clocks and versions.
             Self::ClockBeforeCredentials { early_s } => {
                 let early = rough_time(*early_s);
-                warning(format!("This machine's clock is {early} before the date of its own credentials."))
-                    .remedy("Set it with `timedatectl set-ntp true` or `date --set`.")
+                warning(format!(
+                    "This machine's clock is {early} before the date of its own credentials."
+                ))
+                .remedy("Set it with `timedatectl set-ntp true` or `date --set`.")
             }
             Self::ClocksDiffer { machines, ahead_s } => {
                 let machines = listed(machines);
                 let apart = apart(*ahead_s);
-                warning(format!("The clock of {machines} was {apart} this machine's at the last handshake."))
-                    .remedy(
-                        "Set the clock that is wrong. Until then, invites and links may expire at the \
+                warning(format!(
+                    "The clock of {machines} was {apart} this machine's at the last handshake."
+                ))
+                .remedy(
+                    "Set the clock that is wrong. Until then, invites and links may expire at the \
                  wrong time.",
-                    )
+                )
             }
-            Self::NoCommonRevision { machines, theirs, ours } => no_common_revision(machines, *theirs, *ours),
+            Self::NoCommonRevision {
+                machines,
+                theirs,
+                ours,
+            } => no_common_revision(machines, *theirs, *ours),
 
             // Connections.
             Self::NoPeerAnswers => error("No peer answers.").remedy(
@@ -147,11 +160,16 @@ impl Problem {
                  joined without an invite.",
             )
             .remedy("Set it on an invited member instead."),
-            Self::StreamPortUnavailable { url, port, reason } => {
-                warning(format!("Cannot accept streams for {url} on TCP port {port}: {reason}."))
-                    .remedy("Set `stream.listen` to another port, and forward the URL to it.")
-            }
-            Self::StreamPortInUse { url, path, port, free_port } => warning(format!(
+            Self::StreamPortUnavailable { url, port, reason } => warning(format!(
+                "Cannot accept streams for {url} on TCP port {port}: {reason}."
+            ))
+            .remedy("Set `stream.listen` to another port, and forward the URL to it."),
+            Self::StreamPortInUse {
+                url,
+                path,
+                port,
+                free_port,
+            } => warning(format!(
                 "Cannot accept streams for {url} on TCP port {port}, because another program \
                  uses it."
             ))
@@ -162,16 +180,20 @@ impl Problem {
                  proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; \
                  proxy_set_header X-Forwarded-For $remote_addr; }}`."
             )),
-            Self::UplinkMissing { interface } => {
-                warning(format!("The interface {interface} is missing, so it is not combined."))
-                    .remedy("Connect it, or correct `shaping.combine`.")
-            }
+            Self::UplinkMissing { interface } => warning(format!(
+                "The interface {interface} is missing, so it is not combined."
+            ))
+            .remedy("Connect it, or correct `shaping.combine`."),
 
             // Findings of netcheck.
             Self::UdpAndTcpBlocked => error("Neither UDP nor TCP reaches another node.")
                 .remedy("Check this machine's network connection."),
             Self::UdpBlocked { uses_tcp } => {
-                let effect = if *uses_tcp { ", so traffic uses TCP, which is slower" } else { "" };
+                let effect = if *uses_tcp {
+                    ", so traffic uses TCP, which is slower"
+                } else {
+                    ""
+                };
                 warning(format!("This network blocks UDP{effect}.")).remedy("Allow outgoing UDP.")
             }
             Self::NoAddress => error("This machine has no address at which others can reach it.")
@@ -216,16 +238,21 @@ impl Problem {
                 warning("A revoked admin's last changes to the access policy were dropped.")
                     .remedy("Check `hopmesh policy show`.")
             }
-            Self::ExpectationFails { failure } => {
-                warning(format!("An expectation of the access policy fails: {failure}."))
-                    .remedy("Correct the tags, or run `hopmesh policy edit`.")
-            }
+            Self::ExpectationFails { failure } => warning(format!(
+                "An expectation of the access policy fails: {failure}."
+            ))
+            .remedy("Correct the tags, or run `hopmesh policy edit`."),
             Self::PolicyUsesFormerName { former, current } => warning(format!(
                 "{former} is now called {current}, and rules with the old name will stop \
                  matching."
             ))
             .remedy("Run `hopmesh policy edit`."),
-            Self::RegoFailed { document, from, to, reason } => {
+            Self::RegoFailed {
+                document,
+                from,
+                to,
+                reason,
+            } => {
                 let effect = if from == to {
                     format!("grants nothing to {from}")
                 } else {
@@ -246,9 +273,12 @@ impl Problem {
                  use none`.",
                 )
             }
-            Self::ExitCannotForward { exit, is_ipv6, cause, is_chosen } => {
-                exit_cannot_forward(exit, *is_ipv6, *cause, *is_chosen)
-            }
+            Self::ExitCannotForward {
+                exit,
+                is_ipv6,
+                cause,
+                is_chosen,
+            } => exit_cannot_forward(exit, *is_ipv6, *cause, *is_chosen),
             Self::ExitChoiceLost => error(
                 "The kill switch blocks all traffic outside the mesh, because exit.state is \
                  damaged or cannot be read.",
@@ -258,19 +288,27 @@ impl Problem {
                 error("This machine is an exit, but has no IPv4 route to the internet.")
                     .remedy("Connect it, or run `hopmesh exit withdraw`.")
             }
-            Self::RouterCannotForward { router, prefix, cause } => {
+            Self::RouterCannotForward {
+                router,
+                prefix,
+                cause,
+            } => {
                 let cause = forwarding_obstacle(*cause);
-                error(format!("The router {router} cannot forward packets to {prefix}, because {cause}."))
-                    .remedy(format!("`hopmesh status` on {router} shows the solution."))
+                error(format!(
+                    "The router {router} cannot forward packets to {prefix}, because {cause}."
+                ))
+                .remedy(format!("`hopmesh status` on {router} shows the solution."))
             }
-            Self::RouterWithoutRoute { subnet, prefix } => {
-                error(format!("This machine is a router for {subnet}, but has no route to it."))
-                    .remedy(format!("Connect it to that subnet, or run `hopmesh route withdraw {prefix}`."))
-            }
-            Self::RouteNeedsTun { prefix } => {
-                error(format!("The route to {prefix} does not work with --userspace."))
-                    .remedy("Advertise it again without --no-snat.")
-            }
+            Self::RouterWithoutRoute { subnet, prefix } => error(format!(
+                "This machine is a router for {subnet}, but has no route to it."
+            ))
+            .remedy(format!(
+                "Connect it to that subnet, or run `hopmesh route withdraw {prefix}`."
+            )),
+            Self::RouteNeedsTun { prefix } => error(format!(
+                "The route to {prefix} does not work with --userspace."
+            ))
+            .remedy("Advertise it again without --no-snat."),
             Self::RouteRejected { prefix, reason } => {
                 warning(format!("The route to {prefix} is rejected: {reason}."))
             }
@@ -280,7 +318,9 @@ impl Problem {
                     "The route to {prefix} is rejected, because it contains public addresses. \
                  Packets to it do not use the mesh."
                 ))
-                .remedy(format!("To accept it, set {setting} and run `hopmesh reload`."))
+                .remedy(format!(
+                    "To accept it, set {setting} and run `hopmesh reload`."
+                ))
             }
             Self::LocalSubnetUnreachable { prefix, accept } => {
                 let setting = accept_setting(accept);
@@ -293,7 +333,12 @@ impl Problem {
                  {setting} and run `hopmesh reload`."
                 ))
             }
-            Self::RangeInOtherUse { range, part, is_blocked, accept } => {
+            Self::RangeInOtherUse {
+                range,
+                part,
+                is_blocked,
+                accept,
+            } => {
                 let effect = if *is_blocked {
                     "those that members have are blocked"
                 } else {
@@ -304,7 +349,9 @@ impl Problem {
                     "The network's range {range} overlaps with addresses that this machine uses \
                  otherwise, in {part}, so {effect}."
                 ))
-                .remedy(format!("To give them to the members, set {setting} and run `hopmesh reload`."))
+                .remedy(format!(
+                    "To give them to the members, set {setting} and run `hopmesh reload`."
+                ))
             }
             Self::RangeOverlapsLocalNetwork { range, local } => warning(format!(
                 "The network's range {range} overlaps with {local}, to which this machine is \
@@ -326,15 +373,26 @@ impl Problem {
                 ))
                 .remedy("Choose other names.")
             }
-            Self::ServiceNotPublished { service, reason } => {
-                error(format!("Service {service} from the configuration is not published: {reason}."))
-            }
-            Self::ServiceNotProxied { service, target, reason } => {
-                error(format!("Service {service} cannot be proxied to {target}: {reason}."))
-            }
-            Self::ServiceUnhealthy { service, version, server, reason } => {
-                let option =
-                    version.as_ref().map(|version| format!(" --version {version}")).unwrap_or_default();
+            Self::ServiceNotPublished { service, reason } => error(format!(
+                "Service {service} from the configuration is not published: {reason}."
+            )),
+            Self::ServiceNotProxied {
+                service,
+                target,
+                reason,
+            } => error(format!(
+                "Service {service} cannot be proxied to {target}: {reason}."
+            )),
+            Self::ServiceUnhealthy {
+                service,
+                version,
+                server,
+                reason,
+            } => {
+                let option = version
+                    .as_ref()
+                    .map(|version| format!(" --version {version}"))
+                    .unwrap_or_default();
                 warning(format!("Service {service} is unhealthy ({reason}).")).remedy(format!(
                     "Start or repair its server at {server}, or run `hopmesh unpublish \
                  {service}{option}`."
@@ -345,33 +403,48 @@ impl Problem {
                  some cannot be found.",
             )
             .remedy("Increase `registry.full_replication_max` on all machines."),
-            Self::CertificateMissing { name, cause } => {
-                certificate(Severity::Error, &format!("{name} has no certificate yet"), cause)
-            }
-            Self::CertificateInvalid { name, cause } => {
-                certificate(Severity::Error, &format!("{name} has no valid certificate"), cause)
-            }
-            Self::CertificateExpiresSoon { name, days, cause } => {
-                certificate(Severity::Warning, &format!("{name} loses its certificate in {days} days"), cause)
-            }
+            Self::CertificateMissing { name, cause } => certificate(
+                Severity::Error,
+                &format!("{name} has no certificate yet"),
+                cause,
+            ),
+            Self::CertificateInvalid { name, cause } => certificate(
+                Severity::Error,
+                &format!("{name} has no valid certificate"),
+                cause,
+            ),
+            Self::CertificateExpiresSoon { name, days, cause } => certificate(
+                Severity::Warning,
+                &format!("{name} loses its certificate in {days} days"),
+                cause,
+            ),
             Self::IntermediateExpiresSoon { days } => warning(format!(
                 "The HTTPS certificates that this admin issues end in {days} days, with its \
                  intermediate."
             ))
             .remedy("Start the machine with the root key, or run `hopmesh recovery use`."),
-            Self::DnsServerFailed { reason } => error(format!("The DNS server is not running: {reason}.")),
+            Self::DnsServerFailed { reason } => {
+                error(format!("The DNS server is not running: {reason}."))
+            }
             Self::DnsCannotListen { address, cause } => dns_cannot_listen(address, cause),
             Self::DnsNotOnPort53 => error(
                 "This machine cannot resolve names of the mesh, because our DNS server does \
                  not listen on port 53.",
             )
             .remedy("Solve its problems, or add an address with port 53 to `dns.listen`."),
-            Self::ResolverNotConfigured { reason } => {
-                error(format!("This machine does not resolve names of the mesh: {reason}."))
-            }
+            Self::ResolverNotConfigured { reason } => error(format!(
+                "This machine does not resolve names of the mesh: {reason}."
+            )),
 
             // This machine.
-            Self::FirewallDrops { traffic, target, culprit, commands, is_permanent, is_optional } => {
+            Self::FirewallDrops {
+                traffic,
+                target,
+                culprit,
+                commands,
+                is_permanent,
+                is_optional,
+            } => {
                 let reason = firewall_reason(*traffic, target, culprit);
                 let to_do = firewall_remedy(commands, *is_permanent, *is_optional);
                 error(format!("The firewall {reason}.")).remedy(format!("To allow them, {to_do}."))
@@ -388,20 +461,28 @@ impl Problem {
                 ))
                 .remedy("Find that program, and stop it from making these changes.")
             }
-            Self::NftablesFailed { reason } => error(format!("Cannot configure the firewall: {reason}.")),
-            Self::NftablesRejectsRule { loss, modules, reason } => {
+            Self::NftablesFailed { reason } => {
+                error(format!("Cannot configure the firewall: {reason}."))
+            }
+            Self::NftablesRejectsRule {
+                loss,
+                modules,
+                reason,
+            } => {
                 let loss = lost(loss);
-                warning(format!("{loss}, because nftables rejects a rule ({reason})."))
-                    .remedy(format!("Use a current kernel with {modules}."))
+                warning(format!(
+                    "{loss}, because nftables rejects a rule ({reason})."
+                ))
+                .remedy(format!("Use a current kernel with {modules}."))
             }
             Self::KernelSettingRefused { loss, reason } => {
                 let loss = lost(loss);
                 error(format!("{loss}: {reason}."))
             }
-            Self::AddressesNotAssigned { reason } => {
-                error(format!("Cannot assign the new addresses to the interface: {reason}."))
-                    .remedy("Restart the node to try again.")
-            }
+            Self::AddressesNotAssigned { reason } => error(format!(
+                "Cannot assign the new addresses to the interface: {reason}."
+            ))
+            .remedy("Restart the node to try again."),
             Self::Ipv6Off => {
                 let how = if cfg!(target_os = "linux") {
                     "run `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without `ipv6.disable=1`"
@@ -417,7 +498,11 @@ impl Problem {
             )
             .remedy("Run the node in a sandbox that permits it."),
             Self::RouteBypassesMesh { prefix, others } => {
-                let more = if *others > 0 { format!(" (and {others} more)") } else { String::new() };
+                let more = if *others > 0 {
+                    format!(" (and {others} more)")
+                } else {
+                    String::new()
+                };
                 error(format!(
                     "Another interface has a route to {prefix}{more}, so packets for these \
                  addresses can leave unencrypted instead of through the mesh."
@@ -429,13 +514,13 @@ impl Problem {
                  cannot replace."
             ))
             .remedy("Switch that off, and select the mesh interface in the programs."),
-            Self::KillSwitchUnsupported => {
-                error("Hopmesh has no kill switch for this system, so the machine cannot use an exit.")
-                    .remedy(
-                        "Run the node with --userspace, whose proxy can use one. Otherwise, run \
+            Self::KillSwitchUnsupported => error(
+                "Hopmesh has no kill switch for this system, so the machine cannot use an exit.",
+            )
+            .remedy(
+                "Run the node with --userspace, whose proxy can use one. Otherwise, run \
                  `hopmesh exit use none`.",
-                    )
-            }
+            ),
             Self::ForwardingUnsupported => error(
                 "Hopmesh cannot make this system forward packets, as a subnet router or an \
                  exit must.",
@@ -446,7 +531,10 @@ impl Problem {
             ),
             Self::StateNotSaved { files, reason } => {
                 let files = files.join(", ");
-                error(format!("Cannot save a state file: {reason}. Not saved: {files}.")).remedy(
+                error(format!(
+                    "Cannot save a state file: {reason}. Not saved: {files}."
+                ))
+                .remedy(
                     "The node retries every few seconds; until then, it enrols no machines, and a \
                  reboot may lose new changes.",
                 )
@@ -456,30 +544,43 @@ impl Problem {
                 warning(format!("The configuration of {keys} has changed."))
                     .remedy("Restart the node to apply it.")
             }
-            Self::ProxyCannotListen { reason } => error(format!("The proxy cannot listen ({reason})."))
-                .remedy("Change `proxy.listen`, and run `hopmesh reload`."),
+            Self::ProxyCannotListen { reason } => {
+                error(format!("The proxy cannot listen ({reason})."))
+                    .remedy("Change `proxy.listen`, and run `hopmesh reload`.")
+            }
             Self::MetricsCannotListen { address, reason } => {
                 warning(format!("Cannot serve metrics at {address}: {reason}."))
                     .remedy("Set `listen` in [metrics] to another loopback port.")
             }
-            Self::CallerFileInvalid { path, reason } => {
-                warning(format!("{path} permits nothing until it is corrected: {reason}."))
-            }
+            Self::CallerFileInvalid { path, reason } => warning(format!(
+                "{path} permits nothing until it is corrected: {reason}."
+            )),
         }
     }
 }
 
 fn error(summary: impl Into<String>) -> Description {
-    Description { severity: Severity::Error, summary: summary.into(), remedy: None }
+    Description {
+        severity: Severity::Error,
+        summary: summary.into(),
+        remedy: None,
+    }
 }
 
 fn warning(summary: impl Into<String>) -> Description {
-    Description { severity: Severity::Warning, summary: summary.into(), remedy: None }
+    Description {
+        severity: Severity::Warning,
+        summary: summary.into(),
+        remedy: None,
+    }
 }
 
 impl Description {
     fn remedy(self, remedy: impl Into<String>) -> Self {
-        Self { remedy: Some(remedy.into()), ..self }
+        Self {
+            remedy: Some(remedy.into()),
+            ..self
+        }
     }
 }
 
@@ -489,18 +590,32 @@ fn credentials_rejected(machines: &[String], ahead_s: Option<i64>) -> Descriptio
     let machines = listed(machines);
 
     let remedy = match ahead_s.map(apart) {
-        Some(apart) => format!("The clock there is {apart} this machine's: set the clock that is wrong."),
-        None => "The clocks agree: start an admin's machine, which renews the credentials.".to_owned(),
+        Some(apart) => {
+            format!("The clock there is {apart} this machine's: set the clock that is wrong.")
+        }
+        None => {
+            "The clocks agree: start an admin's machine, which renews the credentials.".to_owned()
+        }
     };
-    error(format!("{machines} {considers} this machine's credentials outdated, and {rejects} its sessions."))
-        .remedy(remedy)
+    error(format!(
+        "{machines} {considers} this machine's credentials outdated, and {rejects} its sessions."
+    ))
+    .remedy(remedy)
 }
 
 fn no_common_revision(machines: &[String], theirs: [u16; 2], ours: [u16; 2]) -> Description {
     let supports = agree(machines, "supports", "support");
     let machines = listed(machines);
-    let noun = if theirs[0] == theirs[1] { "revision" } else { "revisions" };
-    let outdated = if ours[1] < theirs[0] { "this machine" } else { &machines };
+    let noun = if theirs[0] == theirs[1] {
+        "revision"
+    } else {
+        "revisions"
+    };
+    let outdated = if ours[1] < theirs[0] {
+        "this machine"
+    } else {
+        &machines
+    };
 
     let [theirs, ours] = [theirs, ours].map(range);
     error(format!(
@@ -510,7 +625,11 @@ fn no_common_revision(machines: &[String], theirs: [u16; 2], ours: [u16; 2]) -> 
 }
 
 fn range([lowest, highest]: [u16; 2]) -> String {
-    if lowest == highest { lowest.to_string() } else { format!("{lowest} to {highest}") }
+    if lowest == highest {
+        lowest.to_string()
+    } else {
+        format!("{lowest} to {highest}")
+    }
 }
 
 fn exit_absence(absence: ExitAbsence) -> &'static str {
@@ -521,7 +640,12 @@ fn exit_absence(absence: ExitAbsence) -> &'static str {
     }
 }
 
-fn exit_cannot_forward(exit: &str, is_ipv6: bool, cause: ForwardingObstacle, is_chosen: bool) -> Description {
+fn exit_cannot_forward(
+    exit: &str,
+    is_ipv6: bool,
+    cause: ForwardingObstacle,
+    is_chosen: bool,
+) -> Description {
     let traffic = if is_ipv6 { "IPv6 traffic" } else { "traffic" };
     let cause = forwarding_obstacle(cause);
 
@@ -530,8 +654,10 @@ fn exit_cannot_forward(exit: &str, is_ipv6: bool, cause: ForwardingObstacle, is_
         remedy += " Until then, choose another exit with `hopmesh exit use NODE`, or none with \
                    `hopmesh exit use none`.";
     }
-    error(format!("The exit {exit} cannot forward {traffic} to the internet, because {cause}."))
-        .remedy(remedy)
+    error(format!(
+        "The exit {exit} cannot forward {traffic} to the internet, because {cause}."
+    ))
+    .remedy(remedy)
 }
 
 fn forwarding_obstacle(obstacle: ForwardingObstacle) -> &'static str {
@@ -567,28 +693,38 @@ fn service_name_taken(names: &[String], holder: &str) -> Description {
 fn certificate(severity: Severity, state: &str, cause: &CertificateError) -> Description {
     let (fact, advice) = cause.words();
     let remedy = format!("{}{}.", advice[..1].to_uppercase(), &advice[1..]);
-    Description { severity, summary: format!("{state}, because {fact}."), remedy: Some(remedy) }
+    Description {
+        severity,
+        summary: format!("{state}, because {fact}."),
+        remedy: Some(remedy),
+    }
 }
 
 impl CertificateError {
     /// The fact and the advice, each as a clause.
     pub(crate) fn words(&self) -> (String, &'static str) {
         let (fact, advice) = match self {
-            Self::Revoked => {
-                ("this machine was revoked", "run `hopmesh leave`, then join again with a new invite")
-            }
-            Self::NotAdmitted => {
-                ("only machines that an admin has admitted get certificates", "ask an admin for an invite")
-            }
+            Self::Revoked => (
+                "this machine was revoked",
+                "run `hopmesh leave`, then join again with a new invite",
+            ),
+            Self::NotAdmitted => (
+                "only machines that an admin has admitted get certificates",
+                "ask an admin for an invite",
+            ),
             Self::NotOwn(name) => (
                 &*format!("{name} is neither this machine's name nor one of its services"),
                 "publish it first with `hopmesh publish`",
             ),
             Self::NoAdmin => ("no admin is online", "start an admin's machine"),
-            Self::OldAdmins => ("the admins that are online are too old for HTTPS", "upgrade Hopmesh there"),
-            Self::OtherZone => {
-                ("the admins use another `dns.suffix` than this machine", "set the same one on all machines")
-            }
+            Self::OldAdmins => (
+                "the admins that are online are too old for HTTPS",
+                "upgrade Hopmesh there",
+            ),
+            Self::OtherZone => (
+                "the admins use another `dns.suffix` than this machine",
+                "set the same one on all machines",
+            ),
             Self::NoIntermediate => (
                 "the admins that are online need a new intermediate certificate",
                 "start the machine with the root key, or run `hopmesh recovery use`",
@@ -597,19 +733,25 @@ impl CertificateError {
                 "no admin has confirmed yet that the name belongs to this machine",
                 "check `hopmesh services`",
             ),
-            Self::Unanswered => {
-                ("no admin has sent a valid certificate yet", "if this lasts, compare the machines' clocks")
-            }
+            Self::Unanswered => (
+                "no admin has sent a valid certificate yet",
+                "if this lasts, compare the machines' clocks",
+            ),
         };
         (fact.to_owned(), advice)
     }
 }
 
 fn dns_cannot_listen(address: &str, cause: &ListenObstacle) -> Description {
-    let failure = |reason: &str| error(format!("The DNS server cannot listen at {address}: {reason}."));
+    let failure = |reason: &str| {
+        error(format!(
+            "The DNS server cannot listen at {address}: {reason}."
+        ))
+    };
     match cause {
-        ListenObstacle::InUse { port } => failure("another program uses the port")
-            .remedy(format!("Find it with `{FIND_PORT}{port}`, and keep it off this address.")),
+        ListenObstacle::InUse { port } => failure("another program uses the port").remedy(format!(
+            "Find it with `{FIND_PORT}{port}`, and keep it off this address."
+        )),
         ListenObstacle::NotPermitted => failure("the port needs CAP_NET_BIND_SERVICE")
             .remedy("Run hopmesh as the service that `hopmesh install` creates, or as root."),
         ListenObstacle::NoIpv6 => {
@@ -623,15 +765,23 @@ fn dns_cannot_listen(address: &str, cause: &ListenObstacle) -> Description {
 #[must_use]
 pub fn firewall_reason(traffic: Traffic, target: &str, culprit: &str) -> String {
     let effect = match traffic {
-        Traffic::Incoming => format!("packets to {target}, so other machines cannot connect to this one"),
-        Traffic::Outgoing => format!("packets from {target}, so this machine cannot connect to others"),
+        Traffic::Incoming => {
+            format!("packets to {target}, so other machines cannot connect to this one")
+        }
+        Traffic::Outgoing => {
+            format!("packets from {target}, so this machine cannot connect to others")
+        }
         Traffic::Forwarded => format!(
             "packets forwarded for {target}, so members cannot reach anything behind this \
              machine"
         ),
-        Traffic::FromSubnet => format!("connections from a subnet to members, which leave through {target}"),
+        Traffic::FromSubnet => {
+            format!("connections from a subnet to members, which leave through {target}")
+        }
         Traffic::FromMembers => format!("connections from members, which arrive on {target}"),
-        Traffic::Queries => format!("DNS queries on {target}, so users of this exit cannot resolve names"),
+        Traffic::Queries => {
+            format!("DNS queries on {target}, so users of this exit cannot resolve names")
+        }
         Traffic::ToMembers => format!("connections to members, which leave through {target}"),
     };
     format!("({culprit}) drops {effect}")

@@ -1,6 +1,9 @@
 //! Tests the command `hopmeshd dht-node`.
 
-#![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "in a test, a panic that names the line is what is wanted"
+)]
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::{SocketAddr, UdpSocket};
@@ -24,13 +27,23 @@ struct DhtNode {
 impl DhtNode {
     fn start(arguments: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_hopmeshd"));
-        command.args(["dht-node", "--listen", "127.0.0.1:0"]).args(arguments).stdout(Stdio::piped());
+        command
+            .args(["dht-node", "--listen", "127.0.0.1:0"])
+            .args(arguments)
+            .stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let mut line = String::new();
-        BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let address =
-            line.trim_end().strip_prefix("DHT node listens on ").unwrap_or_else(|| panic!("{line:?}"));
-        Self { address: address.to_owned(), process }
+        BufReader::new(process.stdout.as_mut().unwrap())
+            .read_line(&mut line)
+            .unwrap();
+        let address = line
+            .trim_end()
+            .strip_prefix("DHT node listens on ")
+            .unwrap_or_else(|| panic!("{line:?}"));
+        Self {
+            address: address.to_owned(),
+            process,
+        }
     }
 
     /// Ends the process with a signal and returns its exit code.
@@ -67,12 +80,14 @@ impl Member {
 
     /// Stores a value and returns the number of nodes that accepted it.
     fn put(&mut self, value: &[u8], sequence: i64) -> usize {
-        self.client.put(Item::sign(&self.key, b"", sequence, value.to_vec()));
+        self.client
+            .put(Item::sign(&self.key, b"", sequence, value.to_vec()));
         self.finish().1
     }
 
     fn get(&mut self) -> Vec<Vec<u8>> {
-        self.client.get_versions(self.key.verifying_key().as_bytes());
+        self.client
+            .get_versions(self.key.verifying_key().as_bytes());
         self.finish().0
     }
 
@@ -105,7 +120,8 @@ impl Member {
         let mut buffer = [0; 2048];
         self.socket.set_read_timeout(Some(timeout)).unwrap();
         if let Ok((length, SocketAddr::V4(from))) = self.socket.recv_from(&mut buffer) {
-            self.client.handle_datagram(from, &buffer[..length], Instant::now());
+            self.client
+                .handle_datagram(from, &buffer[..length], Instant::now());
         }
     }
 }
@@ -114,13 +130,18 @@ impl Member {
 fn ping(node: &str) -> (SocketAddr, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    socket.send_to(&write_ping(*b"hop!", b"abcdefghij0123456789"), node).unwrap();
+    socket
+        .send_to(&write_ping(*b"hop!", b"abcdefghij0123456789"), node)
+        .unwrap();
     let mut buffer = [0; 2048];
     let (length, from) = socket.recv_from(&mut buffer).unwrap();
     assert_eq!(from, node.parse().unwrap());
     let answer = PingAnswer::parse(&buffer[..length]).unwrap();
     assert_eq!(answer.transaction, *b"hop!");
-    (socket.local_addr().unwrap(), answer.observed.socket_address())
+    (
+        socket.local_addr().unwrap(),
+        answer.observed.socket_address(),
+    )
 }
 
 #[test]
@@ -147,10 +168,20 @@ fn one_node_forms_a_dht_and_a_second_keeps_it_alive() {
 fn a_port_in_use_fails_with_a_message() {
     let first = DhtNode::start(&[]);
     let mut command = Command::new(env!("CARGO_BIN_EXE_hopmeshd"));
-    command.args(["dht-node", "--listen", &first.address]).stderr(Stdio::piped());
+    command
+        .args(["dht-node", "--listen", &first.address])
+        .stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
     let mut said = String::new();
-    process.stderr.take().unwrap().read_to_string(&mut said).unwrap();
+    process
+        .stderr
+        .take()
+        .unwrap()
+        .read_to_string(&mut said)
+        .unwrap();
     assert_eq!(process.wait().unwrap().code(), Some(1));
-    assert!(said.contains(&format!("cannot serve the DHT at {}: ", first.address)), "{said}");
+    assert!(
+        said.contains(&format!("cannot serve the DHT at {}: ", first.address)),
+        "{said}"
+    );
 }

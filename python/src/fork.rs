@@ -11,7 +11,10 @@ pub(crate) struct OfProcess<T> {
 
 impl<T> OfProcess<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self { value: Some(value), process: process::id() }
+        Self {
+            value: Some(value),
+            process: process::id(),
+        }
     }
 }
 

@@ -22,7 +22,9 @@ impl Builder {
     #[new]
     fn new(state_dir: Option<PathBuf>, name: Option<String>, settings: String) -> Self {
         let builder = hopmesh::Node::builder().settings(settings);
-        let builder = state_dir.into_iter().fold(builder, hopmesh::Builder::state_dir);
+        let builder = state_dir
+            .into_iter()
+            .fold(builder, hopmesh::Builder::state_dir);
         Self(name.into_iter().fold(builder, hopmesh::Builder::name))
     }
 
@@ -34,8 +36,11 @@ impl Builder {
     fn create(&self, network: String, is_open: bool) -> Operation {
         let builder = self.0.clone();
         Operation::new(async move {
-            let node =
-                if is_open { builder.create_open(&network).await } else { builder.create(&network).await };
+            let node = if is_open {
+                builder.create_open(&network).await
+            } else {
+                builder.create(&network).await
+            };
             node.map(Node::new)
         })
     }
@@ -55,7 +60,10 @@ impl Node {
     }
 
     fn node(&self) -> hopmesh::Node {
-        self.0.as_deref().cloned().expect("only `drop` takes the node")
+        self.0
+            .as_deref()
+            .cloned()
+            .expect("only `drop` takes the node")
     }
 }
 
@@ -70,7 +78,11 @@ impl Drop for Node {
 #[pymethods]
 impl Node {
     fn addresses(&self) -> Vec<String> {
-        self.node().addresses().iter().map(IpAddr::to_string).collect()
+        self.node()
+            .addresses()
+            .iter()
+            .map(IpAddr::to_string)
+            .collect()
     }
 
     fn identity(&self) -> Operation {
@@ -86,9 +98,14 @@ impl Node {
 
     fn resolve(&self, address: String) -> Operation {
         let node = self.node();
-        Operation::new(
-            async move { Ok(node.resolve(address).await?.into_iter().map(pair).collect::<Vec<_>>()) },
-        )
+        Operation::new(async move {
+            Ok(node
+                .resolve(address)
+                .await?
+                .into_iter()
+                .map(pair)
+                .collect::<Vec<_>>())
+        })
     }
 
     fn connect(&self, address: String) -> Operation {
@@ -103,7 +120,11 @@ impl Node {
 
     fn publish_udp(&self, service: Service, port: u16) -> Operation {
         let node = self.node();
-        Operation::new(async move { node.publish_udp(service.build(), port).await.map(UdpSocket::new) })
+        Operation::new(async move {
+            node.publish_udp(service.build(), port)
+                .await
+                .map(UdpSocket::new)
+        })
     }
 
     fn bind_udp(&self, port: u16) -> Operation {
@@ -152,7 +173,8 @@ impl Node {
     /// For the exit of the interpreter, when no event loop runs.
     fn shutdown_blocking(&self, py: Python<'_>) -> PyResult<()> {
         let runtime = runtime()?;
-        py.detach(|| runtime.block_on(self.node().shutdown())).map_err(exception)
+        py.detach(|| runtime.block_on(self.node().shutdown()))
+            .map_err(exception)
     }
 }
 
@@ -163,11 +185,25 @@ pub(crate) struct Watch(OfProcess<Arc<Mutex<hopmesh::Watch>>>);
 impl Watch {
     fn next(&self) -> Operation {
         let watch = self.0.clone();
-        let fields = |Instance { node, id, address, version, labels, is_local, .. }: Instance| {
-            (node, id, pair(address), version, labels, is_local)
-        };
+        let fields =
+            |Instance {
+                 node,
+                 id,
+                 address,
+                 version,
+                 labels,
+                 is_local,
+                 ..
+             }: Instance| { (node, id, pair(address), version, labels, is_local) };
         Operation::new(async move {
-            Ok(watch.lock().await.next().await?.into_iter().map(fields).collect::<Vec<_>>())
+            Ok(watch
+                .lock()
+                .await
+                .next()
+                .await?
+                .into_iter()
+                .map(fields)
+                .collect::<Vec<_>>())
         })
     }
 }
@@ -183,11 +219,19 @@ struct Service {
 
 impl Service {
     fn build(self) -> hopmesh::Service {
-        let service =
-            self.version.into_iter().fold(hopmesh::Service::new(self.name), hopmesh::Service::version);
-        let service =
-            self.labels.into_iter().fold(service, |service, (key, value)| service.label(key, value));
-        if self.shared { service.shared() } else { service }
+        let service = self
+            .version
+            .into_iter()
+            .fold(hopmesh::Service::new(self.name), hopmesh::Service::version);
+        let service = self
+            .labels
+            .into_iter()
+            .fold(service, |service, (key, value)| service.label(key, value));
+        if self.shared {
+            service.shared()
+        } else {
+            service
+        }
     }
 }
 
@@ -208,17 +252,36 @@ impl InviteTerms {
         // The library rejects a life of zero.
         let life = Duration::try_from_secs_f64(self.expires_in).unwrap_or_default();
         let terms = hopmesh::InviteTerms::new().expires_in(life).reusable();
-        let terms = self.uses.into_iter().fold(terms, hopmesh::InviteTerms::uses);
-        let terms = self.name.into_iter().fold(terms, hopmesh::InviteTerms::name);
+        let terms = self
+            .uses
+            .into_iter()
+            .fold(terms, hopmesh::InviteTerms::uses);
+        let terms = self
+            .name
+            .into_iter()
+            .fold(terms, hopmesh::InviteTerms::name);
         let terms = self.tags.into_iter().fold(terms, hopmesh::InviteTerms::tag);
-        let terms = self.services.into_iter().fold(terms, hopmesh::InviteTerms::service);
-        let terms = if self.ephemeral { terms.ephemeral() } else { terms };
+        let terms = self
+            .services
+            .into_iter()
+            .fold(terms, hopmesh::InviteTerms::service);
+        let terms = if self.ephemeral {
+            terms.ephemeral()
+        } else {
+            terms
+        };
         if self.admin { terms.admin() } else { terms }
     }
 }
 
 pub(crate) fn identity(identity: Identity) -> (String, String, Vec<String>, bool, bool) {
-    (identity.name, identity.id, identity.tags, identity.is_guest, identity.is_public)
+    (
+        identity.name,
+        identity.id,
+        identity.tags,
+        identity.is_guest,
+        identity.is_public,
+    )
 }
 
 /// An address as Python's `socket` has it.
@@ -227,6 +290,7 @@ pub(crate) fn pair(address: SocketAddr) -> (String, u16) {
 }
 
 pub(crate) fn parse_ip(text: &str) -> hopmesh::Result<IpAddr> {
-    text.parse()
-        .map_err(|_| hopmesh::Error::InvalidInput(format!("{text:?} is not an IP address: resolve it first")))
+    text.parse().map_err(|_| {
+        hopmesh::Error::InvalidInput(format!("{text:?} is not an IP address: resolve it first"))
+    })
 }

@@ -28,8 +28,12 @@ import_exception!(hopmesh._types, StartError);
 import_exception!(hopmesh._types, UnavailableError);
 
 /// Provides the timers and sockets of the futures.
-static RUNTIME: LazyLock<io::Result<Runtime>> =
-    LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build());
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+});
 /// The numbers of the operations that can continue.
 static WOKEN: LazyLock<(mpsc::Sender<u64>, Mutex<mpsc::Receiver<u64>>)> = LazyLock::new(|| {
     let (sender, receiver) = mpsc::channel();
@@ -60,7 +64,11 @@ impl Operation {
             Python::attach(|py| value.into_py_any(py))
         };
         let future = Mutex::new(Some(OfProcess::<BoxedFuture>::new(Box::pin(converted))));
-        Self { number, waker: Arc::new(Number(number)).into(), future }
+        Self {
+            number,
+            waker: Arc::new(Number(number)).into(),
+            future,
+        }
     }
 }
 
@@ -70,7 +78,9 @@ impl Operation {
     fn poll(&self) -> PyResult<Option<(Py<PyAny>,)>> {
         let _entered = runtime()?.enter();
         // Python code may run during the poll, so do not hold the lock.
-        let mut future = lock(&self.future).take().ok_or_else(|| ClosedError::new_err("it was closed"))?;
+        let mut future = lock(&self.future)
+            .take()
+            .ok_or_else(|| ClosedError::new_err("it was closed"))?;
         if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(&self.waker)) {
             return Ok(Some((result?,)));
         }
@@ -110,7 +120,9 @@ pub(crate) fn next_woken(py: Python<'_>) -> u64 {
 }
 
 pub(crate) fn runtime() -> io::Result<&'static Runtime> {
-    RUNTIME.as_ref().map_err(|error| io::Error::new(error.kind(), format!("cannot start a thread: {error}")))
+    RUNTIME
+        .as_ref()
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot start a thread: {error}")))
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

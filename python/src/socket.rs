@@ -50,13 +50,17 @@ impl Stream {
 
     fn operation<T>(
         &self,
-        poll: impl Fn(Pin<&mut hopmesh::TcpStream>, &mut Context<'_>) -> Poll<io::Result<T>> + Send + 'static,
+        poll: impl Fn(Pin<&mut hopmesh::TcpStream>, &mut Context<'_>) -> Poll<io::Result<T>>
+        + Send
+        + 'static,
     ) -> Operation
     where
         T: for<'py> IntoPyObject<'py> + 'static,
     {
         let stream = self.0.clone();
-        Operation::new(poll_fn(move |cx| poll(Pin::new(&mut *lock(&stream)), cx).map_err(hopmesh::Error::Io)))
+        Operation::new(poll_fn(move |cx| {
+            poll(Pin::new(&mut *lock(&stream)), cx).map_err(hopmesh::Error::Io)
+        }))
     }
 }
 
@@ -88,7 +92,9 @@ impl Stream {
 
     /// Writes as much as fits now, which may be nothing. No `write` may be pending.
     fn try_write(&self, data: &[u8]) -> io::Result<usize> {
-        match Pin::new(&mut *lock(&self.0)).poll_write(&mut Context::from_waker(Waker::noop()), data) {
+        match Pin::new(&mut *lock(&self.0))
+            .poll_write(&mut Context::from_waker(Waker::noop()), data)
+        {
             Poll::Ready(written) => written,
             Poll::Pending => Ok(0),
         }

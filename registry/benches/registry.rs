@@ -18,7 +18,10 @@ fn main() {
     divan::main();
 }
 
-#[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "virtual time counts from any instant"
+)]
 fn beginning() -> Instant {
     Instant::now()
 }
@@ -36,7 +39,15 @@ fn name(text: &str) -> Name {
 fn sign(content: &Content, sequence: u64, key: &SigningKey) -> Record {
     let labels = [("tier".to_owned(), "a".to_owned())].into();
     content
-        .sign_lease(Lease { sequence, not_before_s: 1, ttl_s: 60, labels }, key)
+        .sign_lease(
+            Lease {
+                sequence,
+                not_before_s: 1,
+                ttl_s: 60,
+                labels,
+            },
+            key,
+        )
         .expect("the content fits in a record")
 }
 
@@ -49,11 +60,21 @@ fn leases(count: usize, sequence: u64) -> Vec<(Record, Content)> {
         let name = name(&format!("service-{n}"));
         let version = None;
         let protocol = Protocol::Tcp;
-        let service =
-            Content::Service { node, name: name.clone(), version, protocol, port: 80, is_healthy: true };
+        let service = Content::Service {
+            node,
+            name: name.clone(),
+            version,
+            protocol,
+            port: 80,
+            is_healthy: true,
+        };
         leases.push((sign(&service, sequence, &key), service));
         if n % OWNER_SERVICES_MAX < OWNER_SERVICES_MAX / 4 {
-            let claim = Content::Claim { node, name, sharing: Sharing::Owner };
+            let claim = Content::Claim {
+                node,
+                name,
+                sharing: Sharing::Owner,
+            };
             leases.push((sign(&claim, sequence, &key), claim));
         }
     }
@@ -90,7 +111,14 @@ fn refuse(bencher: Bencher, size: usize) {
     let protocol = Protocol::Tcp;
     let name = name("zzz");
     let version = None;
-    let content = Content::Service { node, name, version, protocol, port: 80, is_healthy: true };
+    let content = Content::Service {
+        node,
+        name,
+        version,
+        protocol,
+        port: 80,
+        is_healthy: true,
+    };
     let record = sign(&content, 1, &key(0));
     bencher
         .counter(ItemsCount::new(1usize))
@@ -115,7 +143,9 @@ fn zone(bencher: Bencher, size: usize) {
         guests: &registry::Guests::default(),
         round_trips: &round_trips,
     };
-    bencher.counter(ItemsCount::new(size)).bench_local(|| services.zone(around));
+    bencher
+        .counter(ItemsCount::new(size))
+        .bench_local(|| services.zone(around));
 }
 
 fn claims(owner: usize) -> Claims {
@@ -124,7 +154,9 @@ fn claims(owner: usize) -> Claims {
         node: NodeId(key(owner).verifying_key().to_bytes()),
         noise_key: NoisePublicKey([1; 32]),
         name: name(&format!("m{owner}")),
-        ipv4: format!("10.7.{}.{}/16", owner / 250, owner % 250 + 1).parse().expect("the address is valid"),
+        ipv4: format!("10.7.{}.{}/16", owner / 250, owner % 250 + 1)
+            .parse()
+            .expect("the address is valid"),
         kept_ipv6: None,
         former_name: None,
         prefixes: vec![],

@@ -21,7 +21,9 @@ use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
 use crate::range::{Range, STEP_BITS};
 use crate::{Audience, Registry};
 use std::collections::{BTreeMap, BTreeSet};
-use wire::control::{DIGESTS_MAX, HAVE_ENTRIES_MAX, HaveEntry, Message, RangeDigest, WANT_KEYS_MAX};
+use wire::control::{
+    DIGESTS_MAX, HAVE_ENTRIES_MAX, HaveEntry, Message, RangeDigest, WANT_KEYS_MAX,
+};
 use wire::{Record, Shard};
 
 /// The differences between another node's summary and our records.
@@ -46,7 +48,8 @@ impl Registry {
             _ => vec![Range::UNSHARDED, Range::of_shard(common)],
         };
         let message = |range: Range| {
-            self.have(range, audience).unwrap_or_else(|| self.digests(&range.steps(), audience))
+            self.have(range, audience)
+                .unwrap_or_else(|| self.digests(&range.steps(), audience))
         };
         ranges.into_iter().map(message).collect()
     }
@@ -67,9 +70,12 @@ impl Registry {
         }
         let mut answers = Vec::new();
         let mut parts = Vec::new();
-        let named = ranges.iter().filter_map(|named| Some((Range::new(bits, named.prefix)?, named.digest)));
+        let named = ranges
+            .iter()
+            .filter_map(|named| Some((Range::new(bits, named.prefix)?, named.digest)));
         let ours = named.filter(|(range, _)| self.is_comparable(*range));
-        for (range, _) in ours.filter(|(range, digest)| self.digest_of(*range, audience) != *digest) {
+        for (range, _) in ours.filter(|(range, digest)| self.digest_of(*range, audience) != *digest)
+        {
             if answers.len() + parts.len().div_ceil(DIGESTS_MAX) >= DIGESTS_ANSWERS_MAX {
                 break;
             }
@@ -78,26 +84,43 @@ impl Registry {
                 None => parts.extend(range.steps()),
             }
         }
-        let digests = parts.chunks(DIGESTS_MAX).map(|parts| self.digests(parts, audience));
-        answers.into_iter().chain(digests).take(DIGESTS_ANSWERS_MAX).collect()
+        let digests = parts
+            .chunks(DIGESTS_MAX)
+            .map(|parts| self.digests(parts, audience));
+        answers
+            .into_iter()
+            .chain(digests)
+            .take(DIGESTS_ANSWERS_MAX)
+            .collect()
     }
 
     /// [`Message::Have`] for a range, if its entries fit into one message.
     fn have(&self, range: Range, audience: Audience) -> Option<Message> {
         let from = range.first();
         let to = range.last();
-        let records = self.known_in_range(from, to, audience).take(HAVE_ENTRIES_MAX + 1);
-        let entries: Vec<HaveEntry> =
-            records.map(|(key, record)| HaveEntry { key, sequence: record.body().sequence }).collect();
+        let records = self
+            .known_in_range(from, to, audience)
+            .take(HAVE_ENTRIES_MAX + 1);
+        let entries: Vec<HaveEntry> = records
+            .map(|(key, record)| HaveEntry {
+                key,
+                sequence: record.body().sequence,
+            })
+            .collect();
         (entries.len() <= HAVE_ENTRIES_MAX).then_some(Message::Have { from, to, entries })
     }
 
     /// [`Message::Digests`] for ranges that all have the same number of bits. There must be at least one range.
     fn digests(&self, parts: &[Range], audience: Audience) -> Message {
-        let digest =
-            |part: &Range| RangeDigest { prefix: part.prefix, digest: self.digest_of(*part, audience) };
+        let digest = |part: &Range| RangeDigest {
+            prefix: part.prefix,
+            digest: self.digest_of(*part, audience),
+        };
         let bits = parts.first().map_or(STEP_BITS, |part| part.bits);
-        Message::Digests { bits, ranges: parts.iter().map(digest).collect() }
+        Message::Digests {
+            bits,
+            ranges: parts.iter().map(digest).collect(),
+        }
     }
 
     /// Whether we hold the whole range, so that different digests mean missing records.
@@ -125,20 +148,29 @@ impl Registry {
             return Difference::default();
         }
         let mut theirs = BTreeMap::new();
-        for entry in entries.iter().filter(|entry| (from..=to).contains(&entry.key)) {
+        for entry in entries
+            .iter()
+            .filter(|entry| (from..=to).contains(&entry.key))
+        {
             let sequence = theirs.entry(entry.key).or_insert(entry.sequence);
             *sequence = entry.sequence.max(*sequence);
         }
         let newer = self
             .known_in_range(from, to, audience)
             .filter(|(hash, _)| self.is_in_shard(*hash))
-            .filter(|(hash, record)| theirs.get(hash).is_none_or(|theirs| *theirs < record.body().sequence))
+            .filter(|(hash, record)| {
+                theirs
+                    .get(hash)
+                    .is_none_or(|theirs| *theirs < record.body().sequence)
+            })
             .map(|(_, record)| record.clone())
             .take(NEWER_RECORDS_MAX)
             .collect();
         let wanted = theirs
             .into_iter()
-            .filter(|&(key, sequence)| self.is_in_shard(key) && !self.holds(&HaveEntry { key, sequence }))
+            .filter(|&(key, sequence)| {
+                self.is_in_shard(key) && !self.holds(&HaveEntry { key, sequence })
+            })
             .map(|(hash, _)| hash)
             .take(WANT_KEYS_MAX)
             .collect();
@@ -150,6 +182,8 @@ impl Registry {
     #[must_use]
     pub fn by_hashes(&self, keys: &[u64]) -> Vec<&Record> {
         let keys: BTreeSet<u64> = keys.iter().take(WANT_KEYS_MAX).copied().collect();
-        keys.into_iter().filter_map(|hash| self.by_hash(hash)).collect()
+        keys.into_iter()
+            .filter_map(|hash| self.by_hash(hash))
+            .collect()
     }
 }

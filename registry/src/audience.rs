@@ -28,6 +28,9 @@ impl Audience {
 /// Two invited members with a session of this revision.
 impl From<Revision> for Audience {
     fn from(revision: Revision) -> Self {
-        Self { revision, is_public: false }
+        Self {
+            revision,
+            is_public: false,
+        }
     }
 }

@@ -62,19 +62,32 @@ impl NameClaim {
         } else {
             claims.not_before_s
         };
-        Self { node: claims.node, since_s, is_delegated, attested_by: None }
+        Self {
+            node: claims.node,
+            since_s,
+            is_delegated,
+            attested_by: None,
+        }
     }
 
     /// Stands in for a node that keeps a name without a claim. The node need not still be a member.
     pub(crate) fn kept(node: NodeId, is_delegated: bool, admin: &Claims) -> Self {
-        Self { node, since_s: 0, is_delegated, attested_by: Some((admin.not_before_s, admin.node)) }
+        Self {
+            node,
+            since_s: 0,
+            is_delegated,
+            attested_by: Some((admin.not_before_s, admin.node)),
+        }
     }
 
     /// Adds the attestations by members with these credentials. Only those of admins count.
     #[must_use]
     pub fn attested_by<'a>(self, members: impl Iterator<Item = &'a Claims>) -> Self {
         let admins = members.filter(|claims| claims.roles.admin);
-        Self { attested_by: admins.map(|admin| (admin.not_before_s, admin.node)).min(), ..self }
+        Self {
+            attested_by: admins.map(|admin| (admin.not_before_s, admin.node)).min(),
+            ..self
+        }
     }
 
     /// The basis of the claim.
@@ -116,7 +129,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     fn name_claim(id: u8, since_s: u64, is_delegated: bool) -> NameClaim {
-        NameClaim { node: NodeId([id; 32]), since_s, is_delegated, attested_by: None }
+        NameClaim {
+            node: NodeId([id; 32]),
+            since_s,
+            is_delegated,
+            attested_by: None,
+        }
     }
 
     #[test]
@@ -142,8 +160,12 @@ mod tests {
         let old = name_claim(9, 1, false);
         let young = name_claim(1, 2, false);
         let named = name_claim(5, 9, true);
-        let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.basis()));
-        assert_eq!(of(&[old, by(young, 7, 7)]), Some((1, OwnershipBasis::Attested)));
+        let of =
+            |all: &[NameClaim]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.basis()));
+        assert_eq!(
+            of(&[old, by(young, 7, 7)]),
+            Some((1, OwnershipBasis::Attested))
+        );
         assert_eq!(
             of(&[by(old, 8, 1), by(young, 7, 7)]),
             Some((1, OwnershipBasis::Attested)),
@@ -159,7 +181,10 @@ mod tests {
             Some((9, OwnershipBasis::Attested)),
             "the older claim must win if one admin attested both"
         );
-        assert_eq!(of(&[by(old, 1, 1), named]), Some((5, OwnershipBasis::Delegated)));
+        assert_eq!(
+            of(&[by(old, 1, 1), named]),
+            Some((5, OwnershipBasis::Delegated))
+        );
         assert_eq!(
             of(&[by(name_claim(6, 9, true), 1, 1), named]),
             Some((5, OwnershipBasis::Delegated)),
@@ -170,7 +195,9 @@ mod tests {
 
     #[test]
     fn the_owner_does_not_depend_on_the_order_of_claims() {
-        let all: Vec<NameClaim> = (0..5).map(|n| name_claim(n, u64::from(n * 3 % 5), n == 4)).collect();
+        let all: Vec<NameClaim> = (0..5)
+            .map(|n| name_claim(n, u64::from(n * 3 % 5), n == 4))
+            .collect();
         for turn in 0..5 {
             let mut turned = all.clone();
             turned.rotate_left(turn);
@@ -189,11 +216,23 @@ mod tests {
         let holder = NodeId([1; 32]);
         let node = name_claim(2, 5, false);
         let delegated = name_claim(3, 5, true);
-        assert!(may_publish(&name_claim(1, 1, false), holder, &Sharing::Owner));
+        assert!(may_publish(
+            &name_claim(1, 1, false),
+            holder,
+            &Sharing::Owner
+        ));
         assert!(!may_publish(&node, holder, &Sharing::Owner));
         assert!(may_publish(&delegated, holder, &Sharing::Owner));
         assert!(may_publish(&node, holder, &Sharing::Members));
-        assert!(may_publish(&node, holder, &Sharing::Nodes(vec![NodeId([2; 32])])));
-        assert!(!may_publish(&node, holder, &Sharing::Nodes(vec![NodeId([3; 32])])));
+        assert!(may_publish(
+            &node,
+            holder,
+            &Sharing::Nodes(vec![NodeId([2; 32])])
+        ));
+        assert!(!may_publish(
+            &node,
+            holder,
+            &Sharing::Nodes(vec![NodeId([3; 32])])
+        ));
     }
 }

@@ -40,7 +40,11 @@ impl ZoneGuest {
     /// Its mesh addresses, IPv4 first.
     #[must_use]
     pub fn addresses(&self) -> Vec<IpAddr> {
-        self.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(self.v6)]).collect()
+        self.v4
+            .map(IpAddr::V4)
+            .into_iter()
+            .chain([IpAddr::V6(self.v6)])
+            .collect()
     }
 }
 
@@ -53,8 +57,17 @@ pub struct Guests {
 impl Guests {
     /// Applies the latest record of a key. Returns whether this changed anything.
     pub fn handle_record(&mut self, content: &Content) -> bool {
-        if let Content::Guest { host, name, key, ipv4 } = content {
-            let guest = Guest { key: *key, ipv4: *ipv4 };
+        if let Content::Guest {
+            host,
+            name,
+            key,
+            ipv4,
+        } = content
+        {
+            let guest = Guest {
+                key: *key,
+                ipv4: *ipv4,
+            };
             let guests = self.hosts.entry(*host).or_default();
             guests.insert(name.clone(), guest) != Some(guest)
         } else if let Content::Withdrawn { key } = content {
@@ -67,7 +80,10 @@ impl Guests {
     /// The record of a key has ended. Returns whether this changed anything.
     pub fn handle_end(&mut self, key: &Key) -> bool {
         key.kind == Kind::Guest
-            && key.name.parse().is_ok_and(|name| remove_nested(&mut self.hosts, &key.owner, &name))
+            && key
+                .name
+                .parse()
+                .is_ok_and(|name| remove_nested(&mut self.hosts, &key.owner, &name))
     }
 
     /// A node is no longer a member. Returns whether it had guests.
@@ -103,7 +119,9 @@ impl Guests {
         let mut all: BTreeMap<Name, Vec<ZoneGuest>> = BTreeMap::new();
         for claims in hosts {
             for (name, guest) in self.of_host(&claims.node) {
-                all.entry(name.clone()).or_default().push(guest.with_addresses(name, claims));
+                all.entry(name.clone())
+                    .or_default()
+                    .push(guest.with_addresses(name, claims));
             }
         }
         all
@@ -120,7 +138,9 @@ impl Guest {
             host: host.node,
             host_name: host.name.clone(),
             key: self.key,
-            v4: self.ipv4.filter(|address| host.guest_blocks().any(|block| block.contains(address))),
+            v4: self
+                .ipv4
+                .filter(|address| host.guest_blocks().any(|block| block.contains(address))),
             v6: guest_ipv6_address(&host.network, host.ipv6(), &self.key),
         }
     }
@@ -140,7 +160,10 @@ mod tests {
             ipv4: "10.7.0.1/16".parse().unwrap(),
             kept_ipv6: None,
             former_name: None,
-            prefixes: prefixes.iter().map(|prefix| prefix.parse().unwrap()).collect(),
+            prefixes: prefixes
+                .iter()
+                .map(|prefix| prefix.parse().unwrap())
+                .collect(),
             tags: vec![],
             services: vec![],
             roles: Roles::default(),
@@ -152,7 +175,12 @@ mod tests {
 
     fn guest(host: u8, name: &str, ipv4: &str) -> Content {
         let ipv4 = Some(ipv4.parse().unwrap());
-        Content::Guest { host: NodeId([host; 32]), name: name.parse().unwrap(), key: GuestKey([5; 32]), ipv4 }
+        Content::Guest {
+            host: NodeId([host; 32]),
+            name: name.parse().unwrap(),
+            key: GuestKey([5; 32]),
+            ipv4,
+        }
     }
 
     #[test]
@@ -168,12 +196,25 @@ mod tests {
         );
         assert!(guests.handle_record(&guest(2, "tablet", "192.168.1.3")));
         assert!(guests.handle_record(&guest(3, "stranger", "10.7.9.4")));
-        let all = guests.by_name(|node| [&old, &young].into_iter().find(|claims| claims.node == *node));
-        let phones: Vec<_> = all[&"phone".parse().unwrap()].iter().map(|g| (g.host.0[0], g.v4)).collect();
+        let all = guests.by_name(|node| {
+            [&old, &young]
+                .into_iter()
+                .find(|claims| claims.node == *node)
+        });
+        let phones: Vec<_> = all[&"phone".parse().unwrap()]
+            .iter()
+            .map(|g| (g.host.0[0], g.v4))
+            .collect();
         assert_eq!(phones, [(2, Some(Ipv4Addr::new(10, 7, 9, 3))), (1, None)]);
         let tablet = &all[&"tablet".parse().unwrap()][0];
-        assert_eq!(tablet.v4, None, "a guest must not get an address in a routed subnet");
-        assert_ne!(tablet.v6, guests.by_name(|_| Some(&young))[&"phone".parse().unwrap()][0].v6);
+        assert_eq!(
+            tablet.v4, None,
+            "a guest must not get an address in a routed subnet"
+        );
+        assert_ne!(
+            tablet.v6,
+            guests.by_name(|_| Some(&young))[&"phone".parse().unwrap()][0].v6
+        );
         assert_eq!(all.len(), 2, "a guest of a non-member must be ignored");
     }
 
@@ -183,7 +224,10 @@ mod tests {
         guests.handle_record(&guest(1, "phone", "10.7.9.3"));
         guests.handle_record(&guest(1, "tablet", "10.7.9.4"));
         let key = wire::record::key_of_guest(NodeId([1; 32]), &"phone".parse().unwrap());
-        assert!(guests.handle_record(&Content::Withdrawn { key: key.clone() }) && !guests.handle_end(&key));
+        assert!(
+            guests.handle_record(&Content::Withdrawn { key: key.clone() })
+                && !guests.handle_end(&key)
+        );
         assert_eq!(guests.iter().count(), 1);
         assert!(guests.forget_host(&NodeId([1; 32])) && !guests.forget_host(&NodeId([1; 32])));
         assert_eq!((guests.iter().count(), guests.hosts().count()), (0, 0));

@@ -140,7 +140,9 @@ impl HyParView {
             // Further neighbours may have been lost, and the passive view is less reliable than before.
             self.shuffles.reset(&mut self.random, now);
         }
-        let entry = link.map(|link| Entry::met(*node, link.age, link.since)).or(known);
+        let entry = link
+            .map(|link| Entry::met(*node, link.age, link.since))
+            .or(known);
         if let Some(entry) = entry.filter(|entry| entry.met.is_some() || self.lost.is_empty()) {
             self.lost.retain(|lost| lost.node != *node);
             self.lost.push_back(entry);
@@ -160,12 +162,18 @@ impl HyParView {
             ViewMessage::Neighbour { is_high_priority } => {
                 self.handle_neighbour(from, *is_high_priority, now)
             }
-            ViewMessage::NeighbourAnswer { is_accepted } => self.handle_answer(from, *is_accepted, now),
-            ViewMessage::Disconnect => self.demote(from, now),
-            ViewMessage::ForwardJoin { node, ttl } => self.handle_forward_join(from, *node, *ttl, now),
-            ViewMessage::Shuffle { origin, ttl, sample } => {
-                self.handle_shuffle(from, *origin, *ttl, sample, now)
+            ViewMessage::NeighbourAnswer { is_accepted } => {
+                self.handle_answer(from, *is_accepted, now)
             }
+            ViewMessage::Disconnect => self.demote(from, now),
+            ViewMessage::ForwardJoin { node, ttl } => {
+                self.handle_forward_join(from, *node, *ttl, now)
+            }
+            ViewMessage::Shuffle {
+                origin,
+                ttl,
+                sample,
+            } => self.handle_shuffle(from, *origin, *ttl, sample, now),
             ViewMessage::ShuffleAnswer { origin, sample } => {
                 self.handle_shuffle_answer(from, *origin, sample, now)
             }

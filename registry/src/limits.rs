@@ -75,7 +75,10 @@ pub fn quota(kind: Kind) -> Quota {
         // A node with too many sharded records holds only a shard.
         Holders::Shard(_) => usize::MAX,
     };
-    Quota { per_owner: rules.per_owner, total }
+    Quota {
+        per_owner: rules.per_owner,
+        total,
+    }
 }
 
 /// Share of a node's maximum, in tenths, that a sharded kind may use when the shard is full and cannot be made smaller.

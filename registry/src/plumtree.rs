@@ -62,13 +62,18 @@ impl Plumtree {
     /// Removes a neighbour.
     pub fn handle_neighbour_left(&mut self, node: &NodeId) {
         self.neighbours.remove(node);
-        self.missing.values_mut().for_each(|missing| missing.offered_by.retain(|by| by != node));
-        self.missing.retain(|_, missing| !missing.offered_by.is_empty());
+        self.missing
+            .values_mut()
+            .for_each(|missing| missing.offered_by.retain(|by| by != node));
+        self.missing
+            .retain(|_, missing| !missing.offered_by.is_empty());
     }
 
     /// Sends new records to all neighbours from now on. Used on shutdown, when there is no time to answer requests.
     pub fn send_to_all(&mut self) {
-        self.neighbours.values_mut().for_each(|is_eager| *is_eager = true);
+        self.neighbours
+            .values_mut()
+            .for_each(|is_eager| *is_eager = true);
     }
 
     /// A new record was received from a node, or created here.
@@ -77,9 +82,14 @@ impl Plumtree {
         if let Some(is_eager) = from.and_then(|from| self.neighbours.get_mut(&from)) {
             *is_eager = true;
         }
-        let others = self.neighbours.iter().filter(|(node, _)| Some(**node) != from);
+        let others = self
+            .neighbours
+            .iter()
+            .filter(|(node, _)| Some(**node) != from);
         let (eager, lazy): (Vec<_>, Vec<_>) = others.partition(|(_, is_eager)| **is_eager);
-        let records = eager.into_iter().map(|(node, _)| PlumtreeOutput::SendRecord(*node, have));
+        let records = eager
+            .into_iter()
+            .map(|(node, _)| PlumtreeOutput::SendRecord(*node, have));
         self.outputs.extend(records);
         if !lazy.is_empty() {
             self.offers.push((have, from));
@@ -93,7 +103,8 @@ impl Plumtree {
     /// A record has arrived, so it and older versions are no longer missing. This alone does not forward it; nodes that
     /// lack it then find it through anti-entropy.
     pub fn handle_arrival(&mut self, have: &HaveEntry) {
-        self.missing.retain(|missing, _| missing.key != have.key || missing.sequence > have.sequence);
+        self.missing
+            .retain(|missing, _| missing.key != have.key || missing.sequence > have.sequence);
     }
 
     /// A record arrived of which we already hold this version or a newer one.
@@ -101,7 +112,8 @@ impl Plumtree {
         self.handle_arrival(have);
         if let Some(is_eager) = self.neighbours.get_mut(&from).filter(|is_eager| **is_eager) {
             *is_eager = false;
-            self.outputs.push_back(PlumtreeOutput::Send(from, GossipMessage::Prune));
+            self.outputs
+                .push_back(PlumtreeOutput::Send(from, GossipMessage::Prune));
         }
     }
 
@@ -113,7 +125,9 @@ impl Plumtree {
         holds: impl Fn(&HaveEntry) -> bool,
         now: Instant,
     ) {
-        let Some(is_eager) = self.neighbours.get_mut(&from) else { return };
+        let Some(is_eager) = self.neighbours.get_mut(&from) else {
+            return;
+        };
         match message {
             GossipMessage::IHave { have } if have.len() <= OFFER_MAX => {
                 for have in have.iter().filter(|have| !holds(have)) {
@@ -123,7 +137,8 @@ impl Plumtree {
             GossipMessage::Graft { have } if have.len() <= OFFER_MAX => {
                 *is_eager = true;
                 let held = have.iter().filter(|have| holds(have));
-                self.outputs.extend(held.map(|have| PlumtreeOutput::SendRecord(from, *have)));
+                self.outputs
+                    .extend(held.map(|have| PlumtreeOutput::SendRecord(from, *have)));
             }
             GossipMessage::Prune => *is_eager = false,
             GossipMessage::IHave { .. } | GossipMessage::Graft { .. } => {}
@@ -138,8 +153,14 @@ impl Plumtree {
             }
             self.graft(now);
         }
-        let deadlines = self.missing.values().map(|missing| missing.deadline).chain(self.offer_at);
-        self.outputs.pop_front().unwrap_or_else(|| PlumtreeOutput::Wait(deadlines.min()))
+        let deadlines = self
+            .missing
+            .values()
+            .map(|missing| missing.deadline)
+            .chain(self.offer_at);
+        self.outputs
+            .pop_front()
+            .unwrap_or_else(|| PlumtreeOutput::Wait(deadlines.min()))
     }
 
     /// Announces new records to the lazy neighbours.
@@ -150,7 +171,8 @@ impl Plumtree {
             let others = offers.iter().filter(|(_, from)| *from != Some(*node));
             let have: Vec<HaveEntry> = others.map(|(have, _)| *have).collect();
             if !have.is_empty() {
-                self.outputs.push_back(PlumtreeOutput::Send(*node, GossipMessage::IHave { have }));
+                self.outputs
+                    .push_back(PlumtreeOutput::Send(*node, GossipMessage::IHave { have }));
             }
         }
     }
@@ -163,9 +185,16 @@ impl Plumtree {
             }
             return;
         }
-        let of_sender = self.missing.values().filter(|missing| missing.offered_by.contains(&from)).count();
+        let of_sender = self
+            .missing
+            .values()
+            .filter(|missing| missing.offered_by.contains(&from))
+            .count();
         if of_sender < MISSING_PER_NEIGHBOUR {
-            let missing = Missing { offered_by: [from].into(), deadline: now + GRAFT_DELAY };
+            let missing = Missing {
+                offered_by: [from].into(),
+                deadline: now + GRAFT_DELAY,
+            };
             self.missing.insert(*have, missing);
         }
     }
@@ -178,14 +207,20 @@ impl Plumtree {
                 return true;
             }
             missing.deadline = now + GRAFT_DELAY;
-            let Some(node) = missing.offered_by.pop_front() else { return false };
+            let Some(node) = missing.offered_by.pop_front() else {
+                return false;
+            };
             asked.entry(node).or_default().push(*have);
             true
         });
         for (node, have) in asked {
-            self.neighbours.entry(node).and_modify(|is_eager| *is_eager = true);
+            self.neighbours
+                .entry(node)
+                .and_modify(|is_eager| *is_eager = true);
             for have in have.chunks(OFFER_MAX) {
-                let graft = GossipMessage::Graft { have: have.to_vec() };
+                let graft = GossipMessage::Graft {
+                    have: have.to_vec(),
+                };
                 self.outputs.push_back(PlumtreeOutput::Send(node, graft));
             }
         }

@@ -21,13 +21,17 @@ impl Range {
 
     /// The sharded records of a shard, which must not be empty.
     pub(crate) fn of_shard(shard: Shard) -> Self {
-        Self { bits: shard.depth() + 1, prefix: shard.number().into() }
+        Self {
+            bits: shard.depth() + 1,
+            prefix: shard.number().into(),
+        }
     }
 
     /// Whether all hashes of this range are also in `other`.
     pub(crate) fn is_within(self, other: Self) -> bool {
         let above = self.bits.checked_sub(other.bits);
-        above.is_some_and(|above| self.prefix.checked_shr(above.into()).unwrap_or(0) == other.prefix)
+        above
+            .is_some_and(|above| self.prefix.checked_shr(above.into()).unwrap_or(0) == other.prefix)
     }
 
     /// Divides the range into the fewest ranges that [`Range::new`] accepts: at most eight, or sixteen if this is such
@@ -35,7 +39,12 @@ impl Range {
     pub(crate) fn steps(self) -> Vec<Self> {
         let bits = (self.bits + 1).next_multiple_of(STEP_BITS).min(64);
         let first = self.prefix << (bits - self.bits);
-        (0..1 << (bits - self.bits)).map(|part| Self { bits, prefix: first | part }).collect()
+        (0..1 << (bits - self.bits))
+            .map(|part| Self {
+                bits,
+                prefix: first | part,
+            })
+            .collect()
     }
 
     /// Validates a range from another node: at most 64 bits, a multiple of [`STEP_BITS`], and a prefix that fits.
@@ -45,7 +54,9 @@ impl Range {
     }
 
     pub(crate) fn first(self) -> u64 {
-        self.prefix.checked_shl(u32::from(64 - self.bits)).unwrap_or(0)
+        self.prefix
+            .checked_shl(u32::from(64 - self.bits))
+            .unwrap_or(0)
     }
 
     pub(crate) fn last(self) -> u64 {
@@ -59,22 +70,43 @@ mod tests {
 
     #[test]
     fn parts_cover_a_range_without_a_gap() {
-        for range in [Range::ALL, Range::new(4, 15).unwrap(), Range::new(60, 7).unwrap()] {
+        for range in [
+            Range::ALL,
+            Range::new(4, 15).unwrap(),
+            Range::new(60, 7).unwrap(),
+        ] {
             let parts: Vec<Range> = range.steps();
-            assert_eq!((parts.len(), parts[0].first(), parts[15].last()), (16, range.first(), range.last()));
-            assert!(parts.windows(2).all(|pair| pair[0].last() + 1 == pair[1].first()));
+            assert_eq!(
+                (parts.len(), parts[0].first(), parts[15].last()),
+                (16, range.first(), range.last())
+            );
+            assert!(
+                parts
+                    .windows(2)
+                    .all(|pair| pair[0].last() + 1 == pair[1].first())
+            );
         }
         assert_eq!((Range::ALL.first(), Range::ALL.last()), (0, u64::MAX));
         let one = Range::new(64, u64::MAX).unwrap();
-        assert_eq!((one.first(), one.last(), one.steps()), (u64::MAX, u64::MAX, vec![one]));
+        assert_eq!(
+            (one.first(), one.last(), one.steps()),
+            (u64::MAX, u64::MAX, vec![one])
+        );
     }
 
     #[test]
     fn a_shard_range_divides_into_whole_steps() {
-        let part = Range { bits: 2, prefix: 0b11 };
+        let part = Range {
+            bits: 2,
+            prefix: 0b11,
+        };
         let steps: Vec<u64> = part.steps().into_iter().map(|step| step.prefix).collect();
         assert_eq!(steps, [0b1100, 0b1101, 0b1110, 0b1111]);
-        assert!(part.steps().iter().all(|step| step.bits == 4 && step.is_within(part)));
+        assert!(
+            part.steps()
+                .iter()
+                .all(|step| step.bits == 4 && step.is_within(part))
+        );
         assert_eq!(Range::UNSHARDED.steps().len(), 8);
         assert_eq!(Range::ALL.steps().len(), 16);
         assert!(part.is_within(Range::ALL) && !Range::ALL.is_within(part));

@@ -25,7 +25,10 @@ impl RateLimiter {
             return false;
         }
         let rate = Rate::every(GOSSIP_INTERVAL, GOSSIP_BURST);
-        self.buckets.entry(owner).or_default().take(rate, weight.into(), now)
+        self.buckets
+            .entry(owner)
+            .or_default()
+            .take(rate, weight.into(), now)
     }
 
     /// Removes owners with a full allowance.
@@ -49,7 +52,10 @@ mod tests {
     }
 
     fn start() -> Instant {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         Instant::now()
     }
 
@@ -57,9 +63,17 @@ mod tests {
     fn each_owner_gets_a_burst_and_then_a_steady_rate() {
         let mut rate_limiter = RateLimiter::default();
         let now = start();
-        let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), 1, now)).count();
+        let mut taken = |owner, now| {
+            (0..10_000)
+                .filter(|_| rate_limiter.take(node(owner), 1, now))
+                .count()
+        };
         assert_eq!(taken(1, now), GOSSIP_BURST as usize);
-        assert_eq!(taken(2, now), GOSSIP_BURST as usize, "another owner must have its own budget");
+        assert_eq!(
+            taken(2, now),
+            GOSSIP_BURST as usize,
+            "another owner must have its own budget"
+        );
         assert_eq!(taken(1, now + Duration::from_secs(1)), 20);
         assert_eq!(taken(1, now + Duration::from_secs(3)), 40);
         assert_eq!(
@@ -75,7 +89,9 @@ mod tests {
         let now = start();
         let most = RATE_LIMIT_OWNERS_MAX as u32;
         assert_eq!(
-            (0..most + 5).filter(|n| rate_limiter.take(node(*n), 1, now)).count(),
+            (0..most + 5)
+                .filter(|n| rate_limiter.take(node(*n), 1, now))
+                .count(),
             RATE_LIMIT_OWNERS_MAX
         );
         assert!(rate_limiter.take(node(most), 1, now + RATE_LIMIT_PRUNING));

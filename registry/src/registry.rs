@@ -125,7 +125,10 @@ impl Registry {
             return Merge::OtherShard;
         }
         if let Some(known) = self.entries.get(&hash) {
-            if known.record().is_some_and(|held| Some(held) == entry.record()) {
+            if known
+                .record()
+                .is_some_and(|held| Some(held) == entry.record())
+            {
                 return Merge::Same;
             }
             if known.outranks(&entry) {
@@ -135,7 +138,11 @@ impl Registry {
             self.add(hash, entry);
             return Merge::Replaced;
         }
-        if !self.is_in_shard(hash) && !self.shard_state.has_room_outside_shard(&entry.key(), self.sharded()) {
+        if !self.is_in_shard(hash)
+            && !self
+                .shard_state
+                .has_room_outside_shard(&entry.key(), self.sharded())
+        {
             return Merge::OtherShard;
         }
         let room = self.room_for(&entry.key(), hash);
@@ -171,7 +178,10 @@ impl Registry {
     pub fn has_room(&self, kind: Kind, owner: NodeId) -> bool {
         let quota = self.quota_of(kind, &owner);
         self.owners.get(&(kind, owner)).map_or(0, BTreeMap::len) < quota.per_owner
-            && self.totals.get(&kind).is_none_or(|total| *total < quota.total)
+            && self
+                .totals
+                .get(&kind)
+                .is_none_or(|total| *total < quota.total)
     }
 
     /// Returns the hash of the key that must be removed to make room for a new one, if any.
@@ -183,21 +193,34 @@ impl Registry {
         let of_owner = self.owners.get_key_value(&(key.kind, key.owner));
         let (last, reason) = if of_owner.is_some_and(|(_, names)| names.len() >= quota.per_owner) {
             (of_owner, RefusalReason::OwnerQuota)
-        } else if self.totals.get(&key.kind).is_some_and(|total| *total >= quota.total) {
-            (self.owners.range(all_owners(key.kind)).next_back(), RefusalReason::TotalQuota)
+        } else if self
+            .totals
+            .get(&key.kind)
+            .is_some_and(|total| *total >= quota.total)
+        {
+            (
+                self.owners.range(all_owners(key.kind)).next_back(),
+                RefusalReason::TotalQuota,
+            )
         } else {
             return self.room_in_shard(key, hash);
         };
         let highest = last.and_then(|((_, owner), names)| Some((owner, names.last_key_value()?)));
         match highest {
-            Some((owner, (name, hash))) if (&key.owner, &key.name) < (owner, name) => Ok(Some(*hash)),
+            Some((owner, (name, hash))) if (&key.owner, &key.name) < (owner, name) => {
+                Ok(Some(*hash))
+            }
             _ => Err(reason),
         }
     }
 
     /// Number of entries of the sharded kinds.
     fn sharded(&self) -> usize {
-        self.totals.iter().filter(|(kind, _)| kind.is_sharded()).map(|(_, total)| total).sum()
+        self.totals
+            .iter()
+            .filter(|(kind, _)| kind.is_sharded())
+            .map(|(_, total)| total)
+            .sum()
     }
 
     fn add(&mut self, hash: u64, entry: Entry) {
@@ -211,12 +234,18 @@ impl Registry {
         }
         *self.totals.entry(key.kind).or_default() += 1;
         self.shard_state.count(key.kind, hash);
-        self.owners.entry((key.kind, key.owner)).or_default().insert(key.name, hash);
+        self.owners
+            .entry((key.kind, key.owner))
+            .or_default()
+            .insert(key.name, hash);
         self.entries.insert(hash, entry);
     }
 
     fn remove(&mut self, hash: u64) {
-        let entry = self.entries.remove(&hash).expect("the caller has just found the entry");
+        let entry = self
+            .entries
+            .remove(&hash)
+            .expect("the caller has just found the entry");
         if let Some(record) = entry.record() {
             self.revision_digests.toggle(hash, record);
             self.records -= 1;
@@ -226,7 +255,10 @@ impl Registry {
         }
         let key = entry.key();
         remove_nested(&mut self.owners, &(key.kind, key.owner), &key.name);
-        *self.totals.get_mut(&key.kind).expect("the entry was counted when it was added") -= 1;
+        *self
+            .totals
+            .get_mut(&key.kind)
+            .expect("the entry was counted when it was added") -= 1;
         self.shard_state.discount(key.kind, hash);
     }
 
@@ -239,8 +271,13 @@ impl Registry {
 
     /// Removes all records of one kind from an owner; see [`Registry::forget`].
     pub fn forget_owner(&mut self, kind: Kind, owner: NodeId) {
-        let hashes: Vec<u64> =
-            self.owners.get(&(kind, owner)).into_iter().flat_map(BTreeMap::values).copied().collect();
+        let hashes: Vec<u64> = self
+            .owners
+            .get(&(kind, owner))
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .copied()
+            .collect();
         hashes.into_iter().for_each(|hash| self.remove(hash));
     }
 
@@ -251,12 +288,16 @@ impl Registry {
     }
 
     fn entry(&self, key: &Key) -> Option<&Entry> {
-        self.entries.get(self.owners.get(&(key.kind, key.owner))?.get(&key.name)?)
+        self.entries
+            .get(self.owners.get(&(key.kind, key.owner))?.get(&key.name)?)
     }
 
     /// All records, ordered by kind, owner and name.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
-        self.owners.values().flat_map(BTreeMap::values).filter_map(|hash| self.by_hash(*hash))
+        self.owners
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter_map(|hash| self.by_hash(*hash))
     }
 
     /// All records of a kind, ordered by key.
@@ -266,7 +307,10 @@ impl Registry {
 
     /// All records of a kind, ordered by key, and when they expire.
     pub fn with_ends(&self, kind: Kind) -> impl Iterator<Item = (&Record, Option<Instant>)> {
-        let hashes = self.owners.range(all_owners(kind)).flat_map(|(_, names)| names.values());
+        let hashes = self
+            .owners
+            .range(all_owners(kind))
+            .flat_map(|(_, names)| names.values());
         hashes.filter_map(|hash| {
             let entry = self.entries.get(hash)?;
             Some((entry.record()?, entry.deadline()))
@@ -275,7 +319,11 @@ impl Registry {
 
     /// All records of one kind from an owner.
     pub fn of_owner(&self, kind: Kind, owner: NodeId) -> impl Iterator<Item = &Record> {
-        let names = self.owners.get(&(kind, owner)).into_iter().flat_map(BTreeMap::values);
+        let names = self
+            .owners
+            .get(&(kind, owner))
+            .into_iter()
+            .flat_map(BTreeMap::values);
         names.filter_map(|hash| self.by_hash(*hash))
     }
 
@@ -286,7 +334,8 @@ impl Registry {
     /// sequence never exceeds its maximum, which only the owner itself can reach.
     #[must_use]
     pub fn next_sequence(&self, key: &Key) -> u64 {
-        self.entry(key).map_or(1, |entry| entry.sequence().saturating_add(1))
+        self.entry(key)
+            .map_or(1, |entry| entry.sequence().saturating_add(1))
     }
 
     /// XOR of [`Record::version_hash`] over all records. It is equal if the summaries are equal.
@@ -303,7 +352,8 @@ impl Registry {
             Shard::WHOLE => self.revision_digests.digest(audience),
             Shard::NOTHING => self.digest_of(Range::UNSHARDED, audience),
             _ => {
-                self.digest_of(Range::UNSHARDED, audience) ^ self.digest_of(Range::of_shard(shard), audience)
+                self.digest_of(Range::UNSHARDED, audience)
+                    ^ self.digest_of(Range::of_shard(shard), audience)
             }
         }
     }
@@ -332,7 +382,9 @@ impl Registry {
     /// Whether we hold this record or a newer one with the same key, or have seen it expire.
     #[must_use]
     pub fn holds(&self, named: &HaveEntry) -> bool {
-        self.entries.get(&named.key).is_some_and(|entry| entry.sequence() >= named.sequence)
+        self.entries
+            .get(&named.key)
+            .is_some_and(|entry| entry.sequence() >= named.sequence)
     }
 
     /// XOR of [`Record::version_hash`] over the records in a range that an audience holds.
@@ -341,7 +393,9 @@ impl Registry {
             let records = self.known_in_range(range.first(), range.last(), audience);
             records.fold(0, |digest, (_, record)| digest ^ record.version_hash())
         };
-        self.revision_digests.digest_of(range, audience).unwrap_or_else(computed)
+        self.revision_digests
+            .digest_of(range, audience)
+            .unwrap_or_else(computed)
     }
 
     /// As [`Registry::in_range`], as far as an audience holds them.
@@ -351,7 +405,8 @@ impl Registry {
         to: u64,
         audience: Audience,
     ) -> impl Iterator<Item = (u64, &Record)> {
-        self.in_range(from, to).filter(move |(_, record)| audience.includes(record))
+        self.in_range(from, to)
+            .filter(move |(_, record)| audience.includes(record))
     }
 
     /// The record with this key hash.
@@ -363,7 +418,10 @@ impl Registry {
     /// Records with key hashes in a range, in ascending order; none if `from` is above `to`.
     pub(crate) fn in_range(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &Record)> {
         let range = (from <= to).then(|| self.entries.range(from..=to));
-        range.into_iter().flatten().filter_map(|(hash, entry)| Some((*hash, entry.record()?)))
+        range
+            .into_iter()
+            .flatten()
+            .filter_map(|(hash, entry)| Some((*hash, entry.record()?)))
     }
 }
 

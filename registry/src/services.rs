@@ -62,10 +62,23 @@ static UNSHARED: Sharing = Sharing::Owner;
 impl Services {
     /// Applies the latest record of a key. Returns whether this changed anything.
     pub fn handle_record(&mut self, record: &Record, content: &Content) -> bool {
-        if let Content::Claim { node, name, sharing } = content {
+        if let Content::Claim {
+            node,
+            name,
+            sharing,
+        } = content
+        {
             let claims = self.claims.entry(name.clone()).or_default();
             claims.insert(*node, sharing.clone()).as_ref() != Some(sharing)
-        } else if let Content::Service { node, name, version, protocol, port, is_healthy } = content {
+        } else if let Content::Service {
+            node,
+            name,
+            version,
+            protocol,
+            port,
+            is_healthy,
+        } = content
+        {
             let offer = Offer {
                 protocol: *protocol,
                 port: *port,
@@ -81,7 +94,11 @@ impl Services {
             let attestations = self.attestations.entry(name.clone()).or_default();
             attestations.insert(*by, *node) != Some(*node)
         } else if let Content::Guest { host, name, .. } = content {
-            self.guests.entry(name.clone()).or_default().insert(*host, ()).is_none()
+            self.guests
+                .entry(name.clone())
+                .or_default()
+                .insert(*host, ())
+                .is_none()
         } else if let Content::Withdrawn { key } = content {
             self.handle_end(key)
         } else {
@@ -95,7 +112,9 @@ impl Services {
             Some((name, version)) => (name, version.parse().ok()),
             None => (key.name.as_str(), None),
         };
-        let Ok(name) = name.parse::<Name>() else { return false };
+        let Ok(name) = name.parse::<Name>() else {
+            return false;
+        };
         if key.kind == Kind::Claim {
             remove_nested(&mut self.claims, &name, &key.owner)
         } else if key.kind == Kind::Guest {
@@ -129,13 +148,21 @@ impl Services {
 
     /// A node is no longer a member.
     pub fn forget_owner(&mut self, node: NodeId) {
-        self.claims.values_mut().for_each(|claims| drop(claims.remove(&node)));
+        self.claims
+            .values_mut()
+            .for_each(|claims| drop(claims.remove(&node)));
         self.claims.retain(|_, claims| !claims.is_empty());
-        self.guests.values_mut().for_each(|hosts| hosts.retain(|host, ()| *host != node));
+        self.guests
+            .values_mut()
+            .for_each(|hosts| hosts.retain(|host, ()| *host != node));
         self.guests.retain(|_, hosts| !hosts.is_empty());
-        self.attestations.values_mut().for_each(|admins| admins.retain(|admin, _| *admin != node));
+        self.attestations
+            .values_mut()
+            .for_each(|admins| admins.retain(|admin, _| *admin != node));
         self.attestations.retain(|_, admins| !admins.is_empty());
-        self.offers.values_mut().for_each(|offers| offers.retain(|(owner, _), _| *owner != node));
+        self.offers
+            .values_mut()
+            .for_each(|offers| offers.retain(|(owner, _), _| *owner != node));
         self.offers.retain(|_, offers| !offers.is_empty());
         self.count = self.offers.values().map(BTreeMap::len).sum();
     }
@@ -156,16 +183,24 @@ impl Services {
             Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
         let reserved = self.reserved(name, &credentials);
-        let counts =
-            |claim: &NameClaim| claim.is_delegated || !self.excludes(name, &claim.node, &credentials);
-        let mut holder =
-            holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim).filter(counts));
+        let counts = |claim: &NameClaim| {
+            claim.is_delegated || !self.excludes(name, &claim.node, &credentials)
+        };
+        let mut holder = holder(
+            claims()
+                .map(|(node, _)| node)
+                .chain(hosts)
+                .filter_map(name_claim)
+                .filter(counts),
+        );
         let is_open = holder.is_none_or(|holder| holder.basis() == OwnershipBasis::Claimed);
         if is_open && reserved.is_none() && self.reservations.in_rules.contains(name) {
             holder = self.attested(name, &credentials).or(holder);
         }
         let holder = holder?;
-        let sharing = claims().find(|(node, _)| **node == holder.node).map(|(_, sharing)| sharing);
+        let sharing = claims()
+            .find(|(node, _)| **node == holder.node)
+            .map(|(_, sharing)| sharing);
         Some(Ownership {
             holder,
             sharing: sharing.unwrap_or(&UNSHARED),
@@ -182,8 +217,11 @@ impl Services {
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> Option<&ReservedName> {
         let reserved = self.reservations.reserved(name)?;
-        let Some(owner) = self.attested(name, credentials) else { return Some(reserved) };
-        let is_kept = self.reservations.in_rules.contains(name) && !reserved.hosts.contains(&owner.node);
+        let Some(owner) = self.attested(name, credentials) else {
+            return Some(reserved);
+        };
+        let is_kept =
+            self.reservations.in_rules.contains(name) && !reserved.hosts.contains(&owner.node);
         (reserved.is_deployed && !is_kept).then_some(reserved)
     }
 
@@ -232,26 +270,39 @@ impl Services {
         let is_settled = |ownership: Ownership<'_>| {
             node.roles.is_provisional || ownership.holder.basis() != OwnershipBasis::Claimed
         };
-        !node.roles.admin && self.ownership(&node.name, credentials).is_some_and(is_settled)
+        !node.roles.admin
+            && self
+                .ownership(&node.name, credentials)
+                .is_some_and(is_settled)
     }
 
     /// All names that may have an owner: those that services or guests claim, and those in the policy.
     pub fn claimed_names(&self) -> impl Iterator<Item = &Name> {
-        let in_rules = self.reservations.in_rules.iter().filter(|name| !self.guests.contains_key(*name));
+        let in_rules = self
+            .reservations
+            .in_rules
+            .iter()
+            .filter(|name| !self.guests.contains_key(*name));
         let others = self.guests.keys().chain(in_rules);
-        self.claims.keys().chain(others.filter(|name| !self.claims.contains_key(*name)))
+        self.claims
+            .keys()
+            .chain(others.filter(|name| !self.claims.contains_key(*name)))
     }
 
     /// Whether a node has a guest of this name.
     #[must_use]
     pub fn has_guest(&self, name: &Name, host: &NodeId) -> bool {
-        self.guests.get(name).is_some_and(|hosts| hosts.contains_key(host))
+        self.guests
+            .get(name)
+            .is_some_and(|hosts| hosts.contains_key(host))
     }
 
     /// Whether a node claims a name for a service.
     #[must_use]
     pub fn is_claimed_by(&self, name: &Name, node: &NodeId) -> bool {
-        self.claims.get(name).is_some_and(|claims| claims.contains_key(node))
+        self.claims
+            .get(name)
+            .is_some_and(|claims| claims.contains_key(node))
     }
 
     /// Whether nodes other than the owner have valid instances under a name.
@@ -265,16 +316,31 @@ impl Services {
             let claims = credentials(node).filter(|claims| claims.node != ownership.holder.node);
             claims.is_some_and(|claims| ownership.admits(claims, name))
         };
-        self.offers.get(name).is_some_and(|offers| offers.keys().any(|(node, _)| counts(node)))
+        self.offers
+            .get(name)
+            .is_some_and(|offers| offers.keys().any(|(node, _)| counts(node)))
     }
 
     /// All nodes related to a name: claimants, hosts of guests, publishers, and admins that attest a claim.
     pub fn nodes_of(&self, name: &Name) -> impl Iterator<Item = NodeId> {
         let name_claims = self.claims.get(name).into_iter().flat_map(BTreeMap::keys);
-        let publishers = self.offers.get(name).into_iter().flat_map(BTreeMap::keys).map(|(node, _)| node);
-        let admins = self.attestations.get(name).into_iter().flat_map(BTreeMap::keys);
+        let publishers = self
+            .offers
+            .get(name)
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+            .map(|(node, _)| node);
+        let admins = self
+            .attestations
+            .get(name)
+            .into_iter()
+            .flat_map(BTreeMap::keys);
         let hosts = self.guests.get(name).into_iter().flat_map(BTreeMap::keys);
-        name_claims.chain(hosts).chain(publishers).chain(admins).copied()
+        name_claims
+            .chain(hosts)
+            .chain(publishers)
+            .chain(admins)
+            .copied()
     }
 
     /// Number of instances, including invalid ones.
@@ -296,9 +362,12 @@ impl Ownership<'_> {
     pub fn admits(&self, claims: &Claims, name: &Name) -> bool {
         let claim = NameClaim::new(claims, name);
         let is_shared = may_publish(&claim, self.holder.node, self.sharing);
-        let Some(hosts) = self.hosts else { return is_shared };
+        let Some(hosts) = self.hosts else {
+            return is_shared;
+        };
         // All hosts are equal: the one that happens to hold the name can neither add nor exclude others.
-        claim.is_delegated || (hosts.contains(&claim.node) && (is_shared || !self.holder.is_delegated))
+        claim.is_delegated
+            || (hosts.contains(&claim.node) && (is_shared || !self.holder.is_delegated))
     }
 }
 
@@ -334,10 +403,14 @@ impl Reservations {
         if self.for_hosts.is_empty() {
             return None;
         }
-        let of_replica = name.as_str().rsplit_once('-').and_then(|(prefix, ordinal)| {
-            let reserved = self.for_hosts.get(&prefix.parse::<Name>().ok()?)?;
-            (reserved.has_replicas && ordinal.bytes().all(|byte| byte.is_ascii_digit())).then_some(reserved)
-        });
+        let of_replica = name
+            .as_str()
+            .rsplit_once('-')
+            .and_then(|(prefix, ordinal)| {
+                let reserved = self.for_hosts.get(&prefix.parse::<Name>().ok()?)?;
+                (reserved.has_replicas && ordinal.bytes().all(|byte| byte.is_ascii_digit()))
+                    .then_some(reserved)
+            });
         // Any host can report a name without replicas, even that of another set's replica.
         let candidates = of_replica.into_iter().chain(self.for_hosts.get(name));
         candidates.max_by_key(|reserved| (reserved.is_deployed, reserved.has_replicas))
@@ -350,7 +423,9 @@ pub(crate) fn remove_nested<N: Ord, K: Ord, V>(
     name: &N,
     key: &K,
 ) -> bool {
-    let Some(all) = names.get_mut(name) else { return false };
+    let Some(all) = names.get_mut(name) else {
+        return false;
+    };
     let was_there = all.remove(key).is_some();
     if all.is_empty() {
         names.remove(name);

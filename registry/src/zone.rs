@@ -134,7 +134,12 @@ impl Zone {
     #[must_use]
     pub fn node(&self, name: &Name) -> Option<&ZoneNode> {
         let is_other = || self.services.contains_key(name) || self.guests.contains_key(name);
-        let now = || self.former_names.get(name).filter(|_| !is_other()).and_then(|now| self.nodes.get(now));
+        let now = || {
+            self.former_names
+                .get(name)
+                .filter(|_| !is_other())
+                .and_then(|now| self.nodes.get(now))
+        };
         self.nodes.get(name).or_else(now)
     }
 

@@ -29,7 +29,10 @@ pub enum ZoneChange<'a> {
 #[must_use]
 pub fn changes<'a>(before: &'a Zone, after: &'a Zone) -> Vec<(&'a Name, ZoneChange<'a>)> {
     let mut changes = Vec::new();
-    let gone = before.services.iter().filter(|(name, _)| !after.services.contains_key(*name));
+    let gone = before
+        .services
+        .iter()
+        .filter(|(name, _)| !after.services.contains_key(*name));
     for (service, old) in gone {
         let removed = old.instances.iter().map(ZoneChange::Removed);
         let kinds = removed.chain([ZoneChange::Released]);
@@ -51,7 +54,9 @@ fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Ve
     }
     let before = old.map(by_identity).unwrap_or_default();
     let after = by_identity(new);
-    let gone = before.iter().filter(|(identity, _)| !after.contains_key(identity));
+    let gone = before
+        .iter()
+        .filter(|(identity, _)| !after.contains_key(identity));
     kinds.extend(gone.map(|(_, instance)| ZoneChange::Removed(instance)));
     for (identity, instance) in after {
         match before.get(&identity) {
@@ -67,12 +72,20 @@ fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Ve
 
 /// A node publishes at most one instance per name and version.
 fn by_identity(service: &ZoneService) -> BTreeMap<(NodeId, Option<&Version>), &Instance> {
-    service.instances.iter().map(|instance| ((instance.node, instance.version.as_ref()), instance)).collect()
+    service
+        .instances
+        .iter()
+        .map(|instance| ((instance.node, instance.version.as_ref()), instance))
+        .collect()
 }
 
 /// Whether two states of an instance differ only in their round trip.
 fn is_equivalent(a: &Instance, b: &Instance) -> bool {
-    a == b || Instance { round_trip: b.round_trip, ..a.clone() } == *b
+    a == b
+        || Instance {
+            round_trip: b.round_trip,
+            ..a.clone()
+        } == *b
 }
 
 #[cfg(test)]
@@ -111,9 +124,19 @@ mod tests {
 
     fn zone<const N: usize>(services: [(&str, u8, Vec<Instance>); N]) -> Zone {
         let service = |(text, owner, instances): (&str, u8, Vec<Instance>)| {
-            (name(text), ZoneService { owner: node(owner), basis: OwnershipBasis::Claimed, instances })
+            (
+                name(text),
+                ZoneService {
+                    owner: node(owner),
+                    basis: OwnershipBasis::Claimed,
+                    instances,
+                },
+            )
         };
-        Zone { services: services.into_iter().map(service).collect(), ..Zone::empty(name("home"), node(1)) }
+        Zone {
+            services: services.into_iter().map(service).collect(),
+            ..Zone::empty(name("home"), node(1))
+        }
     }
 
     fn kinds<'a>(changes: &[(&Name, ZoneChange<'a>)]) -> Vec<ZoneChange<'a>> {
@@ -123,7 +146,10 @@ mod tests {
     #[test]
     fn a_diff_against_an_empty_zone_lists_everything() {
         let empty = zone([]);
-        let full = zone([("db", 2, vec![]), ("web", 1, vec![instance(2, "1"), instance(1, "1")])]);
+        let full = zone([
+            ("db", 2, vec![]),
+            ("web", 1, vec![instance(2, "1"), instance(1, "1")]),
+        ]);
         let first = instance(1, "1");
         let second = instance(2, "1");
         assert_eq!(
@@ -150,11 +176,23 @@ mod tests {
     #[test]
     fn health_counts_as_a_change_and_the_path_does_not() {
         let before = zone([("web", 1, vec![instance(1, "1"), instance(2, "1")])]);
-        let nearer = Instance { round_trip: Some(Duration::from_millis(1)), ..instance(2, "1") };
-        assert_eq!(changes(&before, &zone([("web", 1, vec![nearer, instance(1, "1")])])), []);
-        let sick = Instance { is_healthy: false, ..instance(2, "1") };
+        let nearer = Instance {
+            round_trip: Some(Duration::from_millis(1)),
+            ..instance(2, "1")
+        };
+        assert_eq!(
+            changes(&before, &zone([("web", 1, vec![nearer, instance(1, "1")])])),
+            []
+        );
+        let sick = Instance {
+            is_healthy: false,
+            ..instance(2, "1")
+        };
         let after = zone([("web", 1, vec![instance(1, "1"), sick.clone()])]);
-        assert_eq!(kinds(&changes(&before, &after)), [ZoneChange::Changed(&sick)]);
+        assert_eq!(
+            kinds(&changes(&before, &after)),
+            [ZoneChange::Changed(&sick)]
+        );
     }
 
     #[test]
@@ -165,7 +203,11 @@ mod tests {
         let new = instance(1, "2");
         assert_eq!(
             kinds(&changes(&before, &after)),
-            [ZoneChange::Owned(node(2)), ZoneChange::Removed(&old), ZoneChange::Added(&new)]
+            [
+                ZoneChange::Owned(node(2)),
+                ZoneChange::Removed(&old),
+                ZoneChange::Added(&new)
+            ]
         );
     }
 }

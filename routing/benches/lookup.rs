@@ -33,8 +33,14 @@ fn table(prefixes: usize) -> RouteTable<usize> {
 
 fn ask(bencher: Bencher, prefixes: usize, address: impl Fn(usize) -> IpAddr) {
     let table = table(prefixes);
-    let questions: Vec<IpAddr> = (0..QUESTIONS).map(|i| address(i * 7919 % (prefixes / 2))).collect();
-    assert!(questions.iter().all(|address| table.lookup(*address).is_some()));
+    let questions: Vec<IpAddr> = (0..QUESTIONS)
+        .map(|i| address(i * 7919 % (prefixes / 2)))
+        .collect();
+    assert!(
+        questions
+            .iter()
+            .all(|address| table.lookup(*address).is_some())
+    );
     bencher.counter(ItemsCount::new(QUESTIONS)).bench_local(|| {
         for address in &questions {
             black_box(table.lookup(black_box(*address)));
@@ -54,5 +60,7 @@ fn lookup_ipv6(bencher: Bencher, prefixes: usize) {
 
 #[divan::bench(args = [10, 1000, 100_000])]
 fn build(bencher: Bencher, prefixes: usize) {
-    bencher.counter(ItemsCount::new(prefixes)).bench_local(|| table(black_box(prefixes)));
+    bencher
+        .counter(ItemsCount::new(prefixes))
+        .bench_local(|| table(black_box(prefixes)));
 }

@@ -29,7 +29,10 @@ impl Taken {
 
     fn is_free(&self, block: Ipv4Net) -> bool {
         let overlaps = |other: &Ipv4Net| other.contains(&block) || block.contains(other);
-        let inside = self.addresses.range(block.network()..=block.broadcast()).next();
+        let inside = self
+            .addresses
+            .range(block.network()..=block.broadcast())
+            .next();
         inside.is_none() && !self.blocks.iter().any(overlaps)
     }
 }
@@ -41,7 +44,12 @@ impl Taken {
 ///
 /// Returns `None` if nothing is free, or if the node has `most` addresses or a quarter of the range.
 #[must_use]
-pub fn allocate_block(range: Ipv4Net, own: &[Ipv4Net], taken: &Taken, most: u32) -> Option<Ipv4Net> {
+pub fn allocate_block(
+    range: Ipv4Net,
+    own: &[Ipv4Net],
+    taken: &Taken,
+    most: u32,
+) -> Option<Ipv4Net> {
     let range = range.trunc();
     let size = |length: u8| 1_u64 << (32 - length);
     let part = |bits: u8| range.prefix_len().saturating_add(bits).min(32);
@@ -65,7 +73,10 @@ fn highest_free(range: Ipv4Net, length: u8, taken: &Taken) -> Option<Ipv4Net> {
     let count = (1_u64 << (32 - range.prefix_len())) / size;
     let is_inside =
         |block: &Ipv4Net| !block.contains(&range.network()) && !block.contains(&range.broadcast());
-    (0..count).rev().filter_map(block).find(|block| is_inside(block) && taken.is_free(*block))
+    (0..count)
+        .rev()
+        .filter_map(block)
+        .find(|block| is_inside(block) && taken.is_free(*block))
 }
 
 #[cfg(test)]
@@ -77,8 +88,14 @@ mod tests {
     }
 
     fn taken(addresses: &[&str], blocks: &[&str]) -> Taken {
-        let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
-        Taken { addresses, blocks: blocks.iter().map(|block| net(block)).collect() }
+        let addresses = addresses
+            .iter()
+            .map(|address| address.parse().unwrap())
+            .collect();
+        Taken {
+            addresses,
+            blocks: blocks.iter().map(|block| net(block)).collect(),
+        }
     }
 
     #[test]
@@ -91,16 +108,29 @@ mod tests {
             all.blocks.push(block);
         }
         let texts: Vec<String> = own.iter().map(ToString::to_string).collect();
-        let expected =
-            ["10.7.255.224/28", "10.7.255.208/28", "10.7.255.160/27", "10.7.255.64/26", "10.7.254.128/25"];
+        let expected = [
+            "10.7.255.224/28",
+            "10.7.255.208/28",
+            "10.7.255.160/27",
+            "10.7.255.64/26",
+            "10.7.254.128/25",
+        ];
         assert_eq!(texts, expected);
-        assert_eq!(own.iter().map(|block| 1 << (32 - block.prefix_len())).sum::<u32>(), 256);
+        assert_eq!(
+            own.iter()
+                .map(|block| 1 << (32 - block.prefix_len()))
+                .sum::<u32>(),
+            256
+        );
     }
 
     #[test]
     fn a_node_gets_at_most_a_quarter_of_a_small_range() {
         for (range, blocks) in [
-            ("10.7.0.0/24", vec!["10.7.0.224/28", "10.7.0.208/28", "10.7.0.160/27"]),
+            (
+                "10.7.0.0/24",
+                vec!["10.7.0.224/28", "10.7.0.208/28", "10.7.0.160/27"],
+            ),
             ("10.7.0.0/26", vec!["10.7.0.48/29", "10.7.0.40/29"]),
             ("10.7.0.0/29", vec!["10.7.0.6/32", "10.7.0.5/32"]),
             ("10.7.0.0/30", vec!["10.7.0.2/32"]),
@@ -112,21 +142,33 @@ mod tests {
                 own.push(block);
                 all.blocks.push(block);
             }
-            assert_eq!(own.iter().map(ToString::to_string).collect::<Vec<_>>(), blocks, "{range}");
+            assert_eq!(
+                own.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                blocks,
+                "{range}"
+            );
         }
     }
 
     #[test]
     fn a_new_block_avoids_assigned_addresses_and_blocks() {
         let all = taken(&["10.7.0.230", "10.7.0.1"], &["10.7.0.208/28"]);
-        assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &all, 256), Some(net("10.7.0.192/28")));
+        assert_eq!(
+            allocate_block(net("10.7.0.0/24"), &[], &all, 256),
+            Some(net("10.7.0.192/28"))
+        );
         let full = taken(&[], &["10.7.0.0/24"]);
         assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &full, 256), None);
         // If no block of the wanted size is free, a smaller one is allocated.
         let crowded: Vec<String> = (1..255).step_by(2).map(|n| format!("10.7.0.{n}")).collect();
         let crowded = taken(&crowded.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
-        assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &crowded, 256), Some(net("10.7.0.254/32")));
-        assert!(all.holds(&"10.7.0.215".parse().unwrap()) && all.holds(&"10.7.0.1".parse().unwrap()));
+        assert_eq!(
+            allocate_block(net("10.7.0.0/24"), &[], &crowded, 256),
+            Some(net("10.7.0.254/32"))
+        );
+        assert!(
+            all.holds(&"10.7.0.215".parse().unwrap()) && all.holds(&"10.7.0.1".parse().unwrap())
+        );
         assert!(!all.holds(&"10.7.0.2".parse().unwrap()));
     }
 }

@@ -36,13 +36,23 @@ impl<N: Ord + Copy> AddressBook<N> {
     /// Returns whether the claim is new. The address book does not change unless the claim is newer than the node's
     /// present one. Claims with equal serials are ordered by their prefixes; the greater one is newer.
     pub fn claim(&mut self, node: N, serial: u64, prefixes: &[IpNet]) -> bool {
-        let claim = Claim { serial, prefixes: prefixes.iter().map(IpNet::trunc).collect() };
-        if self.claims.get(&node).is_some_and(|present| *present >= claim) {
+        let claim = Claim {
+            serial,
+            prefixes: prefixes.iter().map(IpNet::trunc).collect(),
+        };
+        if self
+            .claims
+            .get(&node)
+            .is_some_and(|present| *present >= claim)
+        {
             return false;
         }
         self.remove(node);
         for prefix in &claim.prefixes {
-            self.prefix_claims.entry(*prefix).or_default().insert((serial, node));
+            self.prefix_claims
+                .entry(*prefix)
+                .or_default()
+                .insert((serial, node));
         }
         self.claims.insert(node, claim);
         true
@@ -52,10 +62,14 @@ impl<N: Ord + Copy> AddressBook<N> {
     ///
     /// The serial is forgotten too, so the caller must prevent an old claim from being added again.
     pub fn remove(&mut self, node: N) -> bool {
-        let Some(Claim { serial, prefixes }) = self.claims.remove(&node) else { return false };
+        let Some(Claim { serial, prefixes }) = self.claims.remove(&node) else {
+            return false;
+        };
         for prefix in &prefixes {
-            let prefix_claims =
-                self.prefix_claims.get_mut(prefix).expect("each prefix of a claim has claimants");
+            let prefix_claims = self
+                .prefix_claims
+                .get_mut(prefix)
+                .expect("each prefix of a claim has claimants");
             prefix_claims.remove(&(serial, node));
             if prefix_claims.is_empty() {
                 self.prefix_claims.remove(prefix);
@@ -67,22 +81,32 @@ impl<N: Ord + Copy> AddressBook<N> {
     /// The owner of exactly this prefix.
     #[must_use]
     pub fn owner(&self, prefix: IpNet) -> Option<N> {
-        self.prefix_claims.get(&prefix.trunc()).map(|prefix_claims| owner_of(prefix_claims))
+        self.prefix_claims
+            .get(&prefix.trunc())
+            .map(|prefix_claims| owner_of(prefix_claims))
     }
 
     /// All prefixes with their owners, ordered by prefix.
     pub fn iter(&self) -> impl Iterator<Item = (IpNet, N)> + '_ {
-        self.prefix_claims.iter().map(|(prefix, prefix_claims)| (*prefix, owner_of(prefix_claims)))
+        self.prefix_claims
+            .iter()
+            .map(|(prefix, prefix_claims)| (*prefix, owner_of(prefix_claims)))
     }
 }
 
 fn owner_of<N: Ord + Copy>(prefix_claims: &BTreeSet<PrefixClaim<N>>) -> N {
-    prefix_claims.first().expect("no set of claimants is empty").1
+    prefix_claims
+        .first()
+        .expect("no set of claimants is empty")
+        .1
 }
 
 impl<N: Ord + Copy> Default for AddressBook<N> {
     fn default() -> Self {
-        Self { claims: BTreeMap::new(), prefix_claims: BTreeMap::new() }
+        Self {
+            claims: BTreeMap::new(),
+            prefix_claims: BTreeMap::new(),
+        }
     }
 }
 
@@ -105,11 +129,26 @@ mod tests {
         let mut book = AddressBook::default();
         assert!(book.claim('b', 7, &prefixes(&["10.0.0.5/32", "fd00::b/128"])));
         assert!(book.claim('a', 9, &prefixes(&["10.0.0.5/32", "fd00::a/128"])));
-        assert_eq!(book.owner(net("10.0.0.5/32")), Some('b'), "the lower serial must win");
+        assert_eq!(
+            book.owner(net("10.0.0.5/32")),
+            Some('b'),
+            "the lower serial must win"
+        );
         assert!(book.claim('0', 7, &prefixes(&["10.0.0.5/32"])));
-        assert_eq!(book.owner(net("10.0.0.5/32")), Some('0'), "the lower node must win a tie");
+        assert_eq!(
+            book.owner(net("10.0.0.5/32")),
+            Some('0'),
+            "the lower node must win a tie"
+        );
         let all: Vec<_> = book.iter().collect();
-        assert_eq!(all, [(net("10.0.0.5/32"), '0'), (net("fd00::a/128"), 'a'), (net("fd00::b/128"), 'b')]);
+        assert_eq!(
+            all,
+            [
+                (net("10.0.0.5/32"), '0'),
+                (net("fd00::a/128"), 'a'),
+                (net("fd00::b/128"), 'b')
+            ]
+        );
     }
 
     #[test]
@@ -134,7 +173,10 @@ mod tests {
         assert!(!book.remove('a'));
         assert_eq!(book.owner(net("10.0.0.1/32")), Some('b'));
         assert!(book.remove('b'));
-        assert_eq!((book.owner(net("10.0.0.1/32")), book.iter().count()), (None, 0));
+        assert_eq!(
+            (book.owner(net("10.0.0.1/32")), book.iter().count()),
+            (None, 0)
+        );
     }
 
     #[test]
@@ -143,7 +185,11 @@ mod tests {
         book.claim('a', 1, &prefixes(&["10.1.2.3/16", "10.1.0.0/16"]));
         book.claim('b', 2, &prefixes(&["10.1.9.9/16", "10.1.9.9/32"]));
         assert_eq!(book.owner(net("10.1.7.7/16")), Some('a'));
-        assert_eq!(book.owner(net("10.1.9.9/32")), Some('b'), "a longer prefix is no conflict");
+        assert_eq!(
+            book.owner(net("10.1.9.9/32")),
+            Some('b'),
+            "a longer prefix is no conflict"
+        );
     }
 
     type Event = (u32, u64, Vec<IpNet>);
@@ -182,7 +228,9 @@ mod tests {
         for _ in 0..300 {
             let mut events: Vec<Event> = (0..random.below(30))
                 .map(|_| {
-                    let prefixes = (0..random.below(9)).map(|_| random_prefix(&mut random)).collect();
+                    let prefixes = (0..random.below(9))
+                        .map(|_| random_prefix(&mut random))
+                        .collect();
                     (random.below(12) as u32, random.below(8) as u64, prefixes)
                 })
                 .collect();
@@ -194,11 +242,14 @@ mod tests {
                 for (node, serial, prefixes) in &events {
                     book.claim(*node, *serial, prefixes);
                 }
-                assert!(book.iter().eq(owners.iter().map(|(prefix, node)| (*prefix, *node))), "{events:?}");
-                let found = book
-                    .prefix_claims
-                    .iter()
-                    .flat_map(|(prefix, claims)| claims.iter().skip(1).map(|(_, loser)| (*prefix, *loser)));
+                assert!(
+                    book.iter()
+                        .eq(owners.iter().map(|(prefix, node)| (*prefix, *node))),
+                    "{events:?}"
+                );
+                let found = book.prefix_claims.iter().flat_map(|(prefix, claims)| {
+                    claims.iter().skip(1).map(|(_, loser)| (*prefix, *loser))
+                });
                 assert_eq!(found.collect::<BTreeSet<_>>(), losers, "{events:?}");
                 for (prefix, node) in &owners {
                     assert_eq!(book.owner(*prefix), Some(*node));
@@ -216,7 +267,9 @@ mod tests {
             let mut without = AddressBook::default();
             for serial in 0..20 {
                 let node = random.below(5);
-                let prefixes: Vec<IpNet> = (0..random.below(4)).map(|_| random_prefix(&mut random)).collect();
+                let prefixes: Vec<IpNet> = (0..random.below(4))
+                    .map(|_| random_prefix(&mut random))
+                    .collect();
                 book.claim(node, serial, &prefixes);
                 if node != 3 {
                     without.claim(node, serial, &prefixes);

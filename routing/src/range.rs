@@ -17,15 +17,16 @@ const ROUTE_LENGTH_MIN: u8 = 8;
 /// (8), WireGuard tutorials (6, 7, 9, 66), offices (10, 20, 50, 100), Kubernetes and related software (32, 42, 43, 85,
 /// 88, 96, 152, 217, 233, 244), Docker Swarm (255).
 const POPULAR_10: [u8; 27] = [
-    0, 1, 2, 5, 6, 7, 8, 9, 10, 20, 32, 42, 43, 50, 66, 85, 88, 96, 100, 128, 132, 152, 200, 217, 233, 244,
-    255,
+    0, 1, 2, 5, 6, 7, 8, 9, 10, 20, 32, 42, 43, 50, 66, 85, 88, 96, 100, 128, 132, 152, 200, 217,
+    233, 244, 255,
 ];
 /// Second octets of 172.16.0.0/12 in common use: offices (16), Docker (17–21), the AWS default (31).
 const POPULAR_172: [u8; 7] = [16, 17, 18, 19, 20, 21, 31];
 /// Third octets of 192.168.0.0/16 in common use: home routers, phone hotspots (42, 43), virtual machines (56, 122),
 /// Windows connection sharing (137).
-const POPULAR_192: [u8; 22] =
-    [0, 1, 2, 3, 4, 8, 10, 11, 15, 20, 30, 31, 42, 43, 49, 50, 56, 86, 88, 100, 122, 137];
+const POPULAR_192: [u8; 22] = [
+    0, 1, 2, 3, 4, 8, 10, 11, 15, 20, 30, 31, 42, 43, 49, 50, 56, 86, 88, 100, 122, 137,
+];
 
 /// Every candidate range overlaps a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +63,10 @@ pub enum AddressError {
 /// # Errors
 /// [`RangeError`] if every candidate overlaps a route.
 pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
-    candidates(seed).into_iter().find(|range| !overlaps(routes, *range)).ok_or(RangeError)
+    candidates(seed)
+        .into_iter()
+        .find(|range| !overlaps(routes, *range))
+        .ok_or(RangeError)
 }
 
 /// Like [`choose_ipv4_range`], for an open network: a /12 in 10.0.0.0/8 with as few popular ranges as possible, or an
@@ -71,10 +75,19 @@ pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeEr
 /// # Errors
 /// [`RangeError`] if every candidate overlaps a route.
 pub fn choose_large_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
-    let popular =
-        |range: &Ipv4Net| POPULAR_10.iter().filter(|x| range.contains(&Ipv4Addr::new(10, **x, 0, 0))).count();
-    let all = shuffled(&mut SplitMix64::new(seed), 0..=15, |x| (Ipv4Addr::new(10, x << 4, 0, 0), 12));
-    let best = all.into_iter().filter(|range| !overlaps(routes, *range)).min_by_key(popular);
+    let popular = |range: &Ipv4Net| {
+        POPULAR_10
+            .iter()
+            .filter(|x| range.contains(&Ipv4Addr::new(10, **x, 0, 0)))
+            .count()
+    };
+    let all = shuffled(&mut SplitMix64::new(seed), 0..=15, |x| {
+        (Ipv4Addr::new(10, x << 4, 0, 0), 12)
+    });
+    let best = all
+        .into_iter()
+        .filter(|range| !overlaps(routes, *range))
+        .min_by_key(popular);
     best.map_or_else(|| choose_ipv4_range(routes, seed), Ok)
 }
 
@@ -93,9 +106,13 @@ fn candidates(seed: u64) -> Vec<Ipv4Net> {
     let mut random = SplitMix64::new(seed);
     let tens = shuffled(&mut random, 0..=255, |x| (Ipv4Addr::new(10, x, 0, 0), 16));
     let middle = shuffled(&mut random, 16..=31, |x| (Ipv4Addr::new(172, x, 0, 0), 16));
-    let small = shuffled(&mut random, 0..=255, |x| (Ipv4Addr::new(192, 168, x, 0), 24));
-    let (popular, rare): (Vec<_>, Vec<_>) =
-        [tens, middle, small].concat().into_iter().partition(|range| is_popular(*range));
+    let small = shuffled(&mut random, 0..=255, |x| {
+        (Ipv4Addr::new(192, 168, x, 0), 24)
+    });
+    let (popular, rare): (Vec<_>, Vec<_>) = [tens, middle, small]
+        .concat()
+        .into_iter()
+        .partition(|range| is_popular(*range));
     [rare, popular].concat()
 }
 
@@ -115,7 +132,8 @@ fn shuffled(
 ) -> Vec<Ipv4Net> {
     let mut keyed: Vec<_> = octets.map(|octet| (random.draw(), range(octet))).collect();
     keyed.sort_unstable();
-    let net = |(_, (address, length))| Ipv4Net::new(address, length).expect("the lengths are at most 24");
+    let net =
+        |(_, (address, length))| Ipv4Net::new(address, length).expect("the lengths are at most 24");
     keyed.into_iter().map(net).collect()
 }
 
@@ -133,7 +151,10 @@ pub fn allocate_ipv4(
 ) -> Result<Ipv4Addr, AddressError> {
     let range = range.trunc();
     let Some(address) = requested else {
-        return range.hosts().find(|address| !taken.holds(address)).ok_or(AddressError::Full(range));
+        return range
+            .hosts()
+            .find(|address| !taken.holds(address))
+            .ok_or(AddressError::Full(range));
     };
     if !range.contains(&address) {
         return Err(AddressError::OutsideRange(address, range));
@@ -153,12 +174,19 @@ pub fn allocate_ipv4(
 ///
 /// # Errors
 /// [`AddressError::Full`].
-pub fn allocate_scattered_ipv4(range: Ipv4Net, taken: &Taken, seed: u32) -> Result<Ipv4Addr, AddressError> {
+pub fn allocate_scattered_ipv4(
+    range: Ipv4Net,
+    taken: &Taken,
+    seed: u32,
+) -> Result<Ipv4Addr, AddressError> {
     let range = range.trunc();
     let quarter = range.hostmask().to_bits() / 4 + 1;
     let start = range.network().to_bits() | (2 * quarter + seed % quarter);
     let above = (start..range.broadcast().to_bits()).map(Ipv4Addr::from_bits);
-    above.chain(range.hosts()).find(|address| !taken.holds(address)).ok_or(AddressError::Full(range))
+    above
+        .chain(range.hosts())
+        .find(|address| !taken.holds(address))
+        .ok_or(AddressError::Full(range))
 }
 
 /// Whether a node can use this address of the range: not the first or last one, except in a /31 or /32 (RFC 3021).

@@ -52,8 +52,14 @@ impl<T: Copy> RouteTable<T> {
 
     /// All routes in order, IPv4 first.
     pub fn iter(&self) -> impl Iterator<Item = (IpNet, T)> + '_ {
-        let ipv4 = self.ipv4.iter().map(|(prefix, to)| (IpNet::V4(prefix), *to));
-        let ipv6 = self.ipv6.iter().map(|(prefix, to)| (IpNet::V6(prefix), *to));
+        let ipv4 = self
+            .ipv4
+            .iter()
+            .map(|(prefix, to)| (IpNet::V4(prefix), *to));
+        let ipv6 = self
+            .ipv6
+            .iter()
+            .map(|(prefix, to)| (IpNet::V6(prefix), *to));
         ipv4.chain(ipv6)
     }
 }
@@ -71,7 +77,10 @@ impl<A: Copy + Ord, T: Copy> Hosts<A, T> {
     }
 
     fn get(&self, address: A) -> Option<T> {
-        self.0.binary_search_by_key(&address, |host| host.0).ok().map(|at| self.0[at].1)
+        self.0
+            .binary_search_by_key(&address, |host| host.0)
+            .ok()
+            .map(|at| self.0[at].1)
     }
 }
 
@@ -111,7 +120,10 @@ mod tests {
     use wire::SplitMix64;
 
     fn table(routes: &[(&str, u32)]) -> RouteTable<u32> {
-        routes.iter().map(|(prefix, to)| (prefix.parse().unwrap(), *to)).collect()
+        routes
+            .iter()
+            .map(|(prefix, to)| (prefix.parse().unwrap(), *to))
+            .collect()
     }
 
     #[test]
@@ -141,13 +153,21 @@ mod tests {
         let mut table = table(&[("10.1.0.0/16", 1)]);
         assert_eq!(table.insert("10.1.2.3/16".parse().unwrap(), 2), Some(1));
         assert_eq!(table.iter().count(), 1);
-        assert_eq!(table.iter().collect::<Vec<_>>(), [("10.1.0.0/16".parse().unwrap(), 2)]);
+        assert_eq!(
+            table.iter().collect::<Vec<_>>(),
+            [("10.1.0.0/16".parse().unwrap(), 2)]
+        );
         assert_eq!(format!("{table:?}"), "{10.1.0.0/16: 2}");
     }
 
     #[test]
     fn mapped_addresses_match_nothing() {
-        let table = table(&[("0.0.0.0/0", 1), ("::/0", 2), ("::ffff:0:0/96", 3), ("::ffff:10.0.0.1/128", 4)]);
+        let table = table(&[
+            ("0.0.0.0/0", 1),
+            ("::/0", 2),
+            ("::ffff:0:0/96", 3),
+            ("::ffff:10.0.0.1/128", 4),
+        ]);
         assert_eq!(table.lookup("::ffff:10.0.0.1".parse().unwrap()), None);
         assert!(table.lookup("::ffff:10.0.0.1".parse().unwrap()) != Some(1));
         assert_eq!(table.lookup("::fffe:10.0.0.1".parse().unwrap()), Some(2));
@@ -181,13 +201,17 @@ mod tests {
             }
             assert_eq!(table.iter().count(), naive.len());
             assert!(
-                table.iter().eq(naive.iter().map(|(prefix, to)| (*prefix, *to))),
+                table
+                    .iter()
+                    .eq(naive.iter().map(|(prefix, to)| (*prefix, *to))),
                 "iteration must be in prefix order"
             );
             for _ in 0..200 {
                 let address = random_prefix(&mut random).addr();
                 let best = naive.iter().filter(|(prefix, _)| prefix.contains(&address));
-                let best = best.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, to)| *to);
+                let best = best
+                    .max_by_key(|(prefix, _)| prefix.prefix_len())
+                    .map(|(_, to)| *to);
                 assert_eq!(table.lookup(address), best, "{address} in {table:?}");
             }
         }
@@ -198,7 +222,10 @@ mod tests {
         let all = table(&[("0.0.0.0/0", 1), ("::/0", 2), ("255.255.255.255/32", 3)]);
         assert_eq!(all.lookup(Ipv6Addr::from(u128::MAX).into()), Some(2));
         assert_eq!(all.lookup("255.255.255.255".parse().unwrap()), Some(3));
-        assert_eq!(RouteTable::<u32>::default().lookup("10.0.0.1".parse().unwrap()), None);
+        assert_eq!(
+            RouteTable::<u32>::default().lookup("10.0.0.1".parse().unwrap()),
+            None
+        );
         assert_eq!(RouteTable::<u32>::default().iter().count(), 0);
     }
 

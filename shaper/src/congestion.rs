@@ -21,8 +21,8 @@ mod loss;
 use crate::clock_us;
 use crate::limits::{
     DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX, HEAVY_LOSS,
-    LOSSY_STREAM_QUEUE_TARGET, QUEUE_DRAINED, QUEUE_SLACK_MAX, QUEUE_STANDING_TIME, QUEUE_TARGET, SEGMENT,
-    STREAM_QUEUE_TARGET, WINDOW_INITIAL, WINDOW_MAX, WINDOW_MIN,
+    LOSSY_STREAM_QUEUE_TARGET, QUEUE_DRAINED, QUEUE_SLACK_MAX, QUEUE_STANDING_TIME, QUEUE_TARGET,
+    SEGMENT, STREAM_QUEUE_TARGET, WINDOW_INITIAL, WINDOW_MAX, WINDOW_MIN,
 };
 use cubic::{BETA, Cubic};
 use delay::Delay;
@@ -146,7 +146,10 @@ impl Congestion {
         Self {
             epoch,
             window: WINDOW_INITIAL,
-            mode: Mode::Startup { best_rate: 0.0, lossy_rounds: 0 },
+            mode: Mode::Startup {
+                best_rate: 0.0,
+                lossy_rounds: 0,
+            },
             ceiling: None,
             reduced_at: now,
             drain: None,
@@ -166,15 +169,24 @@ impl Congestion {
 
     /// The bytes that may be in flight.
     pub(crate) fn window(&self) -> usize {
-        self.drain.map_or(self.window, |drain| drain.window.min(self.window)) as usize
+        self.drain
+            .map_or(self.window, |drain| drain.window.min(self.window)) as usize
     }
 
     /// Bytes per second at which to send: a window per round trip. The margin of RFC 9002 section 7.7 would overflow short
     /// queues. During the start, the gaps must stay so short that the flows inside do not mistake them for a full link.
     pub(crate) fn pacing_rate(&self, round_trip: Duration) -> f64 {
-        let gain = if matches!(self.mode, Mode::Startup { .. }) { 4.0 } else { 1.0 };
+        let gain = if matches!(self.mode, Mode::Startup { .. }) {
+            4.0
+        } else {
+            1.0
+        };
         // The smoothed round trip still includes a queue that a reduction has just drained.
-        let round_trip = if self.cycle.is_zero() { round_trip } else { round_trip.min(self.cycle) };
+        let round_trip = if self.cycle.is_zero() {
+            round_trip
+        } else {
+            round_trip.min(self.cycle)
+        };
         gain * self.window() as f64 / round_trip.as_secs_f64().max(1e-4)
     }
 
@@ -190,21 +202,32 @@ impl Congestion {
     }
 
     /// A datagram has arrived, at this time of the receiver's clock, if that is known.
-    pub(crate) fn handle_arrival(&mut self, sent: Departure, arrival_us: Option<u32>, now: Instant) {
+    pub(crate) fn handle_arrival(
+        &mut self,
+        sent: Departure,
+        arrival_us: Option<u32>,
+        now: Instant,
+    ) {
         self.count(sent, now);
         self.round.arrived_bytes += sent.length as f64;
         self.cycle = now.saturating_duration_since(sent.at);
         let was_empty = self.delay.is_empty(self.queue);
         // A datagram after a long gap may have overtaken the others.
         if let Some(arrival_us) = arrival_us.filter(|_| self.run < OVERTAKEN_MIN)
-            && let Some(queue) =
-                self.delay.add(arrival_us.wrapping_sub(clock_us(self.epoch, sent.at)), sent.at, now)
+            && let Some(queue) = self.delay.add(
+                arrival_us.wrapping_sub(clock_us(self.epoch, sent.at)),
+                sent.at,
+                now,
+            )
         {
             self.queue = queue;
             self.handle_queue(sent, arrival_us, now);
         }
         let run = std::mem::take(&mut self.run);
-        let tally = Tally { datagrams: f64::from(run + 1), runs: f64::from(run.min(1)) };
+        let tally = Tally {
+            datagrams: f64::from(run + 1),
+            runs: f64::from(run.min(1)),
+        };
         if was_empty && self.delay.is_empty(self.queue) {
             self.round.unqueued += tally;
             self.round.was_empty = true;
@@ -222,7 +245,11 @@ impl Congestion {
             && !self.random_loss.explains(recent)
             && self.may_cause_loss()
         {
-            let share = if self.previous.has_heavy_loss() { self.previous.arrived_share() } else { 1.0 };
+            let share = if self.previous.has_heavy_loss() {
+                self.previous.arrived_share()
+            } else {
+                1.0
+            };
             self.reduce_for_loss(self.flight() * share, Some(recent), now);
         }
     }
@@ -287,22 +314,35 @@ impl Congestion {
             self.above_since_us = None;
             return;
         }
-        let above_us = arrival_us.wrapping_sub(*self.above_since_us.get_or_insert(arrival_us)).cast_signed();
+        let above_us = arrival_us
+            .wrapping_sub(*self.above_since_us.get_or_insert(arrival_us))
+            .cast_signed();
         if i128::from(above_us) >= QUEUE_STANDING_TIME.as_micros().cast_signed() {
             self.reduce_for_queue(now);
         }
     }
 
     fn reduce_for_queue(&mut self, now: Instant) {
-        let first = Attempt { window_before: self.window, queue: self.queue, futile: 0 };
+        let first = Attempt {
+            window_before: self.window,
+            queue: self.queue,
+            futile: 0,
+        };
         let attempt = match self.mode {
             _ if self.flight() < FLIGHT_NEGLIGIBLE && self.window > FLIGHT_NEGLIGIBLE => return,
             Mode::Competing => return,
-            Mode::Startup { .. } => Attempt { window_before: self.window.min(self.flight()), ..first },
+            Mode::Startup { .. } => Attempt {
+                window_before: self.window.min(self.flight()),
+                ..first
+            },
             Mode::Alone(None) => first,
             Mode::Alone(Some(attempt)) => {
                 let is_futile = self.queue > attempt.queue * 3 / 4;
-                Attempt { queue: self.queue, futile: attempt.futile + u32::from(is_futile), ..attempt }
+                Attempt {
+                    queue: self.queue,
+                    futile: attempt.futile + u32::from(is_futile),
+                    ..attempt
+                }
             }
         };
         if attempt.futile >= FUTILE_REDUCTIONS_MAX {
@@ -310,14 +350,23 @@ impl Congestion {
             return self.set_window(attempt.window_before, now);
         }
         self.mode = Mode::Alone(Some(attempt));
-        self.reduce_to(self.window.min(self.flight()) * self.unqueued_share().max(0.5), now);
+        self.reduce_to(
+            self.window.min(self.flight()) * self.unqueued_share().max(0.5),
+            now,
+        );
     }
 
     /// The share of the bytes in flight that do not wait in the queue.
     fn unqueued_share(&self) -> f64 {
-        let queue = self.queue.saturating_sub(self.delay.jitter().max(self.delay.pause()));
+        let queue = self
+            .queue
+            .saturating_sub(self.delay.jitter().max(self.delay.pause()));
         // A TCP that runs dry shrinks its own window, so a stream keeps a short queue.
-        let queue = queue.saturating_sub(if self.is_stream { QUEUE_DRAINED } else { Duration::ZERO });
+        let queue = queue.saturating_sub(if self.is_stream {
+            QUEUE_DRAINED
+        } else {
+            Duration::ZERO
+        });
         1.0 - queue.as_secs_f64() / self.cycle.as_secs_f64().max(1e-4)
     }
 
@@ -345,15 +394,23 @@ impl Congestion {
     }
 
     fn set_window(&mut self, window: f64, now: Instant) {
-        let ceiling = self.ceiling.map_or(WINDOW_MAX, |(cubic, _)| cubic.window(now));
+        let ceiling = self
+            .ceiling
+            .map_or(WINDOW_MAX, |(cubic, _)| cubic.window(now));
         self.window = window.min(ceiling).clamp(WINDOW_MIN, WINDOW_MAX);
     }
 
     /// `departure` is that of the first datagram of the next round.
     fn finish_round(&mut self, departure: Instant, now: Instant) {
         let round = self.round;
-        let sending = departure.saturating_duration_since(round.sent_after).as_secs_f64().max(1e-4);
-        let delivering = now.saturating_duration_since(round.start).as_secs_f64().max(sending);
+        let sending = departure
+            .saturating_duration_since(round.sent_after)
+            .as_secs_f64()
+            .max(1e-4);
+        let delivering = now
+            .saturating_duration_since(round.start)
+            .as_secs_f64()
+            .max(sending);
         let delivered_rate = round.arrived_bytes / delivering;
         let is_startup = matches!(self.mode, Mode::Startup { .. });
         if round.has_heavy_loss() {
@@ -368,11 +425,19 @@ impl Congestion {
                 self.reduce_for_loss(carried / BETA, None, now);
             }
         } else {
-            let sent_rate =
-                if round.flight_max < FLIGHT_NEGLIGIBLE { 0.0 } else { round.sent_bytes / sending };
-            self.random_loss.add_round(Sample { unqueued: round.unqueued, sent_rate, delivered_rate });
+            let sent_rate = if round.flight_max < FLIGHT_NEGLIGIBLE {
+                0.0
+            } else {
+                round.sent_bytes / sending
+            };
+            self.random_loss.add_round(Sample {
+                unqueued: round.unqueued,
+                sent_rate,
+                delivered_rate,
+            });
         }
-        self.ceiling.take_if(|(_, cause)| cause.is_some_and(|cause| self.random_loss.explains(cause)));
+        self.ceiling
+            .take_if(|(_, cause)| cause.is_some_and(|cause| self.random_loss.explains(cause)));
         self.grow(delivered_rate, now);
         self.drain_if_due(now);
         self.previous = std::mem::replace(&mut self.round, Round::new(departure, now));
@@ -382,16 +447,26 @@ impl Congestion {
     fn grow(&mut self, delivered_rate: f64, now: Instant) {
         let segment = SEGMENT as f64;
         let step = match self.mode {
-            Mode::Startup { best_rate, lossy_rounds } => {
+            Mode::Startup {
+                best_rate,
+                lossy_rounds,
+            } => {
                 return self.review_startup(best_rate, lossy_rounds, delivered_rate, now);
             }
-            _ if !self.round.is_limited || self.drain.is_some() || self.reduced_at > self.round.start => {
+            _ if !self.round.is_limited
+                || self.drain.is_some()
+                || self.reduced_at > self.round.start =>
+            {
                 return;
             }
             Mode::Competing => self.window / 8.0,
             Mode::Alone(_) if self.is_stream && self.queue > QUEUE_DRAINED => segment,
             Mode::Alone(_) => {
-                self.empty_rounds = if self.round.was_empty { self.empty_rounds + 1 } else { 0 };
+                self.empty_rounds = if self.round.was_empty {
+                    self.empty_rounds + 1
+                } else {
+                    0
+                };
                 // While the queue stays empty, the step doubles from 1/64 to a quarter of the window. On a stream it stops
                 // at 1/16, because an overflow there delays every packet behind the lost one.
                 let doublings = self.empty_rounds.min(if self.is_stream { 3 } else { 5 });
@@ -411,13 +486,19 @@ impl Congestion {
 
     /// Ends the start after three rounds with losses in which the rate has not grown by a quarter, as BBR does.
     fn review_startup(&mut self, best_rate: f64, lossy_rounds: u32, rate: f64, now: Instant) {
-        let is_lossy =
-            self.round.arrived_bytes < self.round.sent_bytes && self.flight() > WINDOW_INITIAL / 8.0;
+        let is_lossy = self.round.arrived_bytes < self.round.sent_bytes
+            && self.flight() > WINDOW_INITIAL / 8.0;
         let lossy_rounds = lossy_rounds + u32::from(is_lossy);
         self.mode = if rate > 1.25 * best_rate {
-            Mode::Startup { best_rate: rate, lossy_rounds: 0 }
+            Mode::Startup {
+                best_rate: rate,
+                lossy_rounds: 0,
+            }
         } else if lossy_rounds < 3 {
-            Mode::Startup { best_rate, lossy_rounds }
+            Mode::Startup {
+                best_rate,
+                lossy_rounds,
+            }
         } else {
             self.set_window(self.window.min(1.5 * self.flight()), now);
             Mode::Alone(None)
@@ -429,7 +510,8 @@ impl Congestion {
         if now < self.next_drain {
             return;
         }
-        let late_ns = now.saturating_duration_since(self.epoch).as_nanos() % DRAIN_INTERVAL.as_nanos();
+        let late_ns =
+            now.saturating_duration_since(self.epoch).as_nanos() % DRAIN_INTERVAL.as_nanos();
         self.next_drain = now + (DRAIN_INTERVAL - Duration::from_nanos(late_ns as u64));
         let is_needed = match self.mode {
             Mode::Startup { .. } => false,
@@ -437,10 +519,14 @@ impl Congestion {
             Mode::Competing => true,
         };
         if is_needed && self.round.is_limited {
-            let window =
-                (self.window.min(self.flight()) * self.unqueued_share() * DRAIN_SHARE).max(WINDOW_MIN);
+            let window = (self.window.min(self.flight()) * self.unqueued_share() * DRAIN_SHARE)
+                .max(WINDOW_MIN);
             let duration = (2 * self.cycle.saturating_sub(self.queue)).max(DRAIN_TIME_MIN);
-            self.drain = Some(Drain { window, duration, since: None });
+            self.drain = Some(Drain {
+                window,
+                duration,
+                since: None,
+            });
             self.random_loss.age();
         }
     }

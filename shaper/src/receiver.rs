@@ -5,7 +5,8 @@
 
 use crate::clock_us;
 use crate::limits::{
-    COUNTERS_REMEMBERED, PACKET_OVERHEAD, REPAIR_TIME, REPORT_COUNTERS_MIN, REPORTS_REPEATED, REQUESTS_MAX,
+    COUNTERS_REMEMBERED, PACKET_OVERHEAD, REPAIR_TIME, REPORT_COUNTERS_MIN, REPORTS_REPEATED,
+    REQUESTS_MAX,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -24,7 +25,11 @@ struct Counters {
 
 impl Counters {
     fn new(session: u32) -> Self {
-        Self { session, highest: 0, words: Box::new([0; _]) }
+        Self {
+            session,
+            highest: 0,
+            words: Box::new([0; _]),
+        }
     }
 
     fn is_forgotten(&self, counter: u32) -> bool {
@@ -109,7 +114,10 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
             return;
         }
         while self.release_oldest() {}
-        let known = self.other_counters.take().filter(|counters| counters.session == session);
+        let known = self
+            .other_counters
+            .take()
+            .filter(|counters| counters.session == session);
         let counters = known.unwrap_or_else(|| Counters::new(session));
         self.other_counters = Some(std::mem::replace(&mut self.counters, counters));
         self.arrivals.clear();
@@ -139,7 +147,8 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         if self.arrivals.len() == REPORT_ARRIVALS_MAX {
             self.arrivals.pop_front();
         }
-        self.arrivals.push_back((counter, clock_us(self.epoch, now)));
+        self.arrivals
+            .push_back((counter, clock_us(self.epoch, now)));
         if header.is_request {
             self.requests.retain(|(other, _)| *other != path);
             self.requests.truncate(REQUESTS_MAX - 1);
@@ -147,7 +156,10 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         }
         let Some(packet) = packet else {
             // The original may have arrived before this state existed.
-            let next = self.awaited.get(&original).filter(|_| !self.held.contains_key(&original));
+            let next = self
+                .awaited
+                .get(&original)
+                .filter(|_| !self.held.contains_key(&original));
             return self.release_from(next.copied());
         };
         let previous = original.saturating_sub(header.previous_distance.into());
@@ -159,7 +171,14 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
             && !self.held.contains_key(&original)
         {
             self.held_memory += packet.as_ref().len() + PACKET_OVERHEAD;
-            self.held.insert(original, Held { packet, previous, since: now });
+            self.held.insert(
+                original,
+                Held {
+                    packet,
+                    previous,
+                    since: now,
+                },
+            );
             self.awaited.insert(previous, original);
         } else {
             self.ready.push_back(packet);
@@ -185,7 +204,10 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
     pub fn poll_report(&mut self, now: Instant) -> Option<(P, Report)> {
         let (path, request) = self.requests.pop()?;
         let highest = self.counters.highest;
-        let first = self.lowest.into_iter().fold(highest.saturating_sub(REPORT_COUNTERS_MIN - 1), u32::min);
+        let first = self
+            .lowest
+            .into_iter()
+            .fold(highest.saturating_sub(REPORT_COUNTERS_MIN - 1), u32::min);
         let first = first.max(highest.saturating_sub(REPORT_COUNTERS_MAX - 1));
         let mut bitmap = vec![0; (highest - first) as usize / 8 + 1];
         for bit in (0..=highest - first).filter(|bit| self.counters.contains(first + bit)) {
@@ -194,13 +216,24 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         self.lowest.rotate_right(1);
         self.lowest[0] = u32::MAX;
         let arrivals = self.arrivals.drain(..).collect();
-        Some((path, Report { request, first, time_us: clock_us(self.epoch, now), arrivals, bitmap }))
+        Some((
+            path,
+            Report {
+                request,
+                first,
+                time_us: clock_us(self.epoch, now),
+                arrivals,
+                bitmap,
+            },
+        ))
     }
 
     /// When to call [`Receiver::poll_packet`] again.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.held.first_key_value().map(|(_, oldest)| oldest.since + REPAIR_TIME)
+        self.held
+            .first_key_value()
+            .map(|(_, oldest)| oldest.since + REPAIR_TIME)
     }
 
     /// The memory of the waiting packets, in bytes.
@@ -218,7 +251,8 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
 
     /// Releases a packet, and those of its flow that have waited only for it.
     fn release_from(&mut self, mut next: Option<u32>) {
-        while let Some((counter, held)) = next.and_then(|counter| self.held.remove_entry(&counter)) {
+        while let Some((counter, held)) = next.and_then(|counter| self.held.remove_entry(&counter))
+        {
             self.awaited.remove(&held.previous);
             self.held_memory -= held.packet.as_ref().len() + PACKET_OVERHEAD;
             self.ready.push_back(held.packet);

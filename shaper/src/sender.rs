@@ -29,7 +29,12 @@ impl Flow {
     /// All flows beyond the maximum number.
     const OTHERS: Self = {
         let none = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        Self { ports: [0; 4], protocol: 0, source: none, destination: none }
+        Self {
+            ports: [0; 4],
+            protocol: 0,
+            source: none,
+            destination: none,
+        }
     };
 }
 
@@ -50,14 +55,36 @@ impl Packet {
         let parsed = wire::packet::Packet::parse(&bytes).ok()?;
         let transport = Transport::of(&parsed, &bytes);
         let ports = transport.and_then(|transport| bytes[transport.start..].first_chunk().copied());
-        let wire::packet::Packet { protocol, source, destination, .. } = parsed;
-        let flow = Flow { ports: ports.unwrap_or_default(), protocol, source, destination };
+        let wire::packet::Packet {
+            protocol,
+            source,
+            destination,
+            ..
+        } = parsed;
+        let flow = Flow {
+            ports: ports.unwrap_or_default(),
+            protocol,
+            source,
+            destination,
+        };
         // A bare acknowledgement needs no repair, because the next one replaces it.
-        let is_reliable = transport.is_some_and(|Transport { kind, start, headers }| {
-            let control = tcp_flag::SYN | tcp_flag::FIN | tcp_flag::RST;
-            kind == TransportKind::Tcp && (parsed.length > headers || bytes[start + 13] & control != 0)
-        });
-        Some(Self { bytes, is_checksum_offloaded, flow, is_reliable })
+        let is_reliable = transport.is_some_and(
+            |Transport {
+                 kind,
+                 start,
+                 headers,
+             }| {
+                let control = tcp_flag::SYN | tcp_flag::FIN | tcp_flag::RST;
+                kind == TransportKind::Tcp
+                    && (parsed.length > headers || bytes[start + 13] & control != 0)
+            },
+        );
+        Some(Self {
+            bytes,
+            is_checksum_offloaded,
+            flow,
+            is_reliable,
+        })
     }
 }
 
@@ -103,7 +130,12 @@ struct Period {
 
 impl Period {
     fn new(start: Instant) -> Self {
-        Self { start, outcomes: Outcomes::default(), sent: 0, delayed: 0 }
+        Self {
+            start,
+            outcomes: Outcomes::default(),
+            sent: 0,
+            delayed: 0,
+        }
     }
 }
 
@@ -145,8 +177,12 @@ impl<P: Copy + PartialEq> Sender<P> {
 
     /// Sets the paths. The TCP segments in flight on a former path are retransmitted.
     pub fn set_paths(&mut self, ids: impl Iterator<Item = P> + Clone, now: Instant) {
-        for mut gone in self.paths.extract_if(.., |path| ids.clone().all(|id| id != path.id)) {
-            gone.abandon().for_each(|entry| self.queues.retransmit(entry));
+        for mut gone in self
+            .paths
+            .extract_if(.., |path| ids.clone().all(|id| id != path.id))
+        {
+            gone.abandon()
+                .for_each(|entry| self.queues.retransmit(entry));
         }
         for id in ids {
             if self.paths.iter().all(|path| path.id != id) {
@@ -205,16 +241,32 @@ impl<P: Copy + PartialEq> Sender<P> {
         let has_backlog = self.queues.has_backlog();
         let is_due = |path: &&mut Path<P>| path.next_request().is_some_and(|at| now >= at);
         let path = self.paths.iter_mut().find(is_due)?;
-        path.handle_sent(take_counter(), DATAGRAM_OVERHEAD, true, has_backlog, None, now);
-        let header = ShapedHeader { is_request: true, ..ShapedHeader::of(ShapedContent::Empty) };
-        Some(Transmit { path: path.id, header, payload: &[] })
+        path.handle_sent(
+            take_counter(),
+            DATAGRAM_OVERHEAD,
+            true,
+            has_backlog,
+            None,
+            now,
+        );
+        let header = ShapedHeader {
+            is_request: true,
+            ..ShapedHeader::of(ShapedContent::Empty)
+        };
+        Some(Transmit {
+            path: path.id,
+            header,
+            payload: &[],
+        })
     }
 
     /// When to call [`Sender::poll_transmit`] again.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let paced = self.paths.iter().filter_map(|path| path.pacer.deadline());
-        paced.chain(self.paths.iter().filter_map(Path::next_request)).min()
+        paced
+            .chain(self.paths.iter().filter_map(Path::next_request))
+            .min()
     }
 
     /// The memory of the packets that are queued or kept for a repair, in bytes.
@@ -227,18 +279,30 @@ impl<P: Copy + PartialEq> Sender<P> {
     pub fn take_statistics(&mut self, now: Instant) -> Statistics {
         let elapsed = now.saturating_duration_since(self.period.start);
         if elapsed >= STATISTICS_PERIOD {
-            let Period { outcomes, sent, delayed, .. } =
-                std::mem::replace(&mut self.period, Period::new(now));
+            let Period {
+                outcomes,
+                sent,
+                delayed,
+                ..
+            } = std::mem::replace(&mut self.period, Period::new(now));
             self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
             self.statistics.is_saturated = delayed > sent / 2;
             let earlier = self.loss_weight.min(1000);
             self.loss_weight = earlier + outcomes.arrived + outcomes.lost;
-            let lost_ppm = earlier * u64::from(self.statistics.loss_ppm) + outcomes.lost * 1_000_000;
+            let lost_ppm =
+                earlier * u64::from(self.statistics.loss_ppm) + outcomes.lost * 1_000_000;
             self.statistics.loss_ppm = (lost_ppm / self.loss_weight.max(1)) as u32;
         }
-        self.statistics.queue = self.paths.first().map_or(Duration::ZERO, |path| path.congestion.queue());
+        self.statistics.queue = self
+            .paths
+            .first()
+            .map_or(Duration::ZERO, |path| path.congestion.queue());
         self.statistics.dropped = std::mem::take(&mut self.queues.dropped);
-        let rest = Statistics { repairs: 0, has_stalled: false, ..self.statistics };
+        let rest = Statistics {
+            repairs: 0,
+            has_stalled: false,
+            ..self.statistics
+        };
         std::mem::replace(&mut self.statistics, rest)
     }
 
@@ -252,26 +316,37 @@ impl<P: Copy + PartialEq> Sender<P> {
             } else if !(has_stalled && has_alternative) {
                 continue;
             }
-            path.abandon().for_each(|entry| self.queues.retransmit(entry));
+            path.abandon()
+                .for_each(|entry| self.queues.retransmit(entry));
         }
     }
 
     /// The next packet that may leave, and the position of its path. Only TCP uses other paths than the best one, because
     /// the receiver does not restore the order of other packets.
     fn next_packet(&mut self, now: Instant) -> Option<(usize, Entry)> {
-        let best = self.paths.iter().position(|path| !path.is_stalled()).unwrap_or(0);
+        let best = self
+            .paths
+            .iter()
+            .position(|path| !path.is_stalled())
+            .unwrap_or(0);
         let path = self.paths.get(best)?;
         if now >= self.overdraft.1 {
             self.overdraft = (0, now + path.round_trip());
         }
         let is_open = path.has_room() && path.pacer.is_open(now);
-        let allowance = OVERDRAFT_MIN.max(path.congestion.window() / 8).saturating_sub(self.overdraft.0);
+        let allowance = OVERDRAFT_MIN
+            .max(path.congestion.window() / 8)
+            .saturating_sub(self.overdraft.0);
         let allowance = if path.is_full() { 0 } else { allowance };
-        if let Some(entry) = self.queues.pop_sparse(if is_open { usize::MAX } else { allowance }) {
+        if let Some(entry) = self
+            .queues
+            .pop_sparse(if is_open { usize::MAX } else { allowance })
+        {
             self.overdraft.0 += if is_open { 0 } else { entry.datagram_length() };
             return Some((best, entry));
         }
-        let usable = |(position, path): &(usize, &mut Path<P>)| *position == best || !path.is_stalled();
+        let usable =
+            |(position, path): &(usize, &mut Path<P>)| *position == best || !path.is_stalled();
         let round_trip = self.paths.iter().map(Path::round_trip).max()?;
         self.paths.iter_mut().for_each(|path| path.pacer.cancel());
         for (position, path) in self.paths.iter_mut().enumerate().filter(usable) {
@@ -287,7 +362,13 @@ impl<P: Copy + PartialEq> Sender<P> {
         None
     }
 
-    fn transmit(&mut self, position: usize, mut entry: Entry, counter: u32, now: Instant) -> Transmit<'_, P> {
+    fn transmit(
+        &mut self,
+        position: usize,
+        mut entry: Entry,
+        counter: u32,
+        now: Instant,
+    ) -> Transmit<'_, P> {
         let is_limited = self.queues.has_backlog();
         self.period.sent += 1;
         self.period.delayed += u32::from(entry.was_delayed(now));
@@ -302,9 +383,23 @@ impl<P: Copy + PartialEq> Sender<P> {
         let Some(header) = header_of(&entry, counter, is_request) else {
             // The receiver could not tell whether it has this packet already, so TCP must repair it.
             self.queues.give_up(&entry);
-            path.handle_sent(counter, DATAGRAM_OVERHEAD, is_request, is_limited, None, now);
-            let header = ShapedHeader { is_request, ..ShapedHeader::of(ShapedContent::Empty) };
-            return Transmit { path: id, header, payload: &[] };
+            path.handle_sent(
+                counter,
+                DATAGRAM_OVERHEAD,
+                is_request,
+                is_limited,
+                None,
+                now,
+            );
+            let header = ShapedHeader {
+                is_request,
+                ..ShapedHeader::of(ShapedContent::Empty)
+            };
+            return Transmit {
+                path: id,
+                header,
+                payload: &[],
+            };
         };
         let entry = if entry.packet.is_reliable {
             path.handle_sent(counter, length, is_request, is_limited, Some(entry), now)
@@ -313,21 +408,36 @@ impl<P: Copy + PartialEq> Sender<P> {
             path.handle_sent(counter, length, is_request, is_limited, None, now);
             Some(&*self.unkept.insert(entry))
         };
-        Transmit { path: id, header, payload: entry.map_or(&[], |entry| &entry.packet.bytes) }
+        Transmit {
+            path: id,
+            header,
+            payload: entry.map_or(&[], |entry| &entry.packet.bytes),
+        }
     }
 }
 
 /// The header of a packet under this counter. `None` if it was first sent too long ago.
 fn header_of(entry: &Entry, counter: u32, is_request: bool) -> Option<ShapedHeader> {
     let distance = |from: u32, to: u32| {
-        u16::try_from(to.checked_sub(from).filter(|distance| *distance < COUNTERS_REMEMBERED)?).ok()
+        u16::try_from(
+            to.checked_sub(from)
+                .filter(|distance| *distance < COUNTERS_REMEMBERED)?,
+        )
+        .ok()
     };
     let original = entry.original.unwrap_or(counter);
     let is_offloaded = entry.packet.is_checksum_offloaded;
     Some(ShapedHeader {
-        content: if is_offloaded { ShapedContent::ChecksumOffloaded } else { ShapedContent::Packet },
+        content: if is_offloaded {
+            ShapedContent::ChecksumOffloaded
+        } else {
+            ShapedContent::Packet
+        },
         is_request,
         original_distance: distance(original, counter)?,
-        previous_distance: entry.previous.and_then(|previous| distance(previous, original)).unwrap_or(0),
+        previous_distance: entry
+            .previous
+            .and_then(|previous| distance(previous, original))
+            .unwrap_or(0),
     })
 }

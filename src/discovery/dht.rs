@@ -70,15 +70,25 @@ impl Dht {
         settings.contacts.truncate(CONTACTS_MAX);
         let (commands, queued) = mpsc::channel(COMMANDS_MAX);
         let (to_control, events) = mpsc::channel(EVENTS_MAX);
-        let actor =
-            Actor { settings, commands: queued, events: Events(to_control), state: DhtState::default() };
-        Self { commands, events, _task: Task(tokio::spawn(actor.run())) }
+        let actor = Actor {
+            settings,
+            commands: queued,
+            events: Events(to_control),
+            state: DhtState::default(),
+        };
+        Self {
+            commands,
+            events,
+            _task: Task(tokio::spawn(actor.run())),
+        }
     }
 
     /// Starts an operation. Its results arrive as events. Returns `false` if the queue is full.
     pub(crate) fn command(&self, command: DhtRequest) -> bool {
         let queued = self.commands.try_send(command);
-        queued.inspect_err(|_| tracing::debug!("the DHT client is overloaded")).is_ok()
+        queued
+            .inspect_err(|_| tracing::debug!("the DHT client is overloaded"))
+            .is_ok()
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -121,7 +131,9 @@ impl Actor {
                     if self.state.is_entered {
                         pause = RETRY_MIN;
                     }
-                    requests.iter().for_each(|request| self.events.finish(request, 0));
+                    requests
+                        .iter()
+                        .for_each(|request| self.events.finish(request, 0));
                     self.report(DhtState::default());
 
                     self.wait(pause).await;
@@ -139,7 +151,9 @@ impl Actor {
                 return End::CutOff(unfinished);
             }
         };
-        unfinished.into_iter().for_each(|request| session.start(request));
+        unfinished
+            .into_iter()
+            .for_each(|request| session.start(request));
 
         loop {
             let deadline = session.flush().await;
@@ -194,8 +208,17 @@ impl Actor {
 
     /// Keeps contacts for the next session. Earlier ones fill the list, because they may only seem dead while we are offline.
     fn remember(&mut self, contacts: &[SocketAddrV4]) {
-        let earlier = self.settings.contacts.iter().filter(|contact| !contacts.contains(contact));
-        self.settings.contacts = contacts.iter().chain(earlier).copied().take(CONTACTS_MAX).collect();
+        let earlier = self
+            .settings
+            .contacts
+            .iter()
+            .filter(|contact| !contacts.contains(contact));
+        self.settings.contacts = contacts
+            .iter()
+            .chain(earlier)
+            .copied()
+            .take(CONTACTS_MAX)
+            .collect();
     }
 }
 
@@ -207,7 +230,10 @@ impl Events {
     /// Reports the end of a request. `stored` is the number of DHT nodes that have accepted a write.
     fn finish(&self, request: &DhtRequest, stored: usize) {
         match *request {
-            DhtRequest::Put { seed, .. } => self.report(DhtEvent::Put { seed, nodes: stored as u32 }),
+            DhtRequest::Put { seed, .. } => self.report(DhtEvent::Put {
+                seed,
+                nodes: stored as u32,
+            }),
             DhtRequest::Get { seed } => self.report(DhtEvent::Got { seed }),
             DhtRequest::Announce { .. } => self.send(Event::Announced(stored > 0)),
             DhtRequest::Lookup { .. } => self.send(Event::LookupEnded),

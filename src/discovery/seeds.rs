@@ -39,16 +39,22 @@ pub(crate) async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
         return Ok(vec![SocketAddr::new(address, host.port)]);
     }
     let resolving = tokio::net::lookup_host((host.host.as_str(), host.port));
-    let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, resolving).await.map_err(io::Error::from)??;
+    let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, resolving)
+        .await
+        .map_err(io::Error::from)??;
     Ok(normalise(resolved))
 }
 
 /// Like [`lookup`], but asks the name servers of the local network first.
 pub(crate) async fn lookup_locally(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if host.address().is_none()
-        && let Some(found) = local_servers::lookup(&host.host).await.filter(|found| !found.is_empty())
+        && let Some(found) = local_servers::lookup(&host.host)
+            .await
+            .filter(|found| !found.is_empty())
     {
-        return Ok(normalise(found.into_iter().map(|ip| SocketAddr::new(ip, host.port))));
+        return Ok(normalise(
+            found.into_iter().map(|ip| SocketAddr::new(ip, host.port)),
+        ));
     }
     lookup(host).await
 }
@@ -105,27 +111,39 @@ impl Seeds {
         for seed in self.take_due(wanted, urgency, now) {
             let needs_mesh = needs_mesh(&seed.host.host);
             self.running.spawn(async move {
-                let found =
-                    if needs_mesh { lookup_locally(&seed.host).await } else { lookup(&seed.host).await };
+                let found = if needs_mesh {
+                    lookup_locally(&seed.host).await
+                } else {
+                    lookup(&seed.host).await
+                };
                 (seed, found)
             });
         }
     }
 
     fn take_due(&mut self, wanted: &BTreeSet<Seed>, urgency: Urgency, now: Instant) -> Vec<Seed> {
-        self.known.retain(|seed, _| seed.member.is_none() || wanted.contains(seed));
+        self.known
+            .retain(|seed, _| seed.member.is_none() || wanted.contains(seed));
         let mut due = vec![];
         for seed in wanted {
             let known = self.known.entry(seed.clone()).or_default();
             let is_urgent = known.addresses.is_empty() || urgency == Urgency::Moved;
-            let interval = if is_urgent { RETRY_INTERVAL } else { RESOLVE_INTERVAL };
+            let interval = if is_urgent {
+                RETRY_INTERVAL
+            } else {
+                RESOLVE_INTERVAL
+            };
             let is_due = |started| seed.host.address().is_none() && now >= started + interval;
             if known.started.is_none_or(is_due) {
                 due.push((known.started, seed.clone()));
             }
         }
         due.sort();
-        let round_max = if urgency == Urgency::Connected { ROUND_LOOKUPS } else { ROUND_LOOKUPS_ISOLATED };
+        let round_max = if urgency == Urgency::Connected {
+            ROUND_LOOKUPS
+        } else {
+            ROUND_LOOKUPS_ISOLATED
+        };
         due.truncate(round_max.min(RUNNING_MAX.saturating_sub(self.running.len())));
         for (_, seed) in &due {
             self.known.entry(seed.clone()).or_default().started = Some(now);
@@ -140,8 +158,13 @@ impl Seeds {
 
     /// The latest addresses of all names of a member.
     pub(crate) fn addresses_of_member(&self, member: NodeId) -> Vec<SocketAddr> {
-        let names = self.known.iter().filter(|(seed, _)| seed.member == Some(member));
-        names.flat_map(|(_, known)| known.addresses.iter().copied()).collect()
+        let names = self
+            .known
+            .iter()
+            .filter(|(seed, _)| seed.member == Some(member));
+        names
+            .flat_map(|(_, known)| known.addresses.iter().copied())
+            .collect()
     }
 
     /// Waits until a seed has new addresses. Cancel-safe.
@@ -149,14 +172,18 @@ impl Seeds {
         while let Some(ended) = self.running.join_next().await {
             match ended {
                 Ok((seed, Ok(addresses))) => {
-                    if let Some(known) =
-                        self.known.get_mut(&seed).filter(|known| known.addresses != addresses)
+                    if let Some(known) = self
+                        .known
+                        .get_mut(&seed)
+                        .filter(|known| known.addresses != addresses)
                     {
                         known.addresses = addresses;
                         return seed;
                     }
                 }
-                Ok((seed, Err(error))) => tracing::debug!(host = %seed.host, %error, "cannot resolve a name"),
+                Ok((seed, Err(error))) => {
+                    tracing::debug!(host = %seed.host, %error, "cannot resolve a name")
+                }
                 Err(_aborted) => {}
             }
         }
@@ -171,7 +198,10 @@ mod tests {
     const ROUND: Duration = Duration::from_secs(10);
 
     fn names(count: u8) -> BTreeSet<Seed> {
-        let seed = |number| Seed { member: Some(NodeId([number; 32])), host: "a.example:1".parse().unwrap() };
+        let seed = |number| Seed {
+            member: Some(NodeId([number; 32])),
+            host: "a.example:1".parse().unwrap(),
+        };
         (0..count).map(seed).collect()
     }
 
@@ -180,37 +210,69 @@ mod tests {
         let mut seeds = Seeds::default();
         let start = platform::clock::now();
         let due = |seeds: &mut Seeds, urgency, round| {
-            seeds.take_due(&names(1), urgency, start + ROUND * round).len()
+            seeds
+                .take_due(&names(1), urgency, start + ROUND * round)
+                .len()
         };
-        assert_eq!([0, 1].map(|round| due(&mut seeds, Urgency::Isolated, round)), [1, 1]);
-        seeds.known.values_mut().for_each(|known| known.addresses = vec![([192, 0, 2, 1], 1).into()]);
-        assert_eq!([2, 3, 4, 5].map(|round| due(&mut seeds, Urgency::Isolated, round)), [0, 1, 0, 1]);
-        assert_eq!([6, 6].map(|round| due(&mut seeds, Urgency::Moved, round)), [1, 0]);
+        assert_eq!(
+            [0, 1].map(|round| due(&mut seeds, Urgency::Isolated, round)),
+            [1, 1]
+        );
+        seeds
+            .known
+            .values_mut()
+            .for_each(|known| known.addresses = vec![([192, 0, 2, 1], 1).into()]);
+        assert_eq!(
+            [2, 3, 4, 5].map(|round| due(&mut seeds, Urgency::Isolated, round)),
+            [0, 1, 0, 1]
+        );
+        assert_eq!(
+            [6, 6].map(|round| due(&mut seeds, Urgency::Moved, round)),
+            [1, 0]
+        );
     }
 
     #[test]
     fn many_names_take_turns_and_are_forgotten_when_no_longer_wanted() {
         let mut seeds = Seeds::default();
         let start = platform::clock::now();
-        let rounds =
-            (0..20).flat_map(|round| seeds.take_due(&names(20), Urgency::Connected, start + ROUND * round));
+        let rounds = (0..20).flat_map(|round| {
+            seeds.take_due(&names(20), Urgency::Connected, start + ROUND * round)
+        });
         assert_eq!(rounds.collect::<Vec<_>>(), Vec::from_iter(names(20)));
         assert_eq!(
-            seeds.take_due(&names(20), Urgency::Isolated, start + ROUND * 20).len(),
+            seeds
+                .take_due(&names(20), Urgency::Isolated, start + ROUND * 20)
+                .len(),
             ROUND_LOOKUPS_ISOLATED
         );
-        assert!(seeds.take_due(&names(0), Urgency::Isolated, start).is_empty() && seeds.known.is_empty());
+        assert!(
+            seeds
+                .take_due(&names(0), Urgency::Isolated, start)
+                .is_empty()
+                && seeds.known.is_empty()
+        );
     }
 
     #[tokio::test]
     async fn an_address_is_reported_once() {
-        let seed = Seed { member: None, host: "192.0.2.1:5".parse().unwrap() };
+        let seed = Seed {
+            member: None,
+            host: "192.0.2.1:5".parse().unwrap(),
+        };
         let wanted = BTreeSet::from([seed.clone()]);
         let mut seeds = Seeds::default();
         let start = platform::clock::now();
         seeds.resolve(&wanted, Urgency::Isolated, |_| true, start);
         assert_eq!(seeds.next().await, seed);
-        assert_eq!(seeds.addresses(&seed), [SocketAddr::from(([192, 0, 2, 1], 5))]);
-        assert!(seeds.take_due(&wanted, Urgency::Moved, start + ROUND * 9).is_empty());
+        assert_eq!(
+            seeds.addresses(&seed),
+            [SocketAddr::from(([192, 0, 2, 1], 5))]
+        );
+        assert!(
+            seeds
+                .take_due(&wanted, Urgency::Moved, start + ROUND * 9)
+                .is_empty()
+        );
     }
 }

@@ -60,9 +60,17 @@ impl Authority {
         let server = server.unwrap_or_else(|| domain.apex().clone());
         let kinds = kinds(&zone);
         let healthy = zone.services.values().flat_map(ZoneService::healthy);
-        let refusing =
-            healthy.filter(|instance| instance.is_ipv4_only()).map(|instance| instance.v6).collect();
-        Self { domain, zone, server, kinds, refusing }
+        let refusing = healthy
+            .filter(|instance| instance.is_ipv4_only())
+            .map(|instance| instance.v6)
+            .collect();
+        Self {
+            domain,
+            zone,
+            server,
+            kinds,
+            refusing,
+        }
     }
 
     /// Whether this was built from exactly that zone.
@@ -96,15 +104,30 @@ fn below(label: &str, parent: &Name) -> Option<Name> {
 fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
     let mut kinds: BTreeMap<ServiceType, Vec<Offer>> = BTreeMap::new();
     for (name, service) in &zone.services {
-        kinds.entry(ServiceType { protocol: Protocol::Tcp, name: name.to_string() }).or_default();
+        kinds
+            .entry(ServiceType {
+                protocol: Protocol::Tcp,
+                name: name.to_string(),
+            })
+            .or_default();
         for (position, instance) in service.instances.iter().enumerate() {
-            let second = instance.labels.get("type").and_then(|kind| kind.parse::<wire::Name>().ok());
+            let second = instance
+                .labels
+                .get("type")
+                .and_then(|kind| kind.parse::<wire::Name>().ok());
             for kind in std::iter::once(name).chain(second.as_ref().filter(|kind| *kind != name)) {
-                let kind = ServiceType { protocol: instance.protocol, name: kind.to_string() };
+                let kind = ServiceType {
+                    protocol: instance.protocol,
+                    name: kind.to_string(),
+                };
                 let offers = kinds.entry(kind).or_default();
                 if instance.is_healthy {
                     let label = offer_label(name, instance);
-                    offers.push(Offer { label, service: name.clone(), position });
+                    offers.push(Offer {
+                        label,
+                        service: name.clone(),
+                        position,
+                    });
                 }
             }
         }
@@ -126,7 +149,11 @@ fn offer_label(service: &wire::Name, instance: &Instance) -> String {
         Some(version) => format!("{service} {version} on {node}"),
         None => format!("{service} on {node}"),
     };
-    if label.len() <= LABEL_LENGTH_MAX { label } else { node.to_string() }
+    if label.len() <= LABEL_LENGTH_MAX {
+        label
+    } else {
+        node.to_string()
+    }
 }
 
 /// Maximum length of a label, in bytes (RFC 1035 section 2.3.4).

@@ -52,10 +52,21 @@ impl Domain {
             return Err(DomainError::TooLong(suffix.to_owned()));
         }
         let labels: Result<Vec<wire::Name>, _> = suffix.split('.').map(str::parse).collect();
-        let labels = labels.map_err(|reason| DomainError::Label { suffix: suffix.to_owned(), reason })?;
-        let labels = std::iter::once(network).chain(&labels).map(|label| label.as_str().as_bytes());
-        let apex = Name::from_labels(labels).expect("labels that are valid, of at most 127 bytes together");
-        Ok(Self { apex, v4: v4.trunc(), v6: v6.trunc(), ceded: vec![] })
+        let labels = labels.map_err(|reason| DomainError::Label {
+            suffix: suffix.to_owned(),
+            reason,
+        })?;
+        let labels = std::iter::once(network)
+            .chain(&labels)
+            .map(|label| label.as_str().as_bytes());
+        let apex = Name::from_labels(labels)
+            .expect("labels that are valid, of at most 127 bytes together");
+        Ok(Self {
+            apex,
+            v4: v4.trunc(),
+            v6: v6.trunc(),
+            ceded: vec![],
+        })
     }
 
     /// Leaves these parts of the ranges to other networks: no answer contains their addresses, and their reverse names
@@ -131,30 +142,47 @@ mod tests {
         assert_eq!(domain("internal").unwrap().name(), "home.internal");
         assert_eq!(domain("Mesh.Example.").unwrap().name(), "home.mesh.example");
         for bad in ["", ".", "a..b", "-a", "a b", "é"] {
-            assert!(matches!(domain(bad), Err(DomainError::Label { .. })), "{bad:?}");
+            assert!(
+                matches!(domain(bad), Err(DomainError::Label { .. })),
+                "{bad:?}"
+            );
         }
         assert!(domain(&"a.".repeat(31)).is_ok());
-        assert!(matches!(domain(&"a.".repeat(32)), Err(DomainError::TooLong(_))));
+        assert!(matches!(
+            domain(&"a.".repeat(32)),
+            Err(DomainError::TooLong(_))
+        ));
     }
 
     #[test]
     fn reverse_zones_end_at_labels() {
         let domain = domain("internal").unwrap();
-        assert_eq!((domain.reverse_bits(false), domain.reverse_bits(true)), (24, 48));
+        assert_eq!(
+            (domain.reverse_bits(false), domain.reverse_bits(true)),
+            (24, 48)
+        );
     }
 
     #[test]
     fn only_loopback_and_mesh_addresses_may_query() {
         let may = |source: &str| domain("internal").unwrap().may_ask(source.parse().unwrap());
         assert!(may("127.0.0.1") && may("::1") && may("10.77.15.255") && may("fd77::9"));
-        assert!(!may("10.77.16.0") && !may("192.168.1.1") && !may("fe80::1") && !may("fd77:0:1::1"));
+        assert!(
+            !may("10.77.16.0") && !may("192.168.1.1") && !may("fe80::1") && !may("fd77:0:1::1")
+        );
     }
 
     #[test]
     fn each_network_has_a_loopback_address_of_its_own() {
         let mut id = [0; 16];
-        assert_eq!(loopback_address(&NetworkId(id)), Ipv4Addr::new(127, 77, 0, 1));
+        assert_eq!(
+            loopback_address(&NetworkId(id)),
+            Ipv4Addr::new(127, 77, 0, 1)
+        );
         id[..2].copy_from_slice(&[9, 255]);
-        assert_eq!(loopback_address(&NetworkId(id)), Ipv4Addr::new(127, 77, 9, 254));
+        assert_eq!(
+            loopback_address(&NetworkId(id)),
+            Ipv4Addr::new(127, 77, 9, 254)
+        );
     }
 }

@@ -206,18 +206,28 @@ impl Forwarding {
 
     /// Whether a source is a container on this machine.
     pub(super) fn is_container(&self, source: IpAddr) -> bool {
-        self.0.containers.load().iter().any(|prefix| prefix.contains(&source)) && !self.is_host(source)
+        self.0
+            .containers
+            .load()
+            .iter()
+            .any(|prefix| prefix.contains(&source))
+            && !self.is_host(source)
     }
 
     /// Sets the addresses that we listen on.
     pub(super) fn set_own(&self, addresses: impl Iterator<Item = SocketAddr>) {
-        self.0.own.store(Arc::new(addresses.map(|address| address.ip()).collect()));
+        self.0
+            .own
+            .store(Arc::new(addresses.map(|address| address.ip()).collect()));
     }
 
     /// Whether to forward queries of this source.
     pub(super) fn is_permitted(&self, source: IpAddr) -> bool {
         let uses_exit = self.is_host(source) && self.uses_exit();
-        uses_exit || self.is_served_host(source) || self.is_listed(source) || self.is_container(source)
+        uses_exit
+            || self.is_served_host(source)
+            || self.is_listed(source)
+            || self.is_container(source)
     }
 
     /// Whether a source is in a permitted prefix: a guest, or a member that may use this machine as its exit.
@@ -264,7 +274,11 @@ impl Drop for LoopGuard<'_> {
 
 impl Forwarder {
     pub(super) fn new(forwarding: Forwarding) -> Self {
-        Self { forwarding, settings: RefCell::default(), sent_locally: RefCell::default() }
+        Self {
+            forwarding,
+            settings: RefCell::default(),
+            sent_locally: RefCell::default(),
+        }
     }
 
     /// Whether we have just sent this question to another server on this machine, which now sends it back to us.
@@ -274,12 +288,19 @@ impl Forwarder {
 
     /// How the host's programs resolve names.
     pub(super) fn settings(&self) -> Rc<resolver::Settings> {
-        self.settings.borrow_mut().at(resolver::settings, clock::now())
+        self.settings
+            .borrow_mut()
+            .at(resolver::settings, clock::now())
     }
 
     /// The exit's servers or the host's, for a query of `source`.
     pub(super) fn upstreams(&self, source: IpAddr) -> Upstreams {
-        let Inner { own, exit, fixed_upstreams, .. } = &*self.forwarding.0;
+        let Inner {
+            own,
+            exit,
+            fixed_upstreams,
+            ..
+        } = &*self.forwarding.0;
         let servers = match (exit.load_full(), fixed_upstreams) {
             (Some(exit), _) => exit.to_vec(),
             (None, Some(fixed)) => fixed.clone(),
@@ -293,7 +314,11 @@ impl Forwarder {
 
     /// Like [`Self::upstreams`], but past a stub resolver on this machine, for a name that the stub would send back to us.
     pub(super) fn upstreams_past_stub(&self, source: IpAddr) -> Upstreams {
-        let Inner { own, fixed_upstreams, .. } = &*self.forwarding.0;
+        let Inner {
+            own,
+            fixed_upstreams,
+            ..
+        } = &*self.forwarding.0;
         match &self.settings().behind_stub {
             Some(servers) if fixed_upstreams.is_none() && !self.forwarding.uses_exit() => {
                 self.with_timeout(upstreams::except_nodes(servers, &own.load()))
@@ -304,7 +329,10 @@ impl Forwarder {
 
     /// These servers, with the usual timeout.
     pub(super) fn with_timeout(&self, servers: Vec<SocketAddr>) -> Upstreams {
-        Upstreams { servers, timeout: self.forwarding.0.timeout }
+        Upstreams {
+            servers,
+            timeout: self.forwarding.0.timeout,
+        }
     }
 
     /// Tries the upstreams in turn until one returns something other than an error. Returns the last response.

@@ -13,7 +13,11 @@ use super::world::{self, RANGES};
 
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| {
     let mut zone = world::home();
-    world::add_service(&mut zone, "many", (1000..1030).map(|port| world::instance("server", port)));
+    world::add_service(
+        &mut zone,
+        "many",
+        (1000..1030).map(|port| world::instance("server", port)),
+    );
     let v4 = RANGES.0.parse().expect("the range is valid");
     let v6 = RANGES.1.parse().expect("the range is valid");
     let domain = Domain::new(&zone.network, "internal", v4, v6).expect("the domain is valid");
@@ -28,31 +32,48 @@ pub fn message(bytes: &[u8]) -> bool {
 }
 
 fn query(bytes: &[u8], transport: Transport, length_max: u16) -> bool {
-    let Some(parsed) = parse(bytes, transport) else { return false };
+    let Some(parsed) = parse(bytes, transport) else {
+        return false;
+    };
     let mut sent = Vec::new();
     let summary = match &parsed {
         Ok(request) => request.respond(AUTHORITY.answer(&request.question), &mut sent),
         Err(fault) => fault.respond(&mut sent),
     };
     let summary = summary.expect("every query has a response");
-    assert!(sent.len() <= length_max.into(), "the response must fit its transport");
+    assert!(
+        sent.len() <= length_max.into(),
+        "the response must fit its transport"
+    );
     assert_eq!(sent[..2], bytes[..2], "the response must repeat the ID");
-    assert!(parse(&sent, transport).is_none(), "a response must not get a response");
+    assert!(
+        parse(&sent, transport).is_none(),
+        "a response must not get a response"
+    );
     let decoded = Message::from_vec(&sent).expect("a client can decode the response");
     assert_eq!(decoded.metadata.truncation, summary.is_truncated);
     let Ok(request) = parsed else { return false };
-    assert!(fits(bytes, request.question_end, &sent), "the response must repeat the question");
+    assert!(
+        fits(bytes, request.question_end, &sent),
+        "the response must repeat the question"
+    );
     assert!(decoded.answers.is_empty() || AUTHORITY.is_ours(&request.question.name));
     true
 }
 
 /// The server follows aliases through upstreams, and writes their records into its own response.
 fn response(bytes: &[u8]) -> bool {
-    let Ok(message) = Message::from_vec(bytes) else { return false };
-    let Some(question) = message.queries.first() else { return false };
+    let Ok(message) = Message::from_vec(bytes) else {
+        return false;
+    };
+    let Some(question) = message.queries.first() else {
+        return false;
+    };
     // The DNS server of `hopmesh-wire` looks for private addresses in reverse names.
     let _may_be_no_address = question.name.parse_arpa_name();
-    let Some(request) = Request::new(question, Transport::Udp) else { return false };
+    let Some(request) = Request::new(question, Transport::Udp) else {
+        return false;
+    };
     if !fits(&request.bytes, request.question_end, bytes) || is_upstream_failure(bytes) {
         return false;
     }

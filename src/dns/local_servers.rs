@@ -27,7 +27,11 @@ pub(crate) async fn lookup(name: &str) -> Option<Vec<IpAddr>> {
     name.set_fqdn(true);
     let settings = resolver::settings();
     let servers = settings.behind_stub.unwrap_or(settings.servers);
-    for server in servers.into_iter().filter(|server| !server.ip().is_loopback()).take(SERVERS_MAX) {
+    for server in servers
+        .into_iter()
+        .filter(|server| !server.ip().is_loopback())
+        .take(SERVERS_MAX)
+    {
         let ask = async |kind| {
             let asking = exchange(server, Query::query(name.clone(), kind));
             tokio::time::timeout(TIMEOUT, asking).await.ok()?.ok()
@@ -48,21 +52,36 @@ async fn exchange(server: SocketAddr, question: Query) -> io::Result<Vec<IpAddr>
     mark::mark(&socket)?;
     socket.connect(server).await?;
     if socket.local_addr()?.ip() == server.ip() {
-        return Err(io::Error::other("the server is on this machine, and may forward into the mesh"));
+        return Err(io::Error::other(
+            "the server is on this machine, and may forward into the mesh",
+        ));
     }
     let [high, low, ..] = entropy::seed();
-    let mut query = Message::new(u16::from_be_bytes([high, low]), MessageType::Query, OpCode::Query);
+    let mut query = Message::new(
+        u16::from_be_bytes([high, low]),
+        MessageType::Query,
+        OpCode::Query,
+    );
     query.metadata.recursion_desired = true;
     query.add_query(question);
-    socket.send(&query.to_vec().map_err(io::Error::other)?).await?;
+    socket
+        .send(&query.to_vec().map_err(io::Error::other)?)
+        .await?;
     let mut bytes = [0; RESPONSE_LENGTH_MAX];
     let length = socket.recv(&mut bytes).await?;
     let response = Message::from_vec(&bytes[..length]).map_err(io::Error::other)?;
     let is_answer = response.metadata.id == query.metadata.id
         && response.queries == query.queries
-        && matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+        && matches!(
+            response.metadata.response_code,
+            ResponseCode::NoError | ResponseCode::NXDomain
+        );
     if !is_answer {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    Ok(response.answers.iter().filter_map(|record| record.data.ip_addr()).collect())
+    Ok(response
+        .answers
+        .iter()
+        .filter_map(|record| record.data.ip_addr())
+        .collect())
 }

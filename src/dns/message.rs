@@ -65,12 +65,27 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     if (counts.queries, counts.answers, counts.authorities) != (1, 0, 0) {
         return fault(ResponseCode::FormErr);
     }
-    let Some(question) = parse_question(&mut decoder) else { return fault(ResponseCode::FormErr) };
+    let Some(question) = parse_question(&mut decoder) else {
+        return fault(ResponseCode::FormErr);
+    };
     let question_end = decoder.index();
-    let additionals =
-        Message::read_records(&mut decoder, usize::from(counts.additionals), true, OpCode::Query);
-    let Ok((_, edns, _)) = additionals else { return fault(ResponseCode::FormErr) };
-    Some(Ok(Request { bytes: bytes.to_vec(), transport, metadata, question, question_end, edns }))
+    let additionals = Message::read_records(
+        &mut decoder,
+        usize::from(counts.additionals),
+        true,
+        OpCode::Query,
+    );
+    let Ok((_, edns, _)) = additionals else {
+        return fault(ResponseCode::FormErr);
+    };
+    Some(Ok(Request {
+        bytes: bytes.to_vec(),
+        transport,
+        metadata,
+        question,
+        question_end,
+        edns,
+    }))
 }
 
 /// Parses the question. Rejects compression pointers: the name is the first in the message, so a pointer has no valid
@@ -85,7 +100,13 @@ impl Fault {
     /// Writes the error response into `into`.
     pub(super) fn respond(&self, into: &mut Vec<u8>) -> Result<ResponseSummary, ProtoError> {
         let metadata = Metadata::response_from_request(&self.metadata);
-        encode(metadata, None, &Answer::empty(self.code), UDP_ANSWER_LENGTH_MIN, into)
+        encode(
+            metadata,
+            None,
+            &Answer::empty(self.code),
+            UDP_ANSWER_LENGTH_MIN,
+            into,
+        )
     }
 }
 
@@ -94,22 +115,35 @@ impl Request {
     pub(super) fn new(question: &Query, transport: Transport) -> Option<Self> {
         // The id is set when the query is sent. Recursion is desired, and there is one question.
         const HEADER: [u8; HEADER_LENGTH] = [0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-        parse(&[&HEADER[..], &question.to_bytes().ok()?].concat(), transport)?.ok()
+        parse(
+            &[&HEADER[..], &question.to_bytes().ok()?].concat(),
+            transport,
+        )?
+        .ok()
     }
 
     /// Writes a response with `answer` into `into`.
-    pub(super) fn respond(&self, answer: Answer, into: &mut Vec<u8>) -> Result<ResponseSummary, ProtoError> {
+    pub(super) fn respond(
+        &self,
+        answer: Answer,
+        into: &mut Vec<u8>,
+    ) -> Result<ResponseSummary, ProtoError> {
         let limit = match (self.transport, &self.edns) {
             (Transport::Tcp, _) => u16::MAX,
             (Transport::Udp, None) => UDP_ANSWER_LENGTH_MIN,
-            (Transport::Udp, Some(edns)) => {
-                edns.max_payload().clamp(UDP_ANSWER_LENGTH_MIN, UDP_ANSWER_LENGTH_MAX)
-            }
+            (Transport::Udp, Some(edns)) => edns
+                .max_payload()
+                .clamp(UDP_ANSWER_LENGTH_MIN, UDP_ANSWER_LENGTH_MAX),
         };
         let is_edns_known = self.edns.as_ref().is_none_or(|edns| edns.version() == 0);
-        let answer = if is_edns_known { answer } else { Answer::empty(ResponseCode::BADVERS) };
+        let answer = if is_edns_known {
+            answer
+        } else {
+            Answer::empty(ResponseCode::BADVERS)
+        };
         let mut metadata = Metadata::response_from_request(&self.metadata);
-        metadata.authoritative = matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain);
+        metadata.authoritative =
+            matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain);
         encode(metadata, Some(self), &answer, limit, into)
     }
 
@@ -121,7 +155,13 @@ impl Request {
         into: &mut Vec<u8>,
     ) -> Result<ResponseSummary, ProtoError> {
         let metadata = Metadata::response_from_request(&self.metadata);
-        encode(metadata, Some(self), &Answer::empty(code), UDP_ANSWER_LENGTH_MIN, into)
+        encode(
+            metadata,
+            Some(self),
+            &Answer::empty(code),
+            UDP_ANSWER_LENGTH_MIN,
+            into,
+        )
     }
 }
 
@@ -154,7 +194,8 @@ fn encode(
     }
     if has_edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_ANSWER_LENGTH_MAX).set_rcode_high(answer.code.high());
+        edns.set_max_payload(UDP_ANSWER_LENGTH_MAX)
+            .set_rcode_high(answer.code.high());
         encoder.set_max_size(limit);
         Record::from(&edns).emit(&mut encoder)?;
         counts.additionals += 1;
@@ -179,7 +220,10 @@ fn emit(encoder: &mut BinEncoder<'_>, records: &[Record]) -> Result<(u16, bool),
         Err(ProtoError::NotAllRecordsWritten { count, .. }) => (count, false),
         Err(error) => return Err(error),
     };
-    Ok((u16::try_from(count).expect("a message of 64 KiB has fewer records"), is_whole))
+    Ok((
+        u16::try_from(count).expect("a message of 64 KiB has fewer records"),
+        is_whole,
+    ))
 }
 
 #[cfg(test)]

@@ -121,7 +121,10 @@ impl Dns {
         lookups: mpsc::Sender<LookupRequest>,
         forwarding: Forwarding,
     ) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let runtime = Builder::new_current_thread()
+            .enable_io()
+            .enable_time()
+            .build()?;
         let handle = runtime.handle().clone();
         let counters = Arc::<Mutex<Counters>>::default();
         let (listening, changes) = watch::channel(Listening::new());
@@ -131,7 +134,8 @@ impl Dns {
             let counters = counters.clone();
             move || {
                 let server = Server::new(zone, Arc::new(domain), lookups, forwarding, counters);
-                LocalSet::new().block_on(&runtime, server::serve_all(Rc::new(server), changes, queue));
+                LocalSet::new()
+                    .block_on(&runtime, server::serve_all(Rc::new(server), changes, queue));
             }
         })?;
         Ok(Self {
@@ -151,13 +155,20 @@ impl Dns {
     ///
     /// With `is_redirected`, the server binds other ports instead, and queries must be redirected as listed in
     /// [`Dns::port_redirects`].
-    pub(crate) fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_redirected: bool) {
+    pub(crate) fn rebind(
+        &mut self,
+        addresses: impl IntoIterator<Item = SocketAddr>,
+        is_redirected: bool,
+    ) {
         self.problems.clear();
         let mut listening = Listening::new();
         for address in addresses.into_iter().collect::<BTreeSet<_>>() {
             let stays = |sockets: &&Arc<Sockets>| (sockets.port != address.port()) == is_redirected;
             let kept = self.listening.borrow().get(&address).filter(stays).cloned();
-            match kept.map_or_else(|| self.open(address, is_redirected), |sockets| Ok((address, sockets))) {
+            match kept.map_or_else(
+                || self.open(address, is_redirected),
+                |sockets| Ok((address, sockets)),
+            ) {
                 Ok((address, sockets)) => drop(listening.insert(address, sockets)),
                 Err(problem) => self.problems.push(problem),
             }
@@ -177,28 +188,50 @@ impl Dns {
         if self.on_stack.is_empty() {
             let started = stack.bind(port).and_then(|udp| {
                 let job = Job::ServeStack(udp, stack.listen(port)?);
-                self.jobs.try_send(job).map_err(|_| ErrorKind::ResourceBusy.into())
+                self.jobs
+                    .try_send(job)
+                    .map_err(|_| ErrorKind::ResourceBusy.into())
             });
             if let Err(error) = started {
-                let cause = problem::ListenObstacle::Other { reason: error.to_string() };
-                return self
-                    .problems
-                    .push(Problem::DnsCannotListen { address: format!("port {port}"), cause });
+                let cause = problem::ListenObstacle::Other {
+                    reason: error.to_string(),
+                };
+                return self.problems.push(Problem::DnsCannotListen {
+                    address: format!("port {port}"),
+                    cause,
+                });
             }
         }
-        self.on_stack = addresses.map(|address| SocketAddr::new(address, port)).collect();
+        self.on_stack = addresses
+            .map(|address| SocketAddr::new(address, port))
+            .collect();
         self.forwarding.set_own(self.on_stack.iter().copied());
     }
 
-    fn open(&self, address: SocketAddr, is_redirected: bool) -> Result<(SocketAddr, Arc<Sockets>), Problem> {
-        let (udp, tcp) = if is_redirected { bind_privileged(address.ip()) } else { bind(address) }?;
+    fn open(
+        &self,
+        address: SocketAddr,
+        is_redirected: bool,
+    ) -> Result<(SocketAddr, Arc<Sockets>), Problem> {
+        let (udp, tcp) = if is_redirected {
+            bind_privileged(address.ip())
+        } else {
+            bind(address)
+        }?;
         let _entered = self.runtime.enter();
         let register = || {
             let bound = udp.local_addr()?;
             let udp = UdpSocket::from_std(udp)?;
             let tcp = TcpListener::from_std(tcp)?;
             let asked = if is_redirected { address } else { bound };
-            Ok((asked, Arc::new(Sockets { port: bound.port(), udp, tcp })))
+            Ok((
+                asked,
+                Arc::new(Sockets {
+                    port: bound.port(),
+                    udp,
+                    tcp,
+                }),
+            ))
         };
         register().map_err(|error| explain(&error, address))
     }
@@ -207,14 +240,23 @@ impl Dns {
     #[must_use]
     pub(crate) fn port_redirects(&self) -> Vec<PortRedirect> {
         let listening = self.listening.borrow();
-        let all = listening.iter().map(|(asked, sockets)| PortRedirect { asked: *asked, port: sockets.port });
-        all.filter(|redirect| redirect.port != redirect.asked.port()).collect()
+        let all = listening.iter().map(|(asked, sockets)| PortRedirect {
+            asked: *asked,
+            port: sockets.port,
+        });
+        all.filter(|redirect| redirect.port != redirect.asked.port())
+            .collect()
     }
 
     /// The addresses at which names are answered.
     #[must_use]
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        self.listening.borrow().keys().chain(&self.on_stack).copied().collect()
+        self.listening
+            .borrow()
+            .keys()
+            .chain(&self.on_stack)
+            .copied()
+            .collect()
     }
 
     /// The addresses that could not be bound.
@@ -231,7 +273,9 @@ impl Dns {
 
     /// Stops the server. Returns when its sockets are closed.
     pub(crate) fn shutdown(self) {
-        let Self { listening, thread, .. } = self;
+        let Self {
+            listening, thread, ..
+        } = self;
         drop(listening);
         if thread.join().is_err() {
             tracing::error!("the DNS server had crashed");

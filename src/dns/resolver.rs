@@ -47,7 +47,10 @@ struct Attached {
 impl Resolver {
     /// Sends all later questions to this server.
     pub(crate) fn attach(&self, dns: &Dns, has_short_names: bool) {
-        self.0.store(Some(Arc::new(Attached { jobs: dns.jobs.clone(), has_short_names })));
+        self.0.store(Some(Arc::new(Attached {
+            jobs: dns.jobs.clone(),
+            has_short_names,
+        })));
     }
 
     /// Resolves a host name. Has no timeout of its own.
@@ -56,9 +59,18 @@ impl Resolver {
         let Some(name) = rules::parse(host).filter(|name| name.iter().len() > 0) else {
             return Ok(Some(vec![]));
         };
-        let is_short = !host.contains('.') && (server.has_short_names || short_names == ShortNames::Always);
+        let is_short =
+            !host.contains('.') && (server.has_short_names || short_names == ShortNames::Always);
         let (reply, answer) = oneshot::channel();
-        server.jobs.send(Job::Resolve(Question { name, is_short, reply })).await.map_err(|_| NoAnswer)?;
+        server
+            .jobs
+            .send(Job::Resolve(Question {
+                name,
+                is_short,
+                reply,
+            }))
+            .await
+            .map_err(|_| NoAnswer)?;
         answer.await.map_err(|_| NoAnswer)?
     }
 }

@@ -45,19 +45,24 @@ impl Rules {
         let data = match value {
             Value::A(address) => Some(RData::A((*address).into())),
             Value::Aaaa(address) => Some(RData::AAAA((*address).into())),
-            Value::Cname(target) => parse(&target.full(zone)).map(|target| RData::CNAME(CNAME(target))),
-            Value::Txt(text) => {
-                Some(RData::TXT(TXT::from_bytes(text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect())))
+            Value::Cname(target) => {
+                parse(&target.full(zone)).map(|target| RData::CNAME(CNAME(target)))
             }
+            Value::Txt(text) => Some(RData::TXT(TXT::from_bytes(
+                text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect(),
+            ))),
         };
-        let Some((name, data)) = parse(&name.full(zone)).zip(data) else { return false };
+        let Some((name, data)) = parse(&name.full(zone)).zip(data) else {
+            return false;
+        };
         self.records.entry(name).or_default().push(data);
         true
     }
 
     /// Sets the servers of a domain, which is empty for all names.
     pub(crate) fn set_servers(&mut self, domain: &str, servers: Servers) {
-        self.servers.extend(parse(domain).map(|domain| (domain, servers)));
+        self.servers
+            .extend(parse(domain).map(|domain| (domain, servers)));
     }
 
     /// Makes a host name resolve as it would without any entry.
@@ -67,12 +72,19 @@ impl Rules {
 
     /// Whether the host's resolver may send us this name because of an entry, even one that does not apply to it.
     pub(super) fn attracts(&self, name: &Name) -> bool {
-        self.servers.keys().chain(self.records.keys()).any(|domain| domain.zone_of(name))
+        self.servers
+            .keys()
+            .chain(self.records.keys())
+            .any(|domain| domain.zone_of(name))
     }
 
     /// Whether entries may apply to a name outside the zone.
     pub(super) fn may_apply(&self, name: &Name) -> bool {
-        let is_discovery = |label: &[u8]| DISCOVERY_LABELS.iter().any(|it| it.eq_ignore_ascii_case(label));
+        let is_discovery = |label: &[u8]| {
+            DISCOVERY_LABELS
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(label))
+        };
         !name.iter().any(is_discovery) && !self.exempt.contains(name)
     }
 
@@ -83,7 +95,10 @@ impl Rules {
 
     /// Whether this name, or one below it, has records.
     pub(super) fn has_records_below(&self, name: &Name) -> bool {
-        self.records.range(name..).next().is_some_and(|(first, _)| name.zone_of(first))
+        self.records
+            .range(name..)
+            .next()
+            .is_some_and(|(first, _)| name.zone_of(first))
     }
 
     /// Looks up a question. Returns `None` if the records say nothing about it.
@@ -92,9 +107,12 @@ impl Rules {
         if let Some(RData::CNAME(target)) = all.first() {
             return Some(Found::Alias(target.0.clone()));
         }
-        let wanted = all.iter().filter(|data| data.record_type() == question.query_type);
-        let records: Vec<Record> =
-            wanted.map(|data| Record::from_rdata(question.name.clone(), NODE_TTL_S, data.clone())).collect();
+        let wanted = all
+            .iter()
+            .filter(|data| data.record_type() == question.query_type);
+        let records: Vec<Record> = wanted
+            .map(|data| Record::from_rdata(question.name.clone(), NODE_TTL_S, data.clone()))
+            .collect();
         // An address hides all addresses that the name has elsewhere, including the hints in HTTPS records.
         let hides = all.iter().any(|data| data.record_type().is_ip_addr())
             && (question.query_type.is_ip_addr() || question.query_type == RecordType::HTTPS);
@@ -112,5 +130,10 @@ impl Rules {
 
 /// Parses labels that dots separate. Without any, the name is the root.
 pub(super) fn parse(text: &str) -> Option<Name> {
-    Name::from_labels(text.split('.').filter(|label| !label.is_empty()).map(str::as_bytes)).ok()
+    Name::from_labels(
+        text.split('.')
+            .filter(|label| !label.is_empty())
+            .map(str::as_bytes),
+    )
+    .ok()
 }

@@ -65,7 +65,12 @@ pub(super) async fn serve_all(
     let mut tasks = JoinSet::new();
     let mut open = BTreeMap::new();
     loop {
-        open_and_close(&server, &listening.borrow_and_update(), &mut open, &mut tasks);
+        open_and_close(
+            &server,
+            &listening.borrow_and_update(),
+            &mut open,
+            &mut tasks,
+        );
         tokio::select! {
             changed = listening.changed() => if changed.is_err() { return },
             Some(job) = jobs.recv() => match job {
@@ -87,8 +92,10 @@ fn open_and_close(
     tasks: &mut JoinSet<()>,
 ) {
     open.retain(|(address, port), task| {
-        let stays =
-            listening.get(address).is_some_and(|sockets| sockets.port == *port) && !task.is_finished();
+        let stays = listening
+            .get(address)
+            .is_some_and(|sockets| sockets.port == *port)
+            && !task.is_finished();
         if !stays {
             task.abort();
         }
@@ -97,12 +104,16 @@ fn open_and_close(
     for (address, sockets) in listening {
         let server = server.clone();
         let sockets = sockets.clone();
-        open.entry((*address, sockets.port)).or_insert_with(|| tasks.spawn_local(serve(server, sockets)));
+        open.entry((*address, sockets.port))
+            .or_insert_with(|| tasks.spawn_local(serve(server, sockets)));
     }
 }
 
 async fn serve(server: Rc<Server>, sockets: Arc<Sockets>) {
-    tokio::join!(udp::serve(&server, &sockets), tcp::serve(&server, &sockets.tcp));
+    tokio::join!(
+        udp::serve(&server, &sockets),
+        tcp::serve(&server, &sockets.tcp)
+    );
 }
 
 /// State that the tasks share.
@@ -158,7 +169,8 @@ impl Server {
 
     /// Whether a source may send queries. Counts it if not.
     fn authorize(&self, source: IpAddr) -> bool {
-        let is_authorized = self.domain.may_ask(source) || self.forwarder.forwarding.is_permitted(source);
+        let is_authorized =
+            self.domain.may_ask(source) || self.forwarder.forwarding.is_permitted(source);
         if !is_authorized {
             lock(&self.counters).unauthorized += 1;
         }
@@ -166,7 +178,13 @@ impl Server {
     }
 
     /// Writes the response to the message in `bytes` into `answer` if it is available immediately.
-    fn respond(&self, source: IpAddr, transport: Transport, bytes: &[u8], answer: &mut Vec<u8>) -> Response {
+    fn respond(
+        &self,
+        source: IpAddr,
+        transport: Transport,
+        bytes: &[u8],
+        answer: &mut Vec<u8>,
+    ) -> Response {
         if !self.authorize(source) {
             return Response::Now(false);
         }

@@ -31,11 +31,21 @@ impl Served {
     fn new() -> Self {
         let (v4, v6) = world::RANGES;
         let zone = world::home();
-        let domain =
-            Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
+        let domain = Domain::new(
+            &zone.network,
+            "internal",
+            v4.parse().unwrap(),
+            v6.parse().unwrap(),
+        )
+        .unwrap();
         let zone = Arc::new(ArcSwap::from_pointee(zone));
-        let mut dns =
-            Dns::start(zone.clone(), domain, tokio::sync::mpsc::channel(1).0, Forwarding::default()).unwrap();
+        let mut dns = Dns::start(
+            zone.clone(),
+            domain,
+            tokio::sync::mpsc::channel(1).0,
+            Forwarding::default(),
+        )
+        .unwrap();
         dns.rebind(["127.0.0.1:0".parse().unwrap()], false);
         assert!(dns.problems().is_empty());
         let address = dns.addresses()[0];
@@ -45,17 +55,32 @@ impl Served {
     /// The output of `dig`.
     fn dig(&self, arguments: &str) -> String {
         let mut dig = Command::new("dig");
-        dig.args(["@127.0.0.1", "-p", &self.address.port().to_string(), "+tries=1", "+time=30", "+nocookie"]);
-        let output =
-            dig.args(arguments.split(' ')).output().expect("the Debian package bind9-dnsutils is installed");
+        dig.args([
+            "@127.0.0.1",
+            "-p",
+            &self.address.port().to_string(),
+            "+tries=1",
+            "+time=30",
+            "+nocookie",
+        ]);
+        let output = dig
+            .args(arguments.split(' '))
+            .output()
+            .expect("the Debian package bind9-dnsutils is installed");
         let printed = String::from_utf8(output.stdout).unwrap();
-        assert!(output.status.success() && !printed.contains(";; Warning"), "dig {arguments}: {printed}");
+        assert!(
+            output.status.success() && !printed.contains(";; Warning"),
+            "dig {arguments}: {printed}"
+        );
         printed
     }
 
     /// The records that `dig` finds, one per line.
     fn found(&self, arguments: &str) -> Vec<String> {
-        self.dig(&format!("+short {arguments}")).lines().map(str::to_owned).collect()
+        self.dig(&format!("+short {arguments}"))
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     /// A UDP socket that is connected to the server.
@@ -76,7 +101,10 @@ impl Served {
 
 /// A query for type A with these labels.
 fn question(id: u16, labels: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = [id, 0x0100, 1, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
+    let mut bytes = [id, 0x0100, 1, 0, 0, 0]
+        .into_iter()
+        .flat_map(u16::to_be_bytes)
+        .collect::<Vec<u8>>();
     for label in labels {
         bytes.push(u8::try_from(label.len()).unwrap());
         bytes.extend(*label);

@@ -46,12 +46,19 @@ impl DnsView {
     /// An empty view for replicas that search this domain before the mesh's zone. Returns `None` if the domain is invalid.
     #[must_use]
     pub fn with_search_domain(domain: &str) -> Option<Self> {
-        Some(Self { records: BTreeMap::new(), search_domain: Some(parse(domain)?) })
+        Some(Self {
+            records: BTreeMap::new(),
+            search_domain: Some(parse(domain)?),
+        })
     }
 
     /// Adds a record. Returns `None` if a name is invalid, or outside `local` or, for a pointer, `in-addr.arpa`.
     pub fn add(&mut self, name: &str, data: &ViewData) -> Option<()> {
-        let domain = if matches!(data, ViewData::Pointer(_)) { REVERSE_DOMAIN } else { DOMAIN };
+        let domain = if matches!(data, ViewData::Pointer(_)) {
+            REVERSE_DOMAIN
+        } else {
+            DOMAIN
+        };
         let name = parse(name)?;
         parse(domain)?.zone_of(&name).then_some(())?;
         let data = match data {
@@ -59,9 +66,9 @@ impl DnsView {
             ViewData::Alias(target) => RData::CNAME(CNAME(parse(target)?)),
             ViewData::Pointer(target) => RData::PTR(PTR(parse(target)?)),
             ViewData::Server(target, port) => RData::SRV(SRV::new(0, 1, *port, parse(target)?)),
-            ViewData::Text(text) => {
-                RData::TXT(TXT::from_bytes(text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect()))
-            }
+            ViewData::Text(text) => RData::TXT(TXT::from_bytes(
+                text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect(),
+            )),
         };
         self.records.entry(name).or_default().push(data);
         Some(())
@@ -73,16 +80,23 @@ impl DnsView {
     pub(super) fn find(&self, question: &Query, mesh: &Name) -> Option<Found> {
         // The mesh's zone may lie below `local` too.
         if mesh.zone_of(&question.name) {
-            return self.is_ipv6_fallback(question, mesh).then(|| Found::Records(vec![]));
+            return self
+                .is_ipv6_fallback(question, mesh)
+                .then(|| Found::Records(vec![]));
         }
 
-        let all =
-            self.records.get(&question.name).or_else(|| self.records.get(&with_hyphens(&question.name)?))?;
+        let all = self
+            .records
+            .get(&question.name)
+            .or_else(|| self.records.get(&with_hyphens(&question.name)?))?;
         if let Some(RData::CNAME(target)) = all.first() {
             return Some(Found::Alias(target.0.clone()));
         }
-        let wanted = all.iter().filter(|data| data.record_type() == question.query_type);
-        let record = |data: &RData| Record::from_rdata(question.name.clone(), REPLICA_TTL_S, data.clone());
+        let wanted = all
+            .iter()
+            .filter(|data| data.record_type() == question.query_type);
+        let record =
+            |data: &RData| Record::from_rdata(question.name.clone(), REPLICA_TTL_S, data.clone());
         Some(Found::Records(wanted.map(record).collect()))
     }
 
@@ -93,7 +107,10 @@ impl DnsView {
             return false;
         };
 
-        let relative = question.name.iter().take(question.name.iter().len() - mesh.iter().len());
+        let relative = question
+            .name
+            .iter()
+            .take(question.name.iter().len() - mesh.iter().len());
         let full = Name::from_labels(relative.chain(domain.iter()));
         let records = full.ok().and_then(|full| self.records.get(&full));
         records.is_some_and(|all| all.iter().any(|data| data.record_type() == RecordType::A))
@@ -102,6 +119,12 @@ impl DnsView {
 
 /// Our names have no underscores, so a program that asks for `my_db` means `my-db`.
 fn with_hyphens(name: &Name) -> Option<Name> {
-    let first = name.iter().next()?.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte });
-    name.base_name().prepend_label(first.collect::<Vec<u8>>()).ok()
+    let first = name
+        .iter()
+        .next()?
+        .iter()
+        .map(|byte| if *byte == b'_' { b'-' } else { *byte });
+    name.base_name()
+        .prepend_label(first.collect::<Vec<u8>>())
+        .ok()
 }

@@ -22,14 +22,36 @@ pub(crate) fn home() -> Zone {
         add_node(&mut zone, node, number.into());
     }
     let web = [
-        labelled(instance("laptop", 80), &[("type", "http"), ("path", "/")], "2"),
+        labelled(
+            instance("laptop", 80),
+            &[("type", "http"), ("path", "/")],
+            "2",
+        ),
         labelled(instance("server", 8080), &[("type", "http")], "1.4"),
-        unhealthy(labelled(instance("nas", 80), &[("type", "http")], "1.5-rc1")),
+        unhealthy(labelled(
+            instance("nas", 80),
+            &[("type", "http")],
+            "1.5-rc1",
+        )),
     ];
     add_service(&mut zone, "web", web);
     let wiki = labelled(instance("server", 8081), &[("type", "HTTP")], "1");
-    add_service(&mut zone, "wiki", [Instance { version: None, ..wiki }]);
-    add_service(&mut zone, "syslog", [Instance { protocol: Protocol::Udp, ..instance("server", 514) }]);
+    add_service(
+        &mut zone,
+        "wiki",
+        [Instance {
+            version: None,
+            ..wiki
+        }],
+    );
+    add_service(
+        &mut zone,
+        "syslog",
+        [Instance {
+            protocol: Protocol::Udp,
+            ..instance("server", 514)
+        }],
+    );
     add_service(&mut zone, "printer", [instance("nas", 631)]);
     add_service(&mut zone, "sick", [unhealthy(instance("nas", 99))]);
     add_service(&mut zone, "idle", []);
@@ -45,21 +67,33 @@ pub(crate) fn add_node(zone: &mut Zone, node: &str, number: u16) {
     let (v4, v6) = addresses(number);
     let id = NodeId([u8::try_from(number).unwrap_or(0); 32]);
     zone.nodes.insert(name(node), ZoneNode { node: id, v4, v6 });
-    zone.addresses.extend([IpAddr::from(v4), IpAddr::from(v6)].map(|address| (address, name(node))));
+    zone.addresses
+        .extend([IpAddr::from(v4), IpAddr::from(v6)].map(|address| (address, name(node))));
 }
 
 /// Adds a service that our own node owns.
-pub(crate) fn add_service(zone: &mut Zone, service: &str, instances: impl IntoIterator<Item = Instance>) {
+pub(crate) fn add_service(
+    zone: &mut Zone,
+    service: &str,
+    instances: impl IntoIterator<Item = Instance>,
+) {
     let instances = instances.into_iter().collect();
     zone.services.insert(
         name(service),
-        ZoneService { owner: NodeId([1; 32]), basis: OwnershipBasis::Claimed, instances },
+        ZoneService {
+            owner: NodeId([1; 32]),
+            basis: OwnershipBasis::Claimed,
+            instances,
+        },
     );
 }
 
 /// A healthy instance on one of the nodes, without version or labels.
 pub(crate) fn instance(node: &str, port: u16) -> Instance {
-    let (_, number) = NODES.into_iter().find(|(known, _)| *known == node).expect("the node must be in NODES");
+    let (_, number) = NODES
+        .into_iter()
+        .find(|(known, _)| *known == node)
+        .expect("the node must be in NODES");
     let (v4, v6) = addresses(number.into());
     Instance {
         node: NodeId([number; 32]),
@@ -86,21 +120,36 @@ fn add_guest(zone: &mut Zone, guest: &str, host: &str, number: Option<u16>) {
         v4: number.map(|number| addresses(number).0),
         v6: addresses(number.unwrap_or(99)).1,
     };
-    zone.guests.entry(guest.name.clone()).or_default().push(guest);
+    zone.guests
+        .entry(guest.name.clone())
+        .or_default()
+        .push(guest);
 }
 
 fn labelled(instance: Instance, labels: &[(&str, &str)], version: &str) -> Instance {
-    let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-    Instance { labels: labels.collect(), version: version.parse().ok(), ..instance }
+    let labels = labels
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    Instance {
+        labels: labels.collect(),
+        version: version.parse().ok(),
+        ..instance
+    }
 }
 
 fn unhealthy(instance: Instance) -> Instance {
-    Instance { is_healthy: false, ..instance }
+    Instance {
+        is_healthy: false,
+        ..instance
+    }
 }
 
 fn addresses(number: u16) -> (Ipv4Addr, Ipv6Addr) {
     let [high, low] = number.to_be_bytes();
-    (Ipv4Addr::new(10, 77, high, low), Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, number))
+    (
+        Ipv4Addr::new(10, 77, high, low),
+        Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, number),
+    )
 }
 
 fn name(text: &str) -> wire::Name {

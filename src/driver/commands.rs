@@ -51,7 +51,8 @@ impl Driver {
     /// # Errors
     /// If an earlier request is unanswered, the invite is for another network, or the new keys cannot be saved.
     pub fn rotate_key(&mut self, invite: Option<Invite>) -> Result<Pending<Rotated>, CallError> {
-        self.rotation.start(&mut self.node, self.files.directory(), invite)
+        self.rotation
+            .start(&mut self.node, self.files.directory(), invite)
     }
 
     /// Revokes this node. Then close it with [`Shutdown::Leave`].
@@ -61,7 +62,8 @@ impl Driver {
     pub fn leave(&mut self, force: bool) -> Result<(), CallError> {
         // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
         if platform::file::is_on_read_only_disk(self.files.directory().path()) {
-            let message = "cannot erase this machine's keys, because the disk is read-only: repair it first";
+            let message =
+                "cannot erase this machine's keys, because the disk is read-only: repair it first";
             return Err(CallError::new(CallErrorKind::Precondition, message));
         }
         Ok(self.node.leave(force, clock::now())?)
@@ -77,12 +79,20 @@ impl Driver {
 
     /// Prepares for the guests of wires, each given by an address. The workers get the access from their devices.
     pub fn set_internet_access(&mut self, guests: &[(IpAddr, InternetAccess)]) {
-        if guests.iter().any(|(_, access)| *access == InternetAccess::Direct) {
-            self.shared.open_internet(self.host.index(), self.snapshots.zone());
-            self.shared.set_public_addresses(self.node.peering().public_addresses(clock::now()));
+        if guests
+            .iter()
+            .any(|(_, access)| *access == InternetAccess::Direct)
+        {
+            self.shared
+                .open_internet(self.host.index(), self.snapshots.zone());
+            self.shared
+                .set_public_addresses(self.node.peering().public_addresses(clock::now()));
         }
-        let denied = guests.iter().filter(|(_, access)| *access == InternetAccess::Denied);
-        self.host.keep_dns_from_internet(denied.map(|(address, _)| *address).collect());
+        let denied = guests
+            .iter()
+            .filter(|(_, access)| *access == InternetAccess::Denied);
+        self.host
+            .keep_dns_from_internet(denied.map(|(address, _)| *address).collect());
     }
 
     /// Replaces the names that only this machine's replicas see.
@@ -93,9 +103,10 @@ impl Driver {
     /// Tells the Node which of its guests are connected.
     pub fn report_guest_sessions(&mut self) {
         let guests = &self.shared.guests;
-        self.node
-            .presence_mut()
-            .handle_guest_sessions(|position| guests.state(position).last_handshake, clock::now());
+        self.node.presence_mut().handle_guest_sessions(
+            |position| guests.state(position).last_handshake,
+            clock::now(),
+        );
     }
 
     /// Applies a changed configuration without closing a session. Some keys take effect only at the next start.
@@ -108,24 +119,37 @@ impl Driver {
         }
         if has("addresses") {
             self.discovery.forget_seeds();
-            self.discovery.resolve_names(&self.node, &self.host, &settings, false);
-            self.node.peering_mut().handle_carriers(self.discovery.carriers(), clock::now());
+            self.discovery
+                .resolve_names(&self.node, &self.host, &settings, false);
+            self.node
+                .peering_mut()
+                .handle_carriers(self.discovery.carriers(), clock::now());
         }
         if has("addresses") || has("shaping") {
             self.reach.apply_settings(&settings);
-            self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+            self.reach
+                .refresh_addresses(&self.shared.udp, &mut self.node)
+                .await;
         }
         if has("dns") {
-            self.node.certificates_mut().handle_suffix(&settings.dns.suffix, clock::now());
+            self.node
+                .certificates_mut()
+                .handle_suffix(&settings.dns.suffix, clock::now());
             self.services.refresh(&mut self.node);
-            self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
+            self.host
+                .handle_dns_settings(&settings.dns, &self.node, self.files.directory())
+                .await;
         }
         if has("routes") {
             self.host.handle_route_settings(&settings.routes);
-            self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
+            self.host
+                .refresh_networks(&*self.underlay, &mut self.node, self.files.directory())
+                .await;
         }
         if has("inbound") {
-            self.node.access_mut().handle_exposure(consent::exposure(&settings.inbound));
+            self.node
+                .access_mut()
+                .handle_exposure(consent::exposure(&settings.inbound));
         }
         if has("broadcast") {
             self.node
@@ -134,7 +158,8 @@ impl Driver {
             self.host.handle_broadcast_settings(&settings.broadcast);
         }
         if has("service") {
-            self.services.reconfigure(&mut self.node, settings.service.clone());
+            self.services
+                .reconfigure(&mut self.node, settings.service.clone());
         }
         self.settings = settings;
         if has("stream") || self.reach.has_url_problem() {

@@ -76,7 +76,10 @@ impl Discovery {
 
     /// The mechanisms that are in use.
     pub(super) fn carriers(&self) -> Carriers {
-        Carriers { lan: self.lan.is_some(), dht: self.dht.is_some() }
+        Carriers {
+            lan: self.lan.is_some(),
+            dht: self.dht.is_some(),
+        }
     }
 
     /// Joins the multicast group on the machine's current interfaces.
@@ -84,7 +87,9 @@ impl Discovery {
         let interfaces = match self.underlay.lan_interfaces().await {
             Ok(interfaces) => interfaces,
             Err(error) => {
-                return tracing::warn!("{error}; beacons are still sent on the previous interfaces");
+                return tracing::warn!(
+                    "{error}; beacons are still sent on the previous interfaces"
+                );
             }
         };
         for (interface, error) in self.lan.iter_mut().flat_map(|lan| lan.join(&interfaces)) {
@@ -106,20 +111,37 @@ impl Discovery {
             (false, false) => Urgency::Connected,
             (false, true) => return,
         };
-        let configured =
-            settings.addresses.seeds.iter().map(|host| Seed { member: None, host: host.clone() });
-        let mut wanted: BTreeSet<Seed> =
-            configured.filter(|seed| node.peering().needs_seed(self.seeds.addresses(seed))).collect();
+        let configured = settings.addresses.seeds.iter().map(|host| Seed {
+            member: None,
+            host: host.clone(),
+        });
+        let mut wanted: BTreeSet<Seed> = configured
+            .filter(|seed| node.peering().needs_seed(self.seeds.addresses(seed)))
+            .collect();
         for (member, host) in node.peering().names_of_missing_peers() {
-            wanted.insert(Seed { member: Some(member), host });
+            wanted.insert(Seed {
+                member: Some(member),
+                host,
+            });
         }
         wanted.retain(|seed| !is_mesh_name(&seed.host.host, settings, node));
-        self.seeds.resolve(&wanted, urgency, |name| host.resolves_through_mesh(name, node), clock::now());
+        self.seeds.resolve(
+            &wanted,
+            urgency,
+            |name| host.resolves_through_mesh(name, node),
+            clock::now(),
+        );
     }
 
     /// Waits for the next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> DiscoveryEvent {
-        let Self { lan, seeds, dht, buffer, .. } = self;
+        let Self {
+            lan,
+            seeds,
+            dht,
+            buffer,
+            ..
+        } = self;
         let beacon = or_pending(lan.as_mut().map(|lan| lan.receive(buffer)));
         tokio::select! {
             ReceivedBeacon { from, length, .. } = beacon => DiscoveryEvent::ReceivedBeacon(from, buffer[..length].to_vec()),
@@ -137,11 +159,22 @@ impl Discovery {
     ) {
         let now = clock::now();
         match event {
-            DiscoveryEvent::ReceivedBeacon(from, bytes) => node.peering_mut().handle_group(&bytes, from, now),
-            DiscoveryEvent::Seed(Seed { member: Some(member), .. }) => {
-                node.peering_mut().handle_resolved(member, &self.seeds.addresses_of_member(member), now);
+            DiscoveryEvent::ReceivedBeacon(from, bytes) => {
+                node.peering_mut().handle_group(&bytes, from, now)
             }
-            DiscoveryEvent::Seed(seed) => node.peering_mut().handle_seed(self.seeds.addresses(&seed), now),
+            DiscoveryEvent::Seed(Seed {
+                member: Some(member),
+                ..
+            }) => {
+                node.peering_mut().handle_resolved(
+                    member,
+                    &self.seeds.addresses_of_member(member),
+                    now,
+                );
+            }
+            DiscoveryEvent::Seed(seed) => node
+                .peering_mut()
+                .handle_seed(self.seeds.addresses(&seed), now),
             DiscoveryEvent::Dht(dht::Event::ForNode(event)) => {
                 if let DhtEvent::State(state) = &event {
                     self.state.clone_from(state);
@@ -214,11 +247,18 @@ pub(super) fn dht_settings(
     contacts: Vec<SocketAddrV4>,
 ) -> Option<dht::Settings> {
     let bootstrap = settings.dht.bootstrap.clone();
-    settings.dht.enabled.then_some(dht::Settings { bootstrap, contacts, bind: Ipv4Addr::UNSPECIFIED })
+    settings.dht.enabled.then_some(dht::Settings {
+        bootstrap,
+        contacts,
+        bind: Ipv4Addr::UNSPECIFIED,
+    })
 }
 
 /// Mesh names lead to no underlay address, and must never reach another server.
 pub(super) fn is_mesh_name(name: &str, settings: &config::Settings, node: &Node) -> bool {
-    let zone = format!(".{}", settings.dns.zone(node.naming().zone().network.as_str()));
+    let zone = format!(
+        ".{}",
+        settings.dns.zone(node.naming().zone().network.as_str())
+    );
     name.trim_end_matches('.').ends_with(&zone)
 }

@@ -76,7 +76,13 @@ pub(crate) struct Unanswered {
 /// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
 /// for a while.
 pub(super) async fn enrol(
-    Transports { udp, lan, tcp, proxy, dht }: Transports<'_>,
+    Transports {
+        udp,
+        lan,
+        tcp,
+        proxy,
+        dht,
+    }: Transports<'_>,
     invite: Invite,
     identity: Identity,
     name: Name,
@@ -91,11 +97,26 @@ pub(super) async fn enrol(
     }
     let mut buffers = ReceiveBuffers::new();
     let mut steps = Steps::new(on_progress, clock::now());
-    let mut tcp = Tcp::new(&invite, proxy, tcp.then(|| clock::now() + JOINER_STREAM_AFTER));
-    let dht_after = if has_only_dht { Duration::ZERO } else { JOINER_DHT_AFTER };
+    let mut tcp = Tcp::new(
+        &invite,
+        proxy,
+        tcp.then(|| clock::now() + JOINER_STREAM_AFTER),
+    );
+    let dht_after = if has_only_dht {
+        Duration::ZERO
+    } else {
+        JOINER_DHT_AFTER
+    };
     let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
     let mut lookups = names::resolve(&invite);
-    let mut joiner = Joiner::new(invite, identity, name, requires_name, entropy::seed(), clock::now());
+    let mut joiner = Joiner::new(
+        invite,
+        identity,
+        name,
+        requires_name,
+        entropy::seed(),
+        clock::now(),
+    );
     loop {
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
@@ -127,7 +148,10 @@ pub(super) async fn enrol(
             JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
                 let hint = firewall_hint(joiner.addresses());
                 let suspects_firewall = !hint.is_empty();
-                bail!(Unanswered { text: tcp.explain(error.to_string()) + &hint, suspects_firewall })
+                bail!(Unanswered {
+                    text: tcp.explain(error.to_string()) + &hint,
+                    suspects_firewall
+                })
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
@@ -139,7 +163,16 @@ pub(super) async fn enrol(
                         continue;
                     }
                 }
-                wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, &mut lookups, until).await?;
+                wait(
+                    &mut joiner,
+                    udp,
+                    lan,
+                    &mut tcp,
+                    &mut rendezvous,
+                    &mut lookups,
+                    until,
+                )
+                .await?;
                 rendezvous.receive(&mut joiner, &mut buffers);
                 receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
                 receive_lan(&mut joiner, lan);
@@ -155,11 +188,18 @@ pub(super) async fn enrol(
 
 /// The end of the message for a join without an answer.
 fn firewall_hint(addresses: &[Candidate]) -> String {
-    let ports: BTreeSet<u16> = addresses.iter().map(|it| it.socket_address().port()).collect();
+    let ports: BTreeSet<u16> = addresses
+        .iter()
+        .map(|it| it.socket_address().port())
+        .collect();
     if ports.is_empty() {
         return String::new();
     }
-    let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" or ");
+    let ports = ports
+        .iter()
+        .map(u16::to_string)
+        .collect::<Vec<_>>()
+        .join(" or ");
     format!(". A likely cause is a firewall that drops UDP port {ports}")
 }
 
@@ -176,8 +216,10 @@ async fn wait(
     let now = clock::now();
     if joiner.answered_by().is_none() {
         let lan_at = (!lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
-        deadline =
-            [tcp.dial_at(), rendezvous.begin_at(), lan_at].into_iter().flatten().fold(deadline, Ord::min);
+        deadline = [tcp.dial_at(), rendezvous.begin_at(), lan_at]
+            .into_iter()
+            .flatten()
+            .fold(deadline, Ord::min);
     }
     tokio::select! {
         readable = udp.readable() => readable?,

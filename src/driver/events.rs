@@ -13,7 +13,9 @@ pub(super) fn log(event: &Event) {
         Event::Revoked(id, node) => tracing::info!(%node, id = %id.short(), "revoked"),
         // `revoke` needs the whole id once the machine is forgotten.
         Event::Vanished(id, node) => tracing::info!(%node, %id, "ephemeral machine removed"),
-        Event::Reissued(_, node, address) => tracing::info!(%node, %address, "new credentials issued"),
+        Event::Reissued(_, node, address) => {
+            tracing::info!(%node, %address, "new credentials issued")
+        }
         Event::NameLost(name, _, holder) => tracing::warn!(
             %name, %holder, "the service name belongs to another machine, so others ignore the instances here: use another name, or have the name shared or delegated"
         ),

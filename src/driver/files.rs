@@ -22,15 +22,24 @@ pub(super) struct StateFiles {
 impl StateFiles {
     pub(super) fn new(directory: StateDirectory) -> Self {
         let guest_places = state::load_places(&directory);
-        let mut files =
-            Self { directory, failure: None, unwritten: BTreeMap::new(), behind: None, guest_places };
+        let mut files = Self {
+            directory,
+            failure: None,
+            unwritten: BTreeMap::new(),
+            behind: None,
+            guest_places,
+        };
         files.catch_up();
         files
     }
 
     /// Tries to save the deferred writes. The Node also repeats its own writes.
     pub(super) fn catch_up(&mut self) {
-        let behind = self.directory.catch_up().err().map(|error| error.to_string());
+        let behind = self
+            .directory
+            .catch_up()
+            .err()
+            .map(|error| error.to_string());
         match (&self.behind, &behind) {
             (None, Some(error)) => tracing::warn!("{error}"),
             (Some(_), None) => tracing::info!("saved the state files that the disk had rejected"),
@@ -44,7 +53,10 @@ impl StateFiles {
         let why = self.unwritten.values().chain(&self.behind).next()?;
         let unwritten = self.unwritten.keys().map(|file| file.name().to_owned());
         let names: BTreeSet<String> = unwritten.chain(self.directory.deferred()).collect();
-        Some(Problem::StateNotSaved { files: Vec::from_iter(names), reason: why.clone() })
+        Some(Problem::StateNotSaved {
+            files: Vec::from_iter(names),
+            reason: why.clone(),
+        })
     }
 
     pub(super) fn directory(&self) -> &StateDirectory {
@@ -93,10 +105,15 @@ impl StateFiles {
     }
 
     /// Saves the guests' addresses for the next start, if they have changed. `seen` lists those that have sent something.
-    pub(super) fn save_guest_places(&mut self, seen: Vec<GuestEndpoint>, hosted: &overlay::HostedGuests) {
+    pub(super) fn save_guest_places(
+        &mut self,
+        seen: Vec<GuestEndpoint>,
+        hosted: &overlay::HostedGuests,
+    ) {
         // The other guests may still be at their saved address.
         let is_silent = |key: &wire::GuestKey| {
-            !seen.iter().any(|(known, _)| known == key) && hosted.values().any(|guest| guest.key == *key)
+            !seen.iter().any(|(known, _)| known == key)
+                && hosted.values().any(|guest| guest.key == *key)
         };
         let silent = self.guest_places.iter().filter(|(key, _)| is_silent(key));
         let places: Vec<GuestEndpoint> = silent.chain(&seen).copied().collect();

@@ -50,18 +50,27 @@ impl Firewall {
 
     /// Follows the node's traffic, and tells the Node about changed faults. Returns whether the Node has outputs.
     pub(super) fn refresh(&mut self, needs: Needs, host: &HostManager, node: &mut Node) -> bool {
-        let Some(watch) = &self.watch else { return false };
+        let Some(watch) = &self.watch else {
+            return false;
+        };
         let refused = host.refused_routes();
         let fault = |&prefix| {
-            let found = self.findings.faults.iter().find(|fault| fault.prefix == prefix).copied();
+            let found = self
+                .findings
+                .faults
+                .iter()
+                .find(|fault| fault.prefix == prefix)
+                .copied();
             // Without a route, the other causes do not matter. This keeps an exit without IPv6 free of faults.
             match found {
-                Some(ForwardingFault { cause: FaultCause::NoRoute, .. }) => {
-                    found.filter(|_| prefix.addr().is_ipv4() || prefix.prefix_len() > 0)
-                }
-                _ if refused.contains(&prefix) => {
-                    Some(ForwardingFault { prefix, cause: FaultCause::Refused })
-                }
+                Some(ForwardingFault {
+                    cause: FaultCause::NoRoute,
+                    ..
+                }) => found.filter(|_| prefix.addr().is_ipv4() || prefix.prefix_len() > 0),
+                _ if refused.contains(&prefix) => Some(ForwardingFault {
+                    prefix,
+                    cause: FaultCause::Refused,
+                }),
                 _ => found,
             }
         };
@@ -70,9 +79,13 @@ impl Firewall {
         if faults == self.reported {
             return false;
         }
-        tracing::info!(?faults, "the routes that this machine cannot forward have changed");
+        tracing::info!(
+            ?faults,
+            "the routes that this machine cannot forward have changed"
+        );
         self.reported.clone_from(&faults);
-        node.naming_mut().handle_forwarding_faults(faults, clock::now());
+        node.naming_mut()
+            .handle_forwarding_faults(faults, clock::now());
         true
     }
 
@@ -87,6 +100,10 @@ impl Firewall {
             is_server: !node.claims().roles.is_public() || has_services,
             expects_clients: has_services,
         };
-        Some(FirewallView { needs, audience, problems: self.findings.problems(audience) })
+        Some(FirewallView {
+            needs,
+            audience,
+            problems: self.findings.problems(audience),
+        })
     }
 }

@@ -42,7 +42,9 @@ struct Lease {
 
 impl Heartbeat {
     pub(super) fn handle_records(&mut self, records: &AppRecords, own: NodeId) {
-        let ours = dependents(records).into_iter().filter(|(_, hosts)| hosts.contains(&own));
+        let ours = dependents(records)
+            .into_iter()
+            .filter(|(_, hosts)| hosts.contains(&own));
         self.leases = ours.map(|(lease, _)| lease).collect();
         self.due = (!self.leases.is_empty()).then(|| self.due.unwrap_or_else(Instant::now));
     }
@@ -57,17 +59,28 @@ impl Heartbeat {
 
     pub(super) fn beat(&mut self, node: &mut Node) {
         self.due = Some(Instant::now() + RENEWAL);
-        if !node.naming().published_services().any(|service| service.guest().is_some()) {
+        if !node
+            .naming()
+            .published_services()
+            .any(|service| service.guest().is_some())
+        {
             return;
         }
 
         let now = clock::now();
         let own = node.claims().node;
         let records = node.directory().app_records();
-        let is_current = |lease: &AppRecord| lease.owner() == own && lease.expires > Some(now + LATE);
-        for Lease { of_program, of_node } in &self.leases {
+        let is_current =
+            |lease: &AppRecord| lease.owner() == own && lease.expires > Some(now + LATE);
+        for Lease {
+            of_program,
+            of_node,
+        } in &self.leases
+        {
             if !records.with_name(of_program).iter().any(is_current)
-                && let Err(error) = node.directory_mut().put_record(of_node, &[], Some(LEASE), now)
+                && let Err(error) = node
+                    .directory_mut()
+                    .put_record(of_node, &[], Some(LEASE), now)
             {
                 tracing::debug!(%error, "cannot renew the lease of this machine's guests");
             }
@@ -78,13 +91,24 @@ impl Heartbeat {
 /// The other machines whose guests depend on a lease that they no longer renew.
 pub(super) fn silent_hosts(records: &AppRecords, own: NodeId) -> BTreeSet<NodeId> {
     let mut silent = BTreeSet::new();
-    for (Lease { of_program, of_node }, mut hosts) in dependents(records) {
+    for (
+        Lease {
+            of_program,
+            of_node,
+        },
+        mut hosts,
+    ) in dependents(records)
+    {
         // In another shard, a missing record proves nothing.
         if !records.is_complete_for(&of_program) || !records.is_complete_for(&of_node) {
             continue;
         }
 
-        for alive in records.with_name(&of_program).iter().chain(records.with_name(&of_node)) {
+        for alive in records
+            .with_name(&of_program)
+            .iter()
+            .chain(records.with_name(&of_node))
+        {
             hosts.remove(&alive.owner());
         }
         silent.append(&mut hosts);
@@ -98,11 +122,16 @@ pub(super) fn silent_hosts(records: &AppRecords, own: NodeId) -> BTreeSet<NodeId
 fn dependents(records: &AppRecords) -> BTreeMap<Lease, BTreeSet<NodeId>> {
     let mut hosts = BTreeMap::<&str, BTreeSet<NodeId>>::new();
     for record in records.with_prefix("") {
-        if let Some(namespace) = namespace_with(LEASED, record.name()).or(leasing_namespace_in_0_2(record)) {
+        if let Some(namespace) =
+            namespace_with(LEASED, record.name()).or(leasing_namespace_in_0_2(record))
+        {
             hosts.entry(namespace).or_default().insert(record.owner());
         }
     }
-    hosts.into_iter().filter_map(|(namespace, hosts)| Some((Lease::of(namespace)?, hosts))).collect()
+    hosts
+        .into_iter()
+        .filter_map(|(namespace, hosts)| Some((Lease::of(namespace)?, hosts)))
+        .collect()
 }
 
 impl Lease {

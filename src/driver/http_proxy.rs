@@ -26,14 +26,21 @@ struct Variables {
 /// The proxy to use, if any. A variable that names no HTTP proxy is logged and ignored.
 pub(super) fn select(settings: &config::Stream, directory: &StateDirectory) -> Option<Proxy> {
     if let Some(url) = settings.proxy.clone() {
-        return Some(Proxy { url, exceptions: first_value(&EXCEPTION_VARIABLES).unwrap_or_default() });
+        return Some(Proxy {
+            url,
+            exceptions: first_value(&EXCEPTION_VARIABLES).unwrap_or_default(),
+        });
     }
-    let Variables { url, exceptions } = from_environment().or_else(|| load(directory)).unwrap_or_default();
+    let Variables { url, exceptions } = from_environment()
+        .or_else(|| load(directory))
+        .unwrap_or_default();
     if url.is_empty() {
         return None;
     }
     let url = url.parse::<ProxyUrl>();
-    let url = url.inspect_err(|error| tracing::warn!("ignoring HTTPS_PROXY or ALL_PROXY: {error}")).ok()?;
+    let url = url
+        .inspect_err(|error| tracing::warn!("ignoring HTTPS_PROXY or ALL_PROXY: {error}"))
+        .ok()?;
     Some(Proxy { url, exceptions })
 }
 
@@ -43,7 +50,9 @@ pub(super) fn select(settings: &config::Stream, directory: &StateDirectory) -> O
 /// # Errors
 /// If a node has the directory open, or the file cannot be written.
 pub fn save_proxy(state_dir: &Path) -> Result<bool, StoreError> {
-    let Some(Variables { url, exceptions }) = from_environment() else { return Ok(false) };
+    let Some(Variables { url, exceptions }) = from_environment() else {
+        return Ok(false);
+    };
     StateDirectory::take_over(state_dir)?;
     StateDirectory::open(state_dir)?.write(SAVED, format!("{url}\n{exceptions}").as_bytes())?;
     Ok(url.contains('@'))
@@ -51,16 +60,25 @@ pub fn save_proxy(state_dir: &Path) -> Result<bool, StoreError> {
 
 fn from_environment() -> Option<Variables> {
     let url = first_value(&URL_VARIABLES)?;
-    Some(Variables { url, exceptions: first_value(&EXCEPTION_VARIABLES).unwrap_or_default() })
+    Some(Variables {
+        url,
+        exceptions: first_value(&EXCEPTION_VARIABLES).unwrap_or_default(),
+    })
 }
 
 /// The first value that is not empty, else an empty one. `None` if none of the variables is set.
 fn first_value(names: &[&str]) -> Option<String> {
-    names.iter().filter_map(|name| std::env::var(name).ok()).min_by_key(String::is_empty)
+    names
+        .iter()
+        .filter_map(|name| std::env::var(name).ok())
+        .min_by_key(String::is_empty)
 }
 
 fn load(directory: &StateDirectory) -> Option<Variables> {
     let bytes = directory.read(SAVED).ok()??;
     let (url, exceptions) = std::str::from_utf8(&bytes).ok()?.split_once('\n')?;
-    Some(Variables { url: url.to_owned(), exceptions: exceptions.to_owned() })
+    Some(Variables {
+        url: url.to_owned(),
+        exceptions: exceptions.to_owned(),
+    })
 }

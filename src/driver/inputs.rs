@@ -74,7 +74,13 @@ impl Inputs {
         underlay: &dyn Underlay,
     ) -> Result<Self> {
         let wall_clock = tokio::time::interval(WALL_CLOCK_INTERVAL);
-        Ok(Self { from_worker, lookups, changes: underlay.changes()?, timer: Timer::new()?, wall_clock })
+        Ok(Self {
+            from_worker,
+            lookups,
+            changes: underlay.changes()?,
+            timer: Timer::new()?,
+            wall_clock,
+        })
     }
 
     /// Waits for the next input, at most until `deadline`. Cancel-safe.
@@ -90,6 +96,7 @@ impl Inputs {
 
     /// `first`, and a batch of further messages that wait.
     pub(super) fn worker_batch(&mut self, first: ToNode) -> impl Iterator<Item = ToNode> {
-        std::iter::once(first).chain(std::iter::from_fn(|| self.from_worker.try_recv().ok()).take(SLOW_BATCH))
+        std::iter::once(first)
+            .chain(std::iter::from_fn(|| self.from_worker.try_recv().ok()).take(SLOW_BATCH))
     }
 }

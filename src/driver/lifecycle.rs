@@ -41,12 +41,17 @@ pub(super) struct Lifecycle {
 
 impl Lifecycle {
     pub(super) fn new(now: Instant) -> Self {
-        Self { deadline: now, ready_by: Some(now + FIRST_RECORDS_WAIT), suspended: clock::suspended() }
+        Self {
+            deadline: now,
+            ready_by: Some(now + FIRST_RECORDS_WAIT),
+            suspended: clock::suspended(),
+        }
     }
 
     /// When the control loop acts next if nothing happens.
     pub(super) fn deadline(&self) -> Instant {
-        self.ready_by.map_or(self.deadline, |at| at.min(self.deadline))
+        self.ready_by
+            .map_or(self.deadline, |at| at.min(self.deadline))
     }
 
     /// Sets the time at which the Node must be polled again.
@@ -56,7 +61,9 @@ impl Lifecycle {
 
     /// Returns true once: when the node knows the network's names, or has waited long enough for them.
     pub(super) fn becomes_ready(&mut self, node: &Node) -> bool {
-        self.ready_by.take_if(|at| clock::now() >= *at || node.naming().is_settled()).is_some()
+        self.ready_by
+            .take_if(|at| clock::now() >= *at || node.naming().is_settled())
+            .is_some()
     }
 
     /// Whether the machine was suspended for at least [`SUSPENSION_MIN`] since the last call.
@@ -79,7 +86,9 @@ impl Closed {
     /// # Errors
     /// If a worker had failed.
     pub fn stop_workers(&mut self) -> Result<(), CallError> {
-        let Some((workers, guest_thread)) = self.threads.take() else { return Ok(()) };
+        let Some((workers, guest_thread)) = self.threads.take() else {
+            return Ok(());
+        };
         guest_thread.stop();
         Ok(workers.stop()?)
     }

@@ -40,7 +40,8 @@ impl Lookups {
 
 fn answer(LookupRequest { name, reply }: LookupRequest, zone: Result<Arc<Zone>, &str>) {
     let _gone = reply.send(zone.map_err(|why| {
-        let message = format!("{name} is stored on other machines, and {why}: try again in a moment");
+        let message =
+            format!("{name} is stored on other machines, and {why}: try again in a moment");
         CallError::new(CallErrorKind::Timeout, message)
     }));
 }

@@ -126,8 +126,21 @@ impl Driver {
     /// # Errors
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
     pub(crate) async fn start<D: Device>(member: Member<D>) -> Result<Self> {
-        let Member { directory, loaded, udp, interface, underlay, settings, host, .. } = member;
-        let Interface { device, index: interface_index, network } = interface;
+        let Member {
+            directory,
+            loaded,
+            udp,
+            interface,
+            underlay,
+            settings,
+            host,
+            ..
+        } = member;
+        let Interface {
+            device,
+            index: interface_index,
+            network,
+        } = interface;
         let guest_key = loaded.identity.guest_key();
         let offers = loaded.offers.clone();
         let network_name = loaded.network.name.to_string();
@@ -137,11 +150,30 @@ impl Driver {
         let (to_node, from_worker) = channel(SLOW_MAX);
         let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
         let (lookup, lookups) = channel(LOOKUPS_MAX);
-        let reach = reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
+        let reach =
+            reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
         let snapshots = Snapshots::new(&node, lookup.clone());
-        let names = NameSources { zone: snapshots.zone(), lookups: lookup, network: network.clone() };
-        let params = HostParams { network_name, offers, settings: &settings, interface_index, port, names };
-        let shared = Shared::new(&mut node, udp, reach.sender(), guests.clone(), to_worker, &settings)?;
+        let names = NameSources {
+            zone: snapshots.zone(),
+            lookups: lookup,
+            network: network.clone(),
+        };
+        let params = HostParams {
+            network_name,
+            offers,
+            settings: &settings,
+            interface_index,
+            port,
+            names,
+        };
+        let shared = Shared::new(
+            &mut node,
+            udp,
+            reach.sender(),
+            guests.clone(),
+            to_worker,
+            &settings,
+        )?;
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
             host: HostManager::new(host, node.claims(), params),
@@ -169,14 +201,24 @@ impl Driver {
         driver.set_up().await?;
         let places = driver.files.guest_places().to_vec();
         let shared = driver.shared.clone();
-        let guest_thread = GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| {
-            shared.send(remote, bytes)
-        })?;
-        driver.threads =
-            Some((WorkerPool::start(device, &driver.shared, &to_node, from_node)?, guest_thread));
-        driver.services.start(&mut driver.node, driver.host.own_ips(), driver.settings.service.clone());
+        let guest_thread =
+            GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| {
+                shared.send(remote, bytes)
+            })?;
+        driver.threads = Some((
+            WorkerPool::start(device, &driver.shared, &to_node, from_node)?,
+            guest_thread,
+        ));
+        driver.services.start(
+            &mut driver.node,
+            driver.host.own_ips(),
+            driver.settings.service.clone(),
+        );
         // Restore anything that changed before we subscribed to changes.
-        driver.host.repair(&mut driver.node, driver.files.directory()).await;
+        driver
+            .host
+            .repair(&mut driver.node, driver.files.directory())
+            .await;
         if interface_index != 0 {
             driver.firewall.start(driver.firewall_needs()).await;
         }
@@ -186,12 +228,18 @@ impl Driver {
 
     /// Configures the machine, and tells the Node how it is connected.
     async fn set_up(&mut self) -> Result<()> {
-        self.host.start(&*self.underlay, &mut self.node, self.files.directory()).await?;
+        self.host
+            .start(&*self.underlay, &mut self.node, self.files.directory())
+            .await?;
         self.set_guests(&self.node.naming().hosted_guests());
         self.discovery.refresh_links().await;
-        self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+        self.reach
+            .refresh_addresses(&self.shared.udp, &mut self.node)
+            .await;
         self.apply_host().await;
-        self.node.peering_mut().handle_carriers(self.discovery.carriers(), clock::now());
+        self.node
+            .peering_mut()
+            .handle_carriers(self.discovery.carriers(), clock::now());
         self.reach.refresh_gateway().await;
         self.configure_streams().await;
         Ok(())
@@ -200,8 +248,12 @@ impl Driver {
     async fn configure_streams(&mut self) {
         let settings = &self.settings.stream;
         let proxy = http_proxy::select(settings, self.files.directory());
-        self.reach.configure_streams(settings, proxy, self.shared.udp.port()).await;
-        self.node.peering_mut().handle_stream_port(self.reach.stream_port(), clock::now());
+        self.reach
+            .configure_streams(settings, proxy, self.shared.udp.port())
+            .await;
+        self.node
+            .peering_mut()
+            .handle_stream_port(self.reach.stream_port(), clock::now());
     }
 
     /// Waits for the next input. Cancel-safe.
@@ -226,19 +278,28 @@ impl Driver {
             InputKind::Worker(Some(message)) => self.handle_worker_messages(message),
             InputKind::Worker(None) => self.stop(Shutdown::Down),
             InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
-            InputKind::Discovery(event) => self.discovery.handle_event(event, node, self.files.directory()),
+            InputKind::Discovery(event) => {
+                self.discovery
+                    .handle_event(event, node, self.files.directory())
+            }
             InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
             InputKind::Network => {
                 self.nat64.handle_network_change();
-                self.discovery.resolve_names(node, &self.host, &self.settings, true);
+                self.discovery
+                    .resolve_names(node, &self.host, &self.settings, true);
                 self.discovery.refresh_links().await;
-                self.host.refresh_networks(&*self.underlay, node, self.files.directory()).await;
+                self.host
+                    .refresh_networks(&*self.underlay, node, self.files.directory())
+                    .await;
                 self.reach.refresh_addresses(&self.shared.udp, node).await;
                 self.drain_outputs();
                 self.reach.refresh_gateway().await;
             }
             InputKind::Host => self.host.repair(node, self.files.directory()).await,
-            InputKind::Rotation(answer) => self.rotation.handle_answer(node, self.files.directory(), *answer),
+            InputKind::Rotation(answer) => {
+                self.rotation
+                    .handle_answer(node, self.files.directory(), *answer)
+            }
             InputKind::Service(event) => self.services.handle_event(node, event),
             InputKind::Heartbeat => self.heartbeat.beat(node),
             InputKind::WallClock => self.handle_wall_clock().await,
@@ -253,12 +314,19 @@ impl Driver {
                 ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
                 ToNode::TooLong(remote) => {
                     self.shared.too_long_reported.store(false, Relaxed);
-                    self.node.peering_mut().handle_too_long(remote, clock::now());
+                    self.node
+                        .peering_mut()
+                        .handle_too_long(remote, clock::now());
                 }
                 ToNode::DeviceGone(port) => self.events.push_back(Event::DeviceGone(port)),
-                ToNode::Broadcast(packet) => self.node.broadcast_mut().handle_broadcast(packet, clock::now()),
+                ToNode::Broadcast(packet) => self
+                    .node
+                    .broadcast_mut()
+                    .handle_broadcast(packet, clock::now()),
                 ToNode::Packet(position, packet) => {
-                    self.node.peering_mut().handle_packet(position, packet, clock::now())
+                    self.node
+                        .peering_mut()
+                        .handle_packet(position, packet, clock::now())
                 }
             }
         }
@@ -273,28 +341,40 @@ impl Driver {
             self.drain_outputs();
         }
         self.files.catch_up();
-        self.discovery.resolve_names(&self.node, &self.host, &self.settings, false);
+        self.discovery
+            .resolve_names(&self.node, &self.host, &self.settings, false);
         self.services.retry(&mut self.node);
-        self.files.save_guest_places(self.shared.guests.places(), &self.node.naming().hosted_guests());
+        self.files.save_guest_places(
+            self.shared.guests.places(),
+            &self.node.naming().hosted_guests(),
+        );
         self.report_guest_sessions();
         self.host.refresh_exit_servers(&self.node);
         self.shared.udp.retry_segmentation();
-        self.shared.set_public_addresses(self.node.peering().public_addresses(clock::now()));
+        self.shared
+            .set_public_addresses(self.node.peering().public_addresses(clock::now()));
         if self.host.polls_networks(&self.node) {
-            self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
+            self.host
+                .refresh_networks(&*self.underlay, &mut self.node, self.files.directory())
+                .await;
         }
     }
 
     /// Gives the Node the wall-clock time. Call it before a command, which may sign something.
     pub(crate) fn read_wall_clock(&mut self) {
-        self.node.clock_mut().handle_wall_clock(clock::unix_s(), clock::now());
+        self.node
+            .clock_mut()
+            .handle_wall_clock(clock::unix_s(), clock::now());
     }
 
     /// Carries out everything that the last input or command has caused, including changes to the host.
     pub(crate) async fn apply_changes(&mut self) {
         self.reach.drain_stun(&self.shared, &mut self.node);
         self.apply_host().await;
-        if self.firewall.refresh(self.firewall_needs(), &self.host, &mut self.node) {
+        if self
+            .firewall
+            .refresh(self.firewall_needs(), &self.host, &mut self.node)
+        {
             self.apply_host().await;
         }
         if self.lifecycle.becomes_ready(&self.node) {
@@ -306,11 +386,16 @@ impl Driver {
     async fn apply_host(&mut self) {
         loop {
             self.drain_outputs();
-            self.host.handle_service_redirects(self.services.proxy().redirects());
-            match self.host.apply(&mut self.node, self.files.directory()).await {
-                Some(HostOutput::Readdressed) => {
-                    self.services.handle_addresses(&mut self.node, self.host.own_ips())
-                }
+            self.host
+                .handle_service_redirects(self.services.proxy().redirects());
+            match self
+                .host
+                .apply(&mut self.node, self.files.directory())
+                .await
+            {
+                Some(HostOutput::Readdressed) => self
+                    .services
+                    .handle_addresses(&mut self.node, self.host.own_ips()),
                 Some(HostOutput::ExitChanged) => {}
                 None => break,
             }
@@ -319,11 +404,18 @@ impl Driver {
     }
 
     fn firewall_needs(&self) -> Needs {
-        let url_port = self.settings.stream.served_url().map(|url| url.server().port);
+        let url_port = self
+            .settings
+            .stream
+            .served_url()
+            .map(|url| url.server().port);
         // Behind a web server, our own port may stay closed.
-        let stream_port =
-            self.reach.stream_port().filter(|port| url_port.is_none_or(|public| public == *port));
-        self.host.firewall_needs(self.shared.udp.port(), stream_port)
+        let stream_port = self
+            .reach
+            .stream_port()
+            .filter(|port| url_port.is_none_or(|public| public == *port));
+        self.host
+            .firewall_needs(self.shared.udp.port(), stream_port)
     }
 
     /// The next event. Take all of them after [`Driver::apply_changes`].
@@ -342,7 +434,8 @@ impl Driver {
 
     /// Why the node cannot continue.
     pub(crate) fn ending(&self) -> Option<Shutdown> {
-        self.stop.or(self.rotation.is_agreed().then_some(Shutdown::NewKeys))
+        self.stop
+            .or(self.rotation.is_agreed().then_some(Shutdown::NewKeys))
     }
 
     /// Notifies the peers, and undoes the changes to the machine, except for those that must outlast a restart.
@@ -359,12 +452,22 @@ impl Driver {
         self.apply_host().await;
         self.reach.close().await;
         self.host
-            .stop(matches!(shutdown, Shutdown::Restart | Shutdown::NewKeys), self.files.directory())
+            .stop(
+                matches!(shutdown, Shutdown::Restart | Shutdown::NewKeys),
+                self.files.directory(),
+            )
             .await;
         if shutdown == Shutdown::Leave {
             self.host.leave(self.files.directory()).await;
         }
-        self.files.save_guest_places(self.shared.guests.places(), &self.node.naming().hosted_guests());
-        Closed { shutdown, files: self.files, threads: self.threads }
+        self.files.save_guest_places(
+            self.shared.guests.places(),
+            &self.node.naming().hosted_guests(),
+        );
+        Closed {
+            shutdown,
+            files: self.files,
+            threads: self.threads,
+        }
     }
 }

@@ -14,7 +14,9 @@ use crate::store::StateDirectory;
 /// permission on the directory.
 #[must_use]
 pub fn is_member(state_dir: &Path) -> bool {
-    state::store_file(StateFile::Network).path_in(state_dir).exists()
+    state::store_file(StateFile::Network)
+        .path_in(state_dir)
+        .exists()
 }
 
 /// Whether the node of this member last ran in userspace.
@@ -49,7 +51,10 @@ pub(crate) async fn leave_offline(
     force: bool,
 ) -> anyhow::Result<()> {
     if !state_dir.exists() {
-        anyhow::bail!("this machine is not a member: there is no state in {}", state_dir.display());
+        anyhow::bail!(
+            "this machine is not a member: there is no state in {}",
+            state_dir.display()
+        );
     }
     StateDirectory::take_over(state_dir)?;
     let directory = StateDirectory::open(state_dir)?;

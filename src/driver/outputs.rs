@@ -16,10 +16,19 @@ impl Driver {
         let mut has_packets = false;
         loop {
             match self.node.poll_output(clock::now()) {
-                Output::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
-                Output::TransmitWhole { remote, bytes, node, token } => {
+                Output::Transmit { remote, bytes, ttl } => {
+                    self.shared.send_with_ttl(remote, &bytes, ttl)
+                }
+                Output::TransmitWhole {
+                    remote,
+                    bytes,
+                    node,
+                    token,
+                } => {
                     if !self.shared.send_whole(remote, &bytes) {
-                        self.node.peering_mut().handle_refused(node, token, clock::now());
+                        self.node
+                            .peering_mut()
+                            .handle_refused(node, token, clock::now());
                     }
                 }
                 Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
@@ -40,7 +49,9 @@ impl Driver {
                     self.snapshots.publish_grants(&self.node);
                 }
                 Output::Release(packets) => {
-                    packets.into_iter().for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
+                    packets
+                        .into_iter()
+                        .for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
                     has_packets = true;
                 }
                 Output::Broadcast { packet, peers } => {
@@ -51,16 +62,25 @@ impl Driver {
                     self.shared.queue(ToWorker::Unreachable(packet, reason));
                     has_packets = true;
                 }
-                Output::Persist { file, bytes, ticket } => {
+                Output::Persist {
+                    file,
+                    bytes,
+                    ticket,
+                } => {
                     let is_written = self.files.write(file, &bytes);
                     self.node.handle_persisted(ticket, is_written, clock::now());
                     if file == StateFile::Certificates {
                         self.snapshots.certificates.send_replace(());
                     }
                 }
-                Output::PingDone { ticket, outcome } => self.pings.handle_done(&self.node, ticket, outcome),
+                Output::PingDone { ticket, outcome } => {
+                    self.pings.handle_done(&self.node, ticket, outcome)
+                }
                 Output::Addresses(addresses) => {
-                    tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
+                    tracing::info!(
+                        ?addresses,
+                        "an admin has changed this machine's mesh addresses"
+                    );
                     self.host.handle_new_addresses();
                 }
                 Output::Guests(hosted) => self.set_guests(&hosted),
@@ -120,8 +140,12 @@ impl Driver {
 
     fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
         let own = self.node.claims().node;
-        self.node.naming_mut().handle_reserved_names(reservations::requests(&records));
-        self.node.naming_mut().handle_silent_hosts(guest_leases::silent_hosts(&records, own));
+        self.node
+            .naming_mut()
+            .handle_reserved_names(reservations::requests(&records));
+        self.node
+            .naming_mut()
+            .handle_silent_hosts(guest_leases::silent_hosts(&records, own));
         self.heartbeat.handle_records(&records, own);
         self.snapshots.publish_app_records(records);
     }

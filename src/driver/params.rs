@@ -46,22 +46,36 @@ pub(super) fn make_node(
         unix_s: clock::unix_s(),
     };
     let mut node = Node::new(params, clock::now());
-    node.access_mut().handle_exposure(consent::exposure(&settings.inbound));
-    node.broadcast_mut().handle_broadcast_consent(allows_broadcast(settings, network));
+    node.access_mut()
+        .handle_exposure(consent::exposure(&settings.inbound));
+    node.broadcast_mut()
+        .handle_broadcast_consent(allows_broadcast(settings, network));
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
     node.naming_mut().handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
-    node.presence_mut().handle_machine_report(report, clock::now());
-    node.peering_mut().handle_endpoints(own_endpoints(settings), clock::now());
-    node.certificates_mut().start_certificates(&settings.dns.suffix, loaded.certificates, clock::now());
+    node.presence_mut()
+        .handle_machine_report(report, clock::now());
+    node.peering_mut()
+        .handle_endpoints(own_endpoints(settings), clock::now());
+    node.certificates_mut().start_certificates(
+        &settings.dns.suffix,
+        loaded.certificates,
+        clock::now(),
+    );
     node
 }
 
 /// Applies the settings that the Node can change while it runs.
 pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
     let rekey_after = Duration::from_secs(settings.session.rekey_after_s);
-    node.handle_settings(rekey_after, hop_params(settings), exit_params(settings), clock::now());
-    node.peering_mut().handle_endpoints(own_endpoints(settings), clock::now());
+    node.handle_settings(
+        rekey_after,
+        hop_params(settings),
+        exit_params(settings),
+        clock::now(),
+    );
+    node.peering_mut()
+        .handle_endpoints(own_endpoints(settings), clock::now());
 }
 
 /// Whether this machine takes part in broadcast. On the stack, no program could receive it.
@@ -72,27 +86,45 @@ pub(super) fn allows_broadcast(settings: &config::Settings, network: &Network) -
 /// The DNS names and URLs under which this machine can be reached.
 fn own_endpoints(settings: &config::Settings) -> Vec<Endpoint> {
     let url = settings.stream.served_url().cloned().map(Endpoint::Url);
-    url.into_iter().chain(settings.addresses.advertised_names().cloned().map(Endpoint::Name)).collect()
+    url.into_iter()
+        .chain(
+            settings
+                .addresses
+                .advertised_names()
+                .cloned()
+                .map(Endpoint::Name),
+        )
+        .collect()
 }
 
 /// Limits for the traffic that this machine relays for other members.
 fn hop_params(settings: &config::Settings) -> overlay::HopParams {
-    overlay::HopParams { enabled: settings.hop.enabled, rate_max: settings.hop.max_rate.bytes_per_second() }
+    overlay::HopParams {
+        enabled: settings.hop.enabled,
+        rate_max: settings.hop.max_rate.bytes_per_second(),
+    }
 }
 
 /// Limits for the internet traffic that this machine forwards for other members when it is an exit.
 fn exit_params(settings: &config::Settings) -> overlay::ExitParams {
-    overlay::ExitParams { rate_max: settings.exit.max_rate.bytes_per_second() }
+    overlay::ExitParams {
+        rate_max: settings.exit.max_rate.bytes_per_second(),
+    }
 }
 
 /// The cipher suites that are fast on this machine, best first.
 fn quick_suites() -> Vec<Suite> {
     #[cfg(target_arch = "x86_64")]
-    let aes = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
+    let aes = std::arch::is_x86_feature_detected!("aes")
+        && std::arch::is_x86_feature_detected!("pclmulqdq");
     #[cfg(target_arch = "aarch64")]
-    let aes =
-        std::arch::is_aarch64_feature_detected!("aes") && std::arch::is_aarch64_feature_detected!("pmull");
+    let aes = std::arch::is_aarch64_feature_detected!("aes")
+        && std::arch::is_aarch64_feature_detected!("pmull");
     #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     let aes = false;
-    if aes { vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305] } else { vec![Suite::ChaCha20Poly1305] }
+    if aes {
+        vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305]
+    } else {
+        vec![Suite::ChaCha20Poly1305]
+    }
 }

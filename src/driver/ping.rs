@@ -51,23 +51,45 @@ impl Pings {
     }
 
     /// Sends the result of a ping to its caller.
-    pub(super) fn handle_done(&mut self, node: &Node, ticket: u64, outcome: Option<(Duration, Remote)>) {
-        let Some((peer, reply)) = self.0.remove(&ticket) else { return };
+    pub(super) fn handle_done(
+        &mut self,
+        node: &Node,
+        ticket: u64,
+        outcome: Option<(Duration, Remote)>,
+    ) {
+        let Some((peer, reply)) = self.0.remove(&ticket) else {
+            return;
+        };
         let result = match outcome {
             Some((round_trip, remote)) => Ok(pong(node, peer, round_trip, remote)),
-            None => Err(CallError::new(CallErrorKind::Timeout, format!("{} does not answer", peer.name))),
+            None => Err(CallError::new(
+                CallErrorKind::Timeout,
+                format!("{} does not answer", peer.name),
+            )),
         };
         let _gone = reply.send(result);
     }
 }
 
 fn pong(node: &Node, peer: Selected, round_trip: Duration, remote: Remote) -> Pong {
-    let view = node.status().view(clock::now()).peers.into_iter().find(|view| view.node == peer.node);
-    let address = view.as_ref().and_then(|view| view.addresses.first().copied());
+    let view = node
+        .status()
+        .view(clock::now())
+        .peers
+        .into_iter()
+        .find(|view| view.node == peer.node);
+    let address = view
+        .as_ref()
+        .and_then(|view| view.addresses.first().copied());
     // Only the view knows the hops of a circuit.
     let path = match remote.is_direct() {
         true => PathView::Direct { remote },
         false => view.map_or(PathView::None, |view| view.path),
     };
-    Pong { peer, address, round_trip, path }
+    Pong {
+        peer,
+        address,
+        round_trip,
+        path,
+    }
 }

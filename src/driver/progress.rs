@@ -87,7 +87,9 @@ impl<F: FnMut(&Progress)> Steps<F> {
     pub(super) fn waiting(&mut self, now: Instant) {
         if self.next_wait.is_some_and(|at| now >= at) {
             self.next_wait = Some(now + STILL_WAITING_INTERVAL);
-            (self.on_progress)(&Progress::StillWaiting(now.saturating_duration_since(self.started)));
+            (self.on_progress)(&Progress::StillWaiting(
+                now.saturating_duration_since(self.started),
+            ));
         }
     }
 }
@@ -134,11 +136,23 @@ mod tests {
     #[test]
     fn every_step_has_a_message() {
         for (step, line) in [
-            (Progress::Creating("home".to_owned()), "creating the network home"),
-            (Progress::LookingForPeers(1), "connecting to the last known peer …"),
-            (Progress::LookingForPeers(2), "connecting to 2 known peers …"),
+            (
+                Progress::Creating("home".to_owned()),
+                "creating the network home",
+            ),
+            (
+                Progress::LookingForPeers(1),
+                "connecting to the last known peer …",
+            ),
+            (
+                Progress::LookingForPeers(2),
+                "connecting to 2 known peers …",
+            ),
             (Progress::LookingOnLan, "searching the local network …"),
-            (Progress::AskingDht, "searching the DHT for the machine that invited you …"),
+            (
+                Progress::AskingDht,
+                "searching the DHT for the machine that invited you …",
+            ),
         ] {
             assert_eq!(step.to_string(), line);
         }

@@ -8,7 +8,9 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{DhtView, DropReason, Node, PortMappingView, Remote, ShapingParams, SocketId, StreamAddress};
+use overlay::{
+    DhtView, DropReason, Node, PortMappingView, Remote, ShapingParams, SocketId, StreamAddress,
+};
 use platform::clock;
 use platform::udp::Udp;
 use platform::underlay::Underlay;
@@ -71,13 +73,21 @@ impl Reachability {
         interface: &str,
         port: u16,
     ) -> Self {
-        let mapping = settings.port_mapping.enabled.then(|| NonZeroU16::new(port)).flatten();
+        let mapping = settings
+            .port_mapping
+            .enabled
+            .then(|| NonZeroU16::new(port))
+            .flatten();
         Self {
             underlay,
             interface: interface.to_owned(),
             advertised: advertised(settings),
             mapping: mapping.map(|port| PortMapping::start(Params::new(port))),
-            mapping_view: if mapping.is_some() { PortMappingView::Asking } else { PortMappingView::Off },
+            mapping_view: if mapping.is_some() {
+                PortMappingView::Asking
+            } else {
+                PortMappingView::Off
+            },
             stun: StunClient::new(&settings.stun.servers, clock::now()),
             stun_at: None,
             resolving: JoinSet::new(),
@@ -102,12 +112,16 @@ impl Reachability {
         proxy: Option<Proxy>,
         port: u16,
     ) {
-        let Some(streams) = &mut self.streams else { return };
+        let Some(streams) = &mut self.streams else {
+            return;
+        };
         streams.set_proxy(proxy);
         streams.stop_listening().await;
         let (server, problem) = StreamServer::configured(settings, port);
         streams.listen(server);
-        problem.iter().for_each(|problem| tracing::warn!("{problem}"));
+        problem
+            .iter()
+            .for_each(|problem| tracing::warn!("{problem}"));
         self.url_problem = problem;
     }
 
@@ -118,10 +132,15 @@ impl Reachability {
 
     /// The problems with streams. A failed dial only matters while the node is cut off.
     pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = Problem> {
-        let error =
-            self.streams.as_ref().and_then(Streams::dial_error).filter(|_| node.peering().is_cut_off());
+        let error = self
+            .streams
+            .as_ref()
+            .and_then(Streams::dial_error)
+            .filter(|_| node.peering().is_cut_off());
         error
-            .map(|error| Problem::StreamFailed { reason: error.to_string() })
+            .map(|error| Problem::StreamFailed {
+                reason: error.to_string(),
+            })
             .into_iter()
             .chain(self.url_problem.clone())
     }
@@ -154,16 +173,32 @@ impl Reachability {
 
     /// Opens sockets on the uplinks that the owner combines, and tells the Node how to shape.
     fn refresh_uplinks(&mut self, udp: &Udp, node: &mut Node) {
-        let names = if self.shaping.enabled { &self.shaping.combine[..] } else { &[] };
+        let names = if self.shaping.enabled {
+            &self.shaping.combine[..]
+        } else {
+            &[]
+        };
         let uplinks = udp.keep_uplinks(names);
-        let is_missing = |(number, _): &(u8, &String)| !uplinks.contains(&SocketId::uplink(*number, false));
-        self.missing_uplinks = (0..).zip(names).filter(is_missing).map(|(_, name)| name.clone()).collect();
-        node.peering_mut().handle_shaping(ShapingParams { is_enabled: self.shaping.enabled, uplinks });
+        let is_missing =
+            |(number, _): &(u8, &String)| !uplinks.contains(&SocketId::uplink(*number, false));
+        self.missing_uplinks = (0..)
+            .zip(names)
+            .filter(is_missing)
+            .map(|(_, name)| name.clone())
+            .collect();
+        node.peering_mut().handle_shaping(ShapingParams {
+            is_enabled: self.shaping.enabled,
+            uplinks,
+        });
     }
 
     /// One problem for each uplink that cannot be combined.
     pub(super) fn uplink_problems(&self) -> impl Iterator<Item = Problem> {
-        self.missing_uplinks.iter().map(|name| Problem::UplinkMissing { interface: name.clone() })
+        self.missing_uplinks
+            .iter()
+            .map(|name| Problem::UplinkMissing {
+                interface: name.clone(),
+            })
     }
 
     /// Updates the Node's list of addresses at which this machine can be dialled, and its uplinks.
@@ -173,18 +208,24 @@ impl Reachability {
             Ok(local) => local,
             Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),
         };
-        let from_others = local.iter().filter(|address| !address.is_answered_from).map(|address| address.ip);
+        let from_others = local
+            .iter()
+            .filter(|address| !address.is_answered_from)
+            .map(|address| address.ip);
         udp.answer_from(&from_others.collect::<Vec<_>>());
         let mut candidates = self.advertised.clone();
         // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family still advertises some
         // of the other.
-        let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
-            local.into_iter().map(|address| address.ip).partition(IpAddr::is_ipv4);
+        let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = local
+            .into_iter()
+            .map(|address| address.ip)
+            .partition(IpAddr::is_ipv4);
         for i in 0..v4.len().max(v6.len()) {
             let both = v4.get(i).into_iter().chain(v6.get(i));
             candidates.extend(both.filter_map(|ip| Candidate::new((*ip, udp.port()).into())));
         }
-        node.peering_mut().handle_candidates(candidates, clock::now());
+        node.peering_mut()
+            .handle_candidates(candidates, clock::now());
     }
 
     /// Updates the router that is asked for a port mapping.
@@ -192,7 +233,10 @@ impl Reachability {
         self.stun.handle_network_change(clock::now());
         let Some(mapping) = &self.mapping else { return };
         let gateway = self.underlay.default_gateway().await.ok().flatten();
-        mapping.set_network(gateway.map(|g| GatewayLink { gateway: g.gateway, local: g.local }));
+        mapping.set_network(gateway.map(|g| GatewayLink {
+            gateway: g.gateway,
+            local: g.local,
+        }));
     }
 
     /// Opens a stream that the Node has requested. `needs_mesh`: see [`Streams::dial_member`].
@@ -202,14 +246,19 @@ impl Reachability {
             StreamAddress::Ip(_) => vec![],
         };
         // If there are too many streams already, one of them may serve the same purpose.
-        let _full = self.streams.as_ref().and_then(|streams| streams.dial_member(to, fallback, needs_mesh));
+        let _full = self
+            .streams
+            .as_ref()
+            .and_then(|streams| streams.dial_member(to, fallback, needs_mesh));
     }
 
     /// Closes a stream that the Node no longer needs.
     pub(super) fn close_stream(&mut self, number: u32) {
         tracing::debug!(number, "closing an unused stream");
         self.stream_remotes.remove(&number);
-        self.streams.iter().for_each(|streams| streams.close(number));
+        self.streams
+            .iter()
+            .for_each(|streams| streams.close(number));
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -225,22 +274,40 @@ impl Reachability {
     }
 
     /// Passes an event to the Node, or to the workers if it carries a packet.
-    pub(super) fn handle_event(&mut self, event: ReachabilityEvent, workers: &Shared, node: &mut Node) {
+    pub(super) fn handle_event(
+        &mut self,
+        event: ReachabilityEvent,
+        workers: &Shared,
+        node: &mut Node,
+    ) {
         let now = clock::now();
         match event {
             ReachabilityEvent::Mapping(Event::Mapped(mapping)) => {
                 tracing::info!(external = %mapping.external, by = mapping.protocol.as_str(), "the router mapped a port");
-                node.peering_mut()
-                    .handle_port_mapping(Candidate::new(mapping.external).into_iter().collect(), now);
+                node.peering_mut().handle_port_mapping(
+                    Candidate::new(mapping.external).into_iter().collect(),
+                    now,
+                );
             }
-            ReachabilityEvent::Mapping(Event::Lost) => node.peering_mut().handle_port_mapping(vec![], now),
-            ReachabilityEvent::Mapping(Event::State(report)) => self.mapping_view = view_of(&report),
-            ReachabilityEvent::Stream(StreamEvent::Opened { number, remote, dialled }) => {
-                node.peering_mut().handle_stream_opened(number, &remote, dialled, now);
+            ReachabilityEvent::Mapping(Event::Lost) => {
+                node.peering_mut().handle_port_mapping(vec![], now)
+            }
+            ReachabilityEvent::Mapping(Event::State(report)) => {
+                self.mapping_view = view_of(&report)
+            }
+            ReachabilityEvent::Stream(StreamEvent::Opened {
+                number,
+                remote,
+                dialled,
+            }) => {
+                node.peering_mut()
+                    .handle_stream_opened(number, &remote, dialled, now);
                 self.stream_remotes.insert(number, remote);
             }
             ReachabilityEvent::Stream(StreamEvent::Datagram { number, bytes }) => {
-                if let Some((input, remote)) = workers.receive_streamed(Remote::Stream(number), bytes) {
+                if let Some((input, remote)) =
+                    workers.receive_streamed(Remote::Stream(number), bytes)
+                {
                     node.handle_slow(input, remote, now);
                 }
             }
@@ -298,12 +365,13 @@ impl Reachability {
 fn view_of(report: &Report) -> PortMappingView {
     match &report.outcome {
         MappingOutcome::Asking => PortMappingView::Asking,
-        MappingOutcome::Mapped(mapping) => {
-            PortMappingView::Mapped { protocol: mapping.protocol.as_str(), external: mapping.external }
-        }
-        MappingOutcome::NoGateway | MappingOutcome::Failed { .. } => {
-            PortMappingView::Failed { why: report.to_string() }
-        }
+        MappingOutcome::Mapped(mapping) => PortMappingView::Mapped {
+            protocol: mapping.protocol.as_str(),
+            external: mapping.external,
+        },
+        MappingOutcome::NoGateway | MappingOutcome::Failed { .. } => PortMappingView::Failed {
+            why: report.to_string(),
+        },
     }
 }
 
@@ -319,5 +387,10 @@ fn advertised(settings: &config::Settings) -> Vec<Candidate> {
         }
         candidate
     };
-    settings.addresses.advertise.iter().filter_map(candidate).collect()
+    settings
+        .addresses
+        .advertise
+        .iter()
+        .filter_map(candidate)
+        .collect()
 }

@@ -67,7 +67,11 @@ impl Report {
             addresses: host.own_ips(),
             port: shared.udp.port(),
             listen: shared.udp.local_addresses(),
-            advertised: reach.advertised().iter().map(wire::Candidate::socket_address).collect(),
+            advertised: reach
+                .advertised()
+                .iter()
+                .map(wire::Candidate::socket_address)
+                .collect(),
             reachability: reach.view(dht),
             dns: host.name_service(),
             dns_counters: host.dns_counters(),

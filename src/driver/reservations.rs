@@ -31,7 +31,9 @@ struct Request {
 /// Whether nodes act on the record with this name.
 #[must_use]
 pub fn is_read_by_node(name: &AppRecordName) -> bool {
-    [RESERVE, LEASED].iter().any(|folder| namespace_with(folder, name.as_str()).is_some())
+    [RESERVE, LEASED]
+        .iter()
+        .any(|folder| namespace_with(folder, name.as_str()).is_some())
 }
 
 /// The namespace of a record that lies in this folder of it.
@@ -48,8 +50,12 @@ pub(super) fn requests(records: &AppRecords) -> Vec<NameReservation> {
 
 fn request(record: &AppRecord) -> Option<NameReservation> {
     namespace_with(RESERVE, record.name())?;
-    let Request { name, has_replicas, generation, is_deleted } =
-        serde_json::from_slice(record.value()).ok()?;
+    let Request {
+        name,
+        has_replicas,
+        generation,
+        is_deleted,
+    } = serde_json::from_slice(record.value()).ok()?;
     Some(NameReservation {
         name: name.parse().ok()?,
         has_replicas,

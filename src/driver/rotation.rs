@@ -62,7 +62,11 @@ struct Request {
 
 impl KeyRotation {
     pub(super) fn new(settings: &config::Settings, underlay: Arc<dyn Underlay>) -> Self {
-        Self { streams: settings.stream.clone(), underlay, state: State::Idle }
+        Self {
+            streams: settings.stream.clone(),
+            underlay,
+            state: State::Idle,
+        }
     }
 
     pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
@@ -94,12 +98,14 @@ impl KeyRotation {
         let rotated = match invite {
             Some(invite) => {
                 check_network(node, &invite)?;
-                state::save_rotation(directory, &Rotation::asked(&next, &invite)).map_err(unwritten)?;
+                state::save_rotation(directory, &Rotation::asked(&next, &invite))
+                    .map_err(unwritten)?;
                 return Ok(self.ask_admin(node, directory, invite, next));
             }
             None if node.status().view(clock::now()).has_root_key => {
                 let network = node.successor(&next, clock::now())?;
-                state::save_rotation(directory, &Rotation::agreed(&next, &network)).map_err(unwritten)?;
+                state::save_rotation(directory, &Rotation::agreed(&next, &network))
+                    .map_err(unwritten)?;
                 self.state = State::Agreed;
                 Rotated::ByRootKey(next.node())
             }
@@ -126,16 +132,31 @@ impl KeyRotation {
     ) -> Pending<Rotated> {
         let proxy = http_proxy::select(&self.streams, directory);
         let name = node.name().clone();
-        let asking = ask(self.underlay.clone(), invite, next.clone(), name, self.streams.enabled, proxy);
+        let asking = ask(
+            self.underlay.clone(),
+            invite,
+            next.clone(),
+            name,
+            self.streams.enabled,
+            proxy,
+        );
         let (reply, pending) = oneshot::channel();
-        self.state = State::Asking(Box::new(Request { next, task: Task(tokio::spawn(asking)), reply }));
+        self.state = State::Asking(Box::new(Request {
+            next,
+            task: Task(tokio::spawn(asking)),
+            reply,
+        }));
         pending
     }
 
     /// Waits for the admin's answer, or forever if no new keys were requested. Cancel-safe.
     pub(super) async fn next_answer(&mut self) -> Result<Joined> {
-        let State::Asking(request) = &mut self.state else { return std::future::pending().await };
-        (&mut request.task.0).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
+        let State::Asking(request) = &mut self.state else {
+            return std::future::pending().await;
+        };
+        (&mut request.task.0)
+            .await
+            .unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
     }
 
     /// Handles the result of [`Self::next_answer`].
@@ -145,7 +166,9 @@ impl KeyRotation {
         directory: &StateDirectory,
         answer: Result<Joined>,
     ) {
-        let State::Asking(request) = std::mem::replace(&mut self.state, State::Idle) else { return };
+        let State::Asking(request) = std::mem::replace(&mut self.state, State::Idle) else {
+            return;
+        };
         let result = match accept(node, directory, &request.next, answer) {
             Ok(()) => {
                 self.state = State::Agreed;
@@ -168,12 +191,20 @@ fn check_network(node: &Node, invite: &Invite) -> Result<(), CallError> {
     if invite.network == node.claims().network && invite.network_name == name {
         return Ok(());
     }
-    let message = format!("this invite is for another network, {}", invite.network_name);
+    let message = format!(
+        "this invite is for another network, {}",
+        invite.network_name
+    );
     Err(CallError::new(CallErrorKind::Precondition, message))
 }
 
 /// Saves the new keys with the membership that the admin has sent. Forgets the request if the admin has refused it.
-fn accept(node: &Node, directory: &StateDirectory, next: &Identity, answer: Result<Joined>) -> Result<()> {
+fn accept(
+    node: &Node,
+    directory: &StateDirectory,
+    next: &Identity,
+    answer: Result<Joined>,
+) -> Result<()> {
     let joined = answer.inspect_err(|error| {
         if matches!(error.downcast_ref(), Some(JoinError::Refused(_)))
             && let Err(error) = state::forget_rotation(directory)
@@ -182,7 +213,10 @@ fn accept(node: &Node, directory: &StateDirectory, next: &Identity, answer: Resu
         }
     })?;
     let is_same_range = joined.network.chain.claims().ipv4.trunc() == node.claims().ipv4.trunc();
-    anyhow::ensure!(is_same_range, "the admin has sent an address in another range");
+    anyhow::ensure!(
+        is_same_range,
+        "the admin has sent an address in another range"
+    );
     let saved = state::save_rotation(directory, &Rotation::agreed(next, &joined.network));
     saved.map_err(|error| anyhow!("{error}"))
 }
@@ -196,10 +230,19 @@ async fn ask(
     proxy: Option<Proxy>,
 ) -> Result<Joined> {
     let udp = underlay.bind(0)?;
-    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp, proxy, dht: None };
+    let transports = Transports {
+        udp: &udp,
+        lan: &MulticastClient::default(),
+        tcp,
+        proxy,
+        dht: None,
+    };
     enrol::enrol(transports, invite, identity, name, false, |_| {}).await
 }
 
 fn unwritten(error: impl std::fmt::Display) -> CallError {
-    CallError::new(CallErrorKind::Internal, format!("the keys were not replaced: {error}"))
+    CallError::new(
+        CallErrorKind::Internal,
+        format!("the keys were not replaced: {error}"),
+    )
 }

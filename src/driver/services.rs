@@ -8,7 +8,8 @@ use std::time::Instant;
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use overlay::{
-    HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Target, Zone,
+    HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Target,
+    Zone,
 };
 use platform::clock;
 use problem::Problem;
@@ -104,7 +105,8 @@ impl Services {
     /// Declares that the server of a service is another program. On the stack, members reach it only through the proxy.
     #[must_use]
     pub fn for_other_program(&self, mut service: PublishedService) -> PublishedService {
-        service.proxies_loopback |= self.is_on_stack && service.target.is_none() && service.guest().is_none();
+        service.proxies_loopback |=
+            self.is_on_stack && service.target.is_none() && service.guest().is_none();
         service
     }
 
@@ -120,7 +122,12 @@ impl Services {
     }
 
     /// Withdraws a service of [`Self::publish_unsaved`]. Other versions stay, even if this one has no version.
-    pub(crate) fn withdraw_unsaved(&mut self, node: &mut Node, name: &Name, version: Option<&Version>) {
+    pub(crate) fn withdraw_unsaved(
+        &mut self,
+        node: &mut Node,
+        name: &Name,
+        version: Option<&Version>,
+    ) {
         let _not_there = node.naming_mut().unpublish(name, version, clock::now());
         self.refresh(node);
     }
@@ -138,21 +145,30 @@ impl Services {
         let is_selected = |ours: &Identity| {
             ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
         };
-        let selected: Vec<Identity> =
-            node.naming().published_services().map(identity).filter(is_selected).collect();
+        let selected: Vec<Identity> = node
+            .naming()
+            .published_services()
+            .map(identity)
+            .filter(is_selected)
+            .collect();
         if selected.is_empty() {
             let what = version.map_or_else(String::new, |version| format!(" version {version}"));
-            let message =
-                format!("this machine does not publish {name}{what}: `hopmesh services` lists all services");
+            let message = format!(
+                "this machine does not publish {name}{what}: `hopmesh services` lists all services"
+            );
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         let mut is_configured = false;
         for ours in &selected {
-            node.naming_mut().unpublish(&ours.0, ours.1.as_ref(), clock::now())?;
+            node.naming_mut()
+                .unpublish(&ours.0, ours.1.as_ref(), clock::now())?;
             is_configured |= self.configured.remove(ours);
         }
         self.refresh(node);
-        Ok(Withdrawn { versions: selected.len(), is_configured })
+        Ok(Withdrawn {
+            versions: selected.len(),
+            is_configured,
+        })
     }
 
     /// What the user must know about where the server of a published service listens.
@@ -166,10 +182,14 @@ impl Services {
         if self.listeners.always_proxies(service) {
             if !self.is_reachable(&self.listeners.adapt(service)) {
                 return Some(
-                    "Hopmesh cannot proxy to the server: `hopmesh status` shows the reason.".to_owned(),
+                    "Hopmesh cannot proxy to the server: `hopmesh status` shows the reason."
+                        .to_owned(),
                 );
             }
-            let is_absent = matches!(listener, Listener::Absent | Listener::Left(_) | Listener::Released);
+            let is_absent = matches!(
+                listener,
+                Listener::Absent | Listener::Left(_) | Listener::Released
+            );
             if !is_absent || !self.listeners.can_list() || service.health == HealthCheck::None {
                 return (!service.sends_proxy_header).then(|| LOOKS_LOCAL.to_owned());
             }
@@ -190,10 +210,12 @@ impl Services {
                     "Nothing listens on port {port} yet. The name resolves as soon as a server does."
                 ))
             }
-            Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => Some(format!(
-                "The server listens only on {ip}, so Hopmesh proxies to it. All callers look local to the server: make \
+            Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => {
+                Some(format!(
+                    "The server listens only on {ip}, so Hopmesh proxies to it. All callers look local to the server: make \
                  sure that it does not trust them for that."
-            )),
+                ))
+            }
             Listener::Loopback(ip) => Some(format!(
                 "The server listens only on {ip}, and Hopmesh cannot proxy to it: `hopmesh status` shows the reason."
             )),
@@ -213,23 +235,40 @@ impl Services {
 
     /// Publishes the declared services, in addition to those that were published before the restart. The Node does
     /// not save declared services, and withdraws those of the last run that are not declared again.
-    pub(super) fn start(&mut self, node: &mut Node, addresses: Vec<IpAddr>, declared: Vec<config::Service>) {
+    pub(super) fn start(
+        &mut self,
+        node: &mut Node,
+        addresses: Vec<IpAddr>,
+        declared: Vec<config::Service>,
+    ) {
         self.addresses = addresses;
-        let saved =
-            node.naming().published_services().map(|ours| (identity(ours), ours.health == HealthCheck::None));
+        let saved = node
+            .naming()
+            .published_services()
+            .map(|ours| (identity(ours), ours.health == HealthCheck::None));
         for ((name, version), is_healthy) in saved.collect::<Vec<_>>() {
-            node.naming_mut().handle_health(&name, version.as_ref(), is_healthy, clock::now());
+            node.naming_mut()
+                .handle_health(&name, version.as_ref(), is_healthy, clock::now());
         }
         self.publish_declared(node, declared);
     }
 
     /// Publishes the services that the configuration declares now, and withdraws those that it no longer declares.
     pub(super) fn reconfigure(&mut self, node: &mut Node, declared: Vec<config::Service>) {
-        let parsed = declared.iter().filter_map(|service| parse_declared(service).ok());
-        let wanted: BTreeSet<Identity> = parsed.map(|(definition, _)| identity(&definition)).collect();
-        for (name, version) in self.configured.extract_if(.., |ours| !wanted.contains(ours)) {
+        let parsed = declared
+            .iter()
+            .filter_map(|service| parse_declared(service).ok());
+        let wanted: BTreeSet<Identity> = parsed
+            .map(|(definition, _)| identity(&definition))
+            .collect();
+        for (name, version) in self
+            .configured
+            .extract_if(.., |ours| !wanted.contains(ours))
+        {
             // The user may have withdrawn it already.
-            let _not_there = node.naming_mut().unpublish(&name, version.as_ref(), clock::now());
+            let _not_there = node
+                .naming_mut()
+                .unpublish(&name, version.as_ref(), clock::now());
         }
         self.failed.clear();
         self.publish_declared(node, declared);
@@ -239,7 +278,10 @@ impl Services {
     pub(super) fn retry(&mut self, node: &mut Node) {
         if !self.failed.is_empty() || self.proxy.views().any(|service| service.problem.is_some()) {
             let failed = std::mem::take(&mut self.failed);
-            self.publish_declared(node, failed.into_iter().map(|(service, _)| service).collect());
+            self.publish_declared(
+                node,
+                failed.into_iter().map(|(service, _)| service).collect(),
+            );
         }
     }
 
@@ -262,7 +304,11 @@ impl Services {
     /// Starts to use the new certificate of a name.
     pub(super) fn handle_certificate(&mut self, node: &mut Node, name: &Name) {
         // A service that has waited for it must not also wait for its next health check.
-        for ours in node.naming().published_services().filter(|ours| ours.is_https() && ours.name == *name) {
+        for ours in node
+            .naming()
+            .published_services()
+            .filter(|ours| ours.is_https() && ours.name == *name)
+        {
             self.health.forget(&identity(ours));
         }
         self.refresh(node);
@@ -270,12 +316,26 @@ impl Services {
 
     /// Withdraws the services of guests that are gone.
     pub(super) fn handle_guests(&mut self, node: &mut Node, hosted: &HostedGuests) {
-        let addresses =
-            |guest: &HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([guest.v6.into()]).collect();
-        self.guests = hosted.values().map(|guest| (guest.name.to_string(), addresses(guest))).collect();
-        let orphans = node.naming().published_services().filter(|ours| self.missing_guest(ours).is_some());
+        let addresses = |guest: &HostedGuest| {
+            guest
+                .v4
+                .map(IpAddr::V4)
+                .into_iter()
+                .chain([guest.v6.into()])
+                .collect()
+        };
+        self.guests = hosted
+            .values()
+            .map(|guest| (guest.name.to_string(), addresses(guest)))
+            .collect();
+        let orphans = node
+            .naming()
+            .published_services()
+            .filter(|ours| self.missing_guest(ours).is_some());
         for (name, version) in orphans.map(identity).collect::<Vec<_>>() {
-            let _is_published = node.naming_mut().unpublish(&name, version.as_ref(), clock::now());
+            let _is_published = node
+                .naming_mut()
+                .unpublish(&name, version.as_ref(), clock::now());
         }
         self.refresh_health_checks(node);
     }
@@ -294,11 +354,19 @@ impl Services {
 
     /// Updates the proxies, and passes the health of services to the Node.
     pub(super) fn handle_event(&mut self, node: &mut Node, event: ServiceEvent) {
-        let ServiceEvent::Verdict(Verdict { identity: checked, is_healthy }) = event else {
+        let ServiceEvent::Verdict(Verdict {
+            identity: checked,
+            is_healthy,
+        }) = event
+        else {
             return self.apply_listeners(node);
         };
-        let service = node.naming().published_services().find(|ours| identity(ours) == checked);
-        let is_reachable = service.is_some_and(|ours| self.is_reachable(&self.listeners.adapt(ours)));
+        let service = node
+            .naming()
+            .published_services()
+            .find(|ours| identity(ours) == checked);
+        let is_reachable =
+            service.is_some_and(|ours| self.is_reachable(&self.listeners.adapt(ours)));
         node.naming_mut().handle_health(
             &checked.0,
             checked.1.as_ref(),
@@ -319,7 +387,11 @@ impl Services {
                 reason,
             })
         });
-        failed.chain(unproxied).chain(self.proxy.route_problems()).chain(self.health.problems()).collect()
+        failed
+            .chain(unproxied)
+            .chain(self.proxy.route_problems())
+            .chain(self.health.problems())
+            .collect()
     }
 
     fn publish_declared(&mut self, node: &mut Node, services: Vec<config::Service>) {
@@ -354,7 +426,8 @@ impl Services {
         publish: fn(&mut Node, PublishedService, Instant) -> Result<(), PublishError>,
     ) -> Result<(), CallError> {
         if let Some(guest) = self.missing_guest(&definition) {
-            let message = format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
+            let message =
+                format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         check_shared_server(node, &definition)?;
@@ -367,17 +440,24 @@ impl Services {
         }
         let offered = identity(&definition);
         let is_checked = definition.health != HealthCheck::None;
-        let is_new = !node.naming().published_services().any(|ours| identity(ours) == offered);
+        let is_new = !node
+            .naming()
+            .published_services()
+            .any(|ours| identity(ours) == offered);
         let now = clock::now();
         let mut proxied = Ok(());
         if definition.target.is_some() {
-            proxied = self.proxy.open(&definition, &self.addresses).map_err(|error| cannot_proxy(&error));
+            proxied = self
+                .proxy
+                .open(&definition, &self.addresses)
+                .map_err(|error| cannot_proxy(&error));
         }
         let published = proxied.and_then(|()| Ok(publish(node, definition, now)?));
         // An earlier service with this name and version is still valid, so restore its proxy.
         published.inspect_err(|_| self.refresh(node))?;
         if is_new || !is_checked {
-            node.naming_mut().handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
+            node.naming_mut()
+                .handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
         }
         self.health.forget(&offered);
         Ok(())
@@ -385,14 +465,22 @@ impl Services {
 
     /// The guest that a service names, if we do not host it.
     fn missing_guest<'s>(&self, service: &'s PublishedService) -> Option<&'s str> {
-        service.guest().filter(|guest| !self.guests.contains_key(*guest))
+        service
+            .guest()
+            .filter(|guest| !self.guests.contains_key(*guest))
     }
 
     /// Updates proxies and health checks after services, addresses or certificates have changed.
     pub(super) fn refresh(&mut self, node: &mut Node) {
-        let with_https = node.naming().published_services().filter(|ours| ours.is_https());
+        let with_https = node
+            .naming()
+            .published_services()
+            .filter(|ours| ours.is_https());
         self.proxy.set_certificates(with_https.filter_map(|ours| {
-            Some((ours.name.clone(), node.certificates().latest_certificate(&ours.name)?))
+            Some((
+                ours.name.clone(),
+                node.certificates().latest_certificate(&ours.name)?,
+            ))
         }));
         self.listeners.keep(node.naming().published_services());
         self.listeners.scan(&self.addresses, &self.proxy);
@@ -406,17 +494,21 @@ impl Services {
         // Services with the same server share one proxy.
         let mut ports = BTreeSet::new();
         let with_target = adapted.iter().filter(|ours| ours.target.is_some());
-        let proxied =
-            with_target.filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
+        let proxied = with_target
+            .filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
         self.proxy.keep(proxied, &self.addresses);
         self.refresh_health_checks(node);
-        let listeners: Vec<_> =
-            node.naming().published_services().map(|ours| self.listeners.of(ours)).collect();
+        let listeners: Vec<_> = node
+            .naming()
+            .published_services()
+            .map(|ours| self.listeners.of(ours))
+            .collect();
         for (ours, listener) in adapted.iter().zip(listeners) {
             let version = ours.version.as_ref();
             let is_reachable = self.is_reachable(ours);
             if !is_reachable || ours.health == HealthCheck::None {
-                node.naming_mut().handle_health(&ours.name, version, is_reachable, clock::now());
+                node.naming_mut()
+                    .handle_health(&ours.name, version, is_reachable, clock::now());
             }
             node.naming_mut().handle_ipv4_only_server(
                 &ours.name,
@@ -429,7 +521,10 @@ impl Services {
 
     /// Our services with the targets and health checks that they need now.
     fn adapted(&self, node: &Node) -> Vec<PublishedService> {
-        node.naming().published_services().map(|ours| self.listeners.adapt(ours)).collect()
+        node.naming()
+            .published_services()
+            .map(|ours| self.listeners.adapt(ours))
+            .collect()
     }
 
     fn is_reachable(&self, adapted: &PublishedService) -> bool {
@@ -443,7 +538,10 @@ impl Services {
         }
         let adapted = self.adapted(node);
         self.health.keep(adapted.iter(), |ours| {
-            ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
+            ours.guest()
+                .and_then(|guest| self.guests.get(guest))
+                .unwrap_or(&self.addresses)
+                .clone()
         });
     }
 }
@@ -458,7 +556,9 @@ fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallEr
             && other.sends_proxy_header != new.sends_proxy_header
             && identity(other) != identity(new)
     };
-    let Some(other) = node.naming().published_services().find(disagrees) else { return Ok(()) };
+    let Some(other) = node.naming().published_services().find(disagrees) else {
+        return Ok(());
+    };
     let message = format!(
         "the service {} has the same server, so both need --proxy-protocol or neither: withdraw it first",
         other.name
@@ -470,9 +570,14 @@ fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallEr
 fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<String> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
-    let listed = platform::listeners::list(Protocol::Tcp).ok().filter(|_| is_local)?;
+    let listed = platform::listeners::list(Protocol::Tcp)
+        .ok()
+        .filter(|_| is_local)?;
     let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
-    let redirects = proxy.redirects().into_iter().filter(|redirect| redirect.protocol == Protocol::Tcp);
+    let redirects = proxy
+        .redirects()
+        .into_iter()
+        .filter(|redirect| redirect.protocol == Protocol::Tcp);
     sockets.extend(redirects.map(|redirect| redirect.published));
     sockets.retain(|socket| socket.port() == port);
     if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
@@ -482,14 +587,20 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
         ));
     }
     // This includes our own proxy for another service, but not the one for HTTPS.
-    let other = sockets.iter().map(|socket| socket.ip().to_canonical()).find(|ip| !ip.is_loopback());
+    let other = sockets
+        .iter()
+        .map(|socket| socket.ip().to_canonical())
+        .find(|ip| !ip.is_loopback());
     if let Some(ip) = other.filter(|_| port != https_port) {
         return Some(format!(
             "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the header Hopmesh-Caller. Make \
              the application listen only on 127.0.0.1, and unpublish other services with that port."
         ));
     }
-    let mut loopback: Vec<IpAddr> = sockets.iter().map(|socket| socket.ip().to_canonical()).collect();
+    let mut loopback: Vec<IpAddr> = sockets
+        .iter()
+        .map(|socket| socket.ip().to_canonical())
+        .collect();
     loopback.retain(IpAddr::is_loopback);
     if loopback.is_empty() {
         return Some(format!(
@@ -504,7 +615,11 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
     })
 }
 
-fn publish_configured(node: &mut Node, service: PublishedService, now: Instant) -> Result<(), PublishError> {
+fn publish_configured(
+    node: &mut Node,
+    service: PublishedService,
+    now: Instant,
+) -> Result<(), PublishError> {
     node.naming_mut().publish_configured(service, now)
 }
 
@@ -516,13 +631,18 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         with => (Sharing::Nodes(vec![]), with.to_vec()),
     };
     let version = service.version.as_ref().map(|version| version.parse());
-    let target: Option<Target> = service.to.as_ref().map(|to| to.to_string().parse()).transpose()?;
+    let target: Option<Target> = service
+        .to
+        .as_ref()
+        .map(|to| to.to_string().parse())
+        .transpose()?;
     let protocol = match service.protocol {
         config::Protocol::Tcp => Protocol::Tcp,
         config::Protocol::Udp => Protocol::Udp,
     };
     let is_https = service.https || service.https_port.is_some();
-    let proxies_loopback = (service.proxy_loopback || service.proxy_protocol || is_https) && target.is_none();
+    let proxies_loopback =
+        (service.proxy_loopback || service.proxy_protocol || is_https) && target.is_none();
     let mut published = PublishedService {
         name: service.name.parse()?,
         version: version.transpose()?,
@@ -541,7 +661,9 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         sends_proxy_header: false,
     };
     if service.proxy_protocol {
-        published = published.with_proxy_header().context("the PROXY protocol needs the protocol tcp")?;
+        published = published
+            .with_proxy_header()
+            .context("the PROXY protocol needs the protocol tcp")?;
     }
     if !is_https {
         return Ok((published, nodes));
@@ -571,9 +693,10 @@ fn cannot_proxy(error: &ProxyError) -> CallError {
 impl From<PublishError> for CallError {
     fn from(error: PublishError) -> Self {
         let kind = match error {
-            PublishError::Port | PublishError::Ttl | PublishError::Label(_) | PublishError::TooLong => {
-                CallErrorKind::InvalidArgument
-            }
+            PublishError::Port
+            | PublishError::Ttl
+            | PublishError::Label(_)
+            | PublishError::TooLong => CallErrorKind::InvalidArgument,
             PublishError::NotPublished(_) => CallErrorKind::NotFound,
             PublishError::Revoked
             | PublishError::NodeName(_)

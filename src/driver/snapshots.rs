@@ -52,7 +52,11 @@ impl Snapshots {
     /// The current zone, and all later ones.
     #[must_use]
     pub fn subscribe_zones(&self, node: &overlay::Node) -> ZoneWatch {
-        ZoneWatch::new(node.naming().zone(), self.zones.subscribe(), self.lookups.clone())
+        ZoneWatch::new(
+            node.naming().zone(),
+            self.zones.subscribe(),
+            self.lookups.clone(),
+        )
     }
 
     /// The number of subscribers to zones.
@@ -75,8 +79,10 @@ impl Snapshots {
     pub(super) fn publish_grants(&self, node: &overlay::Node) {
         let table = (!self.grants.is_closed()).then(|| node.access().policy_table());
         self.grants.send_if_modified(|latest| {
-            let is_same =
-                latest.as_ref().zip(table.as_ref()).is_some_and(|(old, new)| old.has_same_grants(new));
+            let is_same = latest
+                .as_ref()
+                .zip(table.as_ref())
+                .is_some_and(|(old, new)| old.has_same_grants(new));
             *latest = table;
             !is_same
         });
@@ -84,7 +90,10 @@ impl Snapshots {
 
     /// The policy, now and after each change of machines or their grants.
     #[must_use]
-    pub fn subscribe_grants(&self, node: &overlay::Node) -> watch::Receiver<Option<Arc<policy::Table>>> {
+    pub fn subscribe_grants(
+        &self,
+        node: &overlay::Node,
+    ) -> watch::Receiver<Option<Arc<policy::Table>>> {
         let receiver = self.grants.subscribe();
         self.publish_grants(node);
         receiver

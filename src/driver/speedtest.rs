@@ -44,7 +44,12 @@ pub struct Server {
 impl Server {
     /// Opens, moves or closes the port, as the driver's configuration and addresses say.
     pub fn configure(&mut self, driver: &Driver) {
-        let address = driver.host.own_ips().first().copied().filter(|_| driver.settings.speedtest.enabled);
+        let address = driver
+            .host
+            .own_ips()
+            .first()
+            .copied()
+            .filter(|_| driver.settings.speedtest.enabled);
         let is_due = matches!(self.serving, Some(Err(retry)) if clock::now() >= retry);
         if std::mem::replace(&mut self.address, address) == address && !is_due {
             return;
@@ -67,7 +72,10 @@ fn listen(driver: &Driver, address: IpAddr) -> io::Result<TcpListener> {
     if let Network::Stack(stack) = &driver.network {
         return stack.listen(PORT).map(TcpListener::Stack);
     }
-    let mesh = platform::proxy::interfaces(driver.host.name()).into_iter().next().flatten();
+    let mesh = platform::proxy::interfaces(driver.host.name())
+        .into_iter()
+        .next()
+        .flatten();
     let listener = platform::proxy::listen((address, PORT).into(), mesh.as_deref())?;
     tokio::net::TcpListener::from_std(listener).map(TcpListener::System)
 }
@@ -78,7 +86,9 @@ async fn serve(listener: TcpListener) {
         if let Ok(client) = incoming.accept()
             && tests.len() < TESTS_MAX
         {
-            tests.spawn(async { drop(timeout(DURATION_MAX + CONNECT_TIMEOUT, answer(client)).await) });
+            tests.spawn(async {
+                drop(timeout(DURATION_MAX + CONNECT_TIMEOUT, answer(client)).await)
+            });
         }
     };
     listener.serve_all(accept).await;
@@ -140,13 +150,26 @@ impl Test {
     ///
     /// # Errors
     /// Those of a connection. `ConnectionReset` if the server is busy, and `InvalidData` if it is another program.
-    pub async fn start(network: &Network, address: IpAddr, direction: Direction) -> io::Result<Self> {
-        let byte = if direction == Direction::Upload { UPLOAD } else { DOWNLOAD };
+    pub async fn start(
+        network: &Network,
+        address: IpAddr,
+        direction: Direction,
+    ) -> io::Result<Self> {
+        let byte = if direction == Direction::Upload {
+            UPLOAD
+        } else {
+            DOWNLOAD
+        };
         let open = async {
-            let mut server = ResetOnDrop::new(network.connect(SocketAddr::new(address, PORT)).await?);
+            let mut server =
+                ResetOnDrop::new(network.connect(SocketAddr::new(address, PORT)).await?);
             server.connection().write_u8(byte).await?;
             let is_understood = server.connection().read_u8().await? == byte;
-            if is_understood { Ok(server) } else { Err(io::Error::from(ErrorKind::InvalidData)) }
+            if is_understood {
+                Ok(server)
+            } else {
+                Err(io::Error::from(ErrorKind::InvalidData))
+            }
         };
         let mut server = timeout(CONNECT_TIMEOUT, open).await??;
         let (counter, total) = watch::channel(0);
@@ -165,7 +188,12 @@ impl Test {
                 ended = reports => ended,
             }
         }));
-        Ok(Self { start: clock::now(), total, transfer, direction })
+        Ok(Self {
+            start: clock::now(),
+            total,
+            transfer,
+            direction,
+        })
     }
 
     /// Waits for a fraction of a second, and returns the progress.
@@ -183,7 +211,10 @@ impl Test {
             ended = &mut self.transfer.0 => return Err(ended?.err().unwrap_or_else(|| ErrorKind::UnexpectedEof.into())),
             _ = timeout(5 * REPORT_INTERVAL, reported) => {}
         }
-        Ok(Progress { elapsed: clock::now() - self.start, bytes: *self.total.borrow_and_update() })
+        Ok(Progress {
+            elapsed: clock::now() - self.start,
+            bytes: *self.total.borrow_and_update(),
+        })
     }
 }
 

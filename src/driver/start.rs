@@ -6,7 +6,9 @@
 use anyhow::{Context, Result, anyhow, bail};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
-use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
+use overlay::{
+    CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use wire::{Admission, Invite, Name};
@@ -80,7 +82,11 @@ impl Interface<StackDevice> {
     /// The interface of a node without privileges. Its host must be [`Stack::host`].
     #[must_use]
     pub(crate) fn userspace(device: StackDevice, stack: Stack) -> Self {
-        Self { device, index: 0, network: net::Network::Stack(stack) }
+        Self {
+            device,
+            index: 0,
+            network: net::Network::Stack(stack),
+        }
     }
 }
 
@@ -92,7 +98,11 @@ impl Interface<Tun> {
     pub(crate) fn tun(settings: &config::Settings, network: &Name) -> Result<Self> {
         let queues = Queues::for_workers(worker::count(settings.interface.workers));
         let device = Tun::create(&interface_name(settings, network)?, queues)?;
-        Ok(Self { index: device.index(), device, network: net::Network::System })
+        Ok(Self {
+            index: device.index(),
+            device,
+            network: net::Network::System,
+        })
     }
 }
 
@@ -152,20 +162,43 @@ impl<D: Device> Opened<D> {
         let interface = create_interface(&params.settings, &network_name)?;
         let name = interface.device.name().to_owned();
         let is_userspace = interface.network.is_userspace();
-        if is_userspace && loaded.is_some() && matches!(directory.read(state::USERSPACE), Ok(None)) {
+        if is_userspace && loaded.is_some() && matches!(directory.read(state::USERSPACE), Ok(None))
+        {
             host::give_up_system(&directory).await?;
         }
         state::save_mode(&directory, is_userspace);
-        let host = GuardedHost::new(host, &name, network_name.as_str(), &*underlay, &directory).await?;
-        Ok(Self { params, directory, loaded, network_name, udp, interface, underlay, host })
+        let host =
+            GuardedHost::new(host, &name, network_name.as_str(), &*underlay, &directory).await?;
+        Ok(Self {
+            params,
+            directory,
+            loaded,
+            network_name,
+            udp,
+            interface,
+            underlay,
+            host,
+        })
     }
 
     /// Creates or joins a network, unless the machine is a member already. Joining takes up to two minutes.
     ///
     /// # Errors
     /// If the invite's admin refuses or does not answer, or the membership cannot be saved.
-    pub(crate) async fn become_member(self, mut on_progress: impl FnMut(&Progress)) -> Result<Member<D>> {
-        let Self { params, directory, loaded, network_name, mut udp, interface, underlay, host } = self;
+    pub(crate) async fn become_member(
+        self,
+        mut on_progress: impl FnMut(&Progress),
+    ) -> Result<Member<D>> {
+        let Self {
+            params,
+            directory,
+            loaded,
+            network_name,
+            mut udp,
+            interface,
+            underlay,
+            host,
+        } = self;
         let invite = params.invite().cloned();
         let name = interface.device.name().to_owned();
         let is_new = loaded.is_none() && invite.is_none();
@@ -192,13 +225,30 @@ impl<D: Device> Opened<D> {
                 let local = local.into_iter().map(|address| address.ip).collect();
                 let may_move = params.settings.listen.port == 0;
                 let dht = dht_settings(&params.settings, state::load_dht(&directory));
-                let dht =
-                    dht.map(|settings| DhtParams { settings, underlay: underlay.clone(), local, may_move });
+                let dht = dht.map(|settings| DhtParams {
+                    settings,
+                    underlay: underlay.clone(),
+                    local,
+                    may_move,
+                });
                 let tcp = params.settings.stream.enabled;
                 let proxy = http_proxy::select(&params.settings.stream, &directory);
-                let transports = Transports { udp: &udp, lan: &lan, tcp, proxy, dht };
-                let (loaded, sockets) =
-                    join(&directory, &params, invite, transports, reached, on_progress).await?;
+                let transports = Transports {
+                    udp: &udp,
+                    lan: &lan,
+                    tcp,
+                    proxy,
+                    dht,
+                };
+                let (loaded, sockets) = join(
+                    &directory,
+                    &params,
+                    invite,
+                    transports,
+                    reached,
+                    on_progress,
+                )
+                .await?;
                 if let Some(sockets) = sockets {
                     state::save_port(&directory, sockets.port());
                     udp = sockets;
@@ -211,7 +261,16 @@ impl<D: Device> Opened<D> {
             }
         };
         state::count_start(&directory, &mut loaded.identity);
-        Ok(Member { is_new, directory, loaded, udp, interface, underlay, settings: params.settings, host })
+        Ok(Member {
+            is_new,
+            directory,
+            loaded,
+            udp,
+            interface,
+            underlay,
+            settings: params.settings,
+            host,
+        })
     }
 }
 
@@ -229,7 +288,10 @@ fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     if let Some(network) = &params.network
         && network.to_ascii_lowercase() != invite.network_name.as_str()
     {
-        let message = format!("this invite is for network {}, not {network}", invite.network_name);
+        let message = format!(
+            "this invite is for network {}, not {network}",
+            invite.network_name
+        );
         bail!(CallError::precondition(message, "leave out --network"));
     }
     Ok(())
@@ -250,7 +312,9 @@ fn check_expiry(invite: &Invite) -> Result<()> {
 
 fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invite>) -> Result<()> {
     let network = &loaded.network;
-    if matches!(params.launch, Launch::Open) && network.chain.claims().roles.admission == Admission::Private {
+    if matches!(params.launch, Launch::Open)
+        && network.chain.claims().roles.admission == Admission::Private
+    {
         bail!(CommandError::NotOpen);
     }
     if let Some(invite) = invite {
@@ -258,7 +322,10 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
     }
     match &params.network {
         Some(name) if name.to_ascii_lowercase() != network.name.as_str() => {
-            let message = format!("this state directory belongs to network {}, not {name}", network.name);
+            let message = format!(
+                "this state directory belongs to network {}, not {name}",
+                network.name
+            );
             bail!(CallError::precondition(message, "leave out --network"))
         }
         Some(_) | None => {}
@@ -292,16 +359,30 @@ pub(super) fn check_same_network(network: &Network, invite: &Invite) -> Result<(
 
 /// The name of the network: from the state or the invite if there is one, otherwise from the command line or the
 /// default.
-fn network_name(params: &StartParams, loaded: Option<&Loaded>, invite: Option<&Invite>) -> Result<Name> {
-    let known = loaded.map(|loaded| &loaded.network.name).or(invite.map(|invite| &invite.network_name));
+fn network_name(
+    params: &StartParams,
+    loaded: Option<&Loaded>,
+    invite: Option<&Invite>,
+) -> Result<Name> {
+    let known = loaded
+        .map(|loaded| &loaded.network.name)
+        .or(invite.map(|invite| &invite.network_name));
     match known {
         Some(name) => Ok(name.clone()),
-        None => Ok(params.network.as_deref().unwrap_or(platform::paths::DEFAULT_NETWORK).parse()?),
+        None => Ok(params
+            .network
+            .as_deref()
+            .unwrap_or(platform::paths::DEFAULT_NETWORK)
+            .parse()?),
     }
 }
 
 fn interface_name(settings: &config::Settings, network: &Name) -> Result<String> {
-    let name = settings.interface.name.clone().unwrap_or_else(|| format!("hm-{network}"));
+    let name = settings
+        .interface
+        .name
+        .clone()
+        .unwrap_or_else(|| format!("hm-{network}"));
     if name.len() > NAME_LENGTH_MAX {
         bail!(
             "the interface name {name} is longer than {NAME_LENGTH_MAX} characters: set `interface.name` in the configuration"
@@ -336,8 +417,9 @@ fn bind(underlay: &dyn Underlay, directory: &StateDirectory, configured: u16) ->
 fn node_name(params: &StartParams) -> Result<(Name, bool)> {
     match &params.node_name {
         Some(name) => {
-            let name =
-                name.parse().map_err(|error| anyhow!("{name:?} cannot be this machine's name: {error}"))?;
+            let name = name
+                .parse()
+                .map_err(|error| anyhow!("{name:?} cannot be this machine's name: {error}"))?;
             Ok((name, true))
         }
         None => {
@@ -348,7 +430,8 @@ fn node_name(params: &StartParams) -> Result<(Name, bool)> {
 }
 
 fn identity_of(directory: &StateDirectory) -> Result<Identity> {
-    let identity = state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
+    let identity =
+        state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
     // Save the keys before another node sees them, so that an interrupted joiner retries as the same node. This also
     // keeps a machine with a full disk from using up an invite.
     directory.write(store_file(StateFile::Identity), &identity.encode())?;
@@ -371,14 +454,28 @@ async fn create(
         Some(range) => range,
         None => {
             let [a, b, c, d, e, f, g, h, ..] = entropy::seed();
-            let choose = if is_open { choose_large_ipv4_range } else { choose_ipv4_range };
-            choose(&underlay.routes().await?, u64::from_le_bytes([a, b, c, d, e, f, g, h]))?
+            let choose = if is_open {
+                choose_large_ipv4_range
+            } else {
+                choose_ipv4_range
+            };
+            choose(
+                &underlay.routes().await?,
+                u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+            )?
         }
     };
     let (name, _) = node_name(params)?;
     let identity = identity_of(directory)?;
     let found = if is_open { found_open } else { found };
-    let network = found(network_name, name, range, &identity, clock::unix_s(), entropy::seed());
+    let network = found(
+        network_name,
+        name,
+        range,
+        &identity,
+        clock::unix_s(),
+        entropy::seed(),
+    );
     state::save_inherited(directory, &[]);
     directory.write(store_file(StateFile::Network), &network.encode())?;
     Ok(fresh(identity, network, vec![]))
@@ -396,17 +493,39 @@ async fn join(
     let (name, requires_name) = node_name(params)?;
     let identity = identity_of(directory)?;
     tracing::info!(network = %invite.network_name, "joining");
-    let Joined { network, contacts, sockets, by_tcp, invite_urls } =
-        enrol::enrol(transports, invite, identity.clone(), name, requires_name, on_progress)
-            .await
-            .context("cannot join")?;
+    let Joined {
+        network,
+        contacts,
+        sockets,
+        by_tcp,
+        invite_urls,
+    } = enrol::enrol(
+        transports,
+        invite,
+        identity.clone(),
+        name,
+        requires_name,
+        on_progress,
+    )
+    .await
+    .context("cannot join")?;
     consent::check_range(network.chain.claims(), reached, &params.settings)?;
     // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
     state::save_inherited(directory, &[]);
     directory.write(store_file(StateFile::Network), &network.encode())?;
-    directory.write_or_defer(store_file(StateFile::Contacts), &overlay::state::encode(&contacts))?;
+    directory.write_or_defer(
+        store_file(StateFile::Contacts),
+        &overlay::state::encode(&contacts),
+    )?;
     state::save_invite_urls(directory, &invite_urls)?;
-    Ok((Loaded { by_tcp, invite_urls, ..fresh(identity, network, contacts) }, sockets))
+    Ok((
+        Loaded {
+            by_tcp,
+            invite_urls,
+            ..fresh(identity, network, contacts)
+        },
+        sockets,
+    ))
 }
 
 fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded {

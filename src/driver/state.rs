@@ -65,16 +65,25 @@ pub(super) enum Rotation {
 
 impl Rotation {
     pub(super) fn asked(next: &Identity, invite: &Invite) -> Self {
-        Self::Asked { identity: next.encode().to_vec().into(), invite: invite.to_string() }
+        Self::Asked {
+            identity: next.encode().to_vec().into(),
+            invite: invite.to_string(),
+        }
     }
 
     pub(super) fn agreed(next: &Identity, network: &Network) -> Self {
-        Self::Agreed { identity: next.encode().to_vec().into(), network: network.encode().to_vec().into() }
+        Self::Agreed {
+            identity: next.encode().to_vec().into(),
+            network: network.encode().to_vec().into(),
+        }
     }
 }
 
 /// Saves the progress of a key rotation.
-pub(super) fn save_rotation(directory: &StateDirectory, rotation: &Rotation) -> Result<(), StoreError> {
+pub(super) fn save_rotation(
+    directory: &StateDirectory,
+    rotation: &Rotation,
+) -> Result<(), StoreError> {
     // The file may still hold the only saved copy of the present keys.
     directory.catch_up()?;
     directory.write(ROTATION, &Zeroizing::new(wire::cbor::encode(rotation)))
@@ -99,13 +108,22 @@ pub(super) fn load_asked(directory: &StateDirectory) -> Option<(Identity, Invite
 /// Replaces this machine's keys with the new ones. The rotation's file stays until they are on the disk, so that the
 /// next start can do it again.
 fn take_new_keys(directory: &StateDirectory) -> Result<()> {
-    let Some(bytes) = directory.read(ROTATION)? else { return Ok(()) };
-    let rotation =
-        wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "rotation", error.into()))?;
-    let Rotation::Agreed { identity, network } = rotation else { return Ok(()) };
-    let next = Identity::decode(&identity).map_err(|error| unreadable(directory, "rotation", error))?;
-    let has_keys = load_identity(directory).is_ok_and(|own| own.is_some_and(|own| own.node() == next.node()));
-    let saved = directory.read(store_file(state::StateFile::Network)).ok().flatten();
+    let Some(bytes) = directory.read(ROTATION)? else {
+        return Ok(());
+    };
+    let rotation = wire::cbor::decode(&bytes)
+        .map_err(|error| unreadable(directory, "rotation", error.into()))?;
+    let Rotation::Agreed { identity, network } = rotation else {
+        return Ok(());
+    };
+    let next =
+        Identity::decode(&identity).map_err(|error| unreadable(directory, "rotation", error))?;
+    let has_keys =
+        load_identity(directory).is_ok_and(|own| own.is_some_and(|own| own.node() == next.node()));
+    let saved = directory
+        .read(store_file(state::StateFile::Network))
+        .ok()
+        .flatten();
     if !has_keys || saved.is_none_or(|saved| Network::decode(&saved, &next).is_err()) {
         // If the old keys were stolen, so were the invites.
         directory.write_or_defer(
@@ -115,7 +133,10 @@ fn take_new_keys(directory: &StateDirectory) -> Result<()> {
         directory.write_or_defer(store_file(state::StateFile::Identity), &identity)?;
         directory.write_or_defer(store_file(state::StateFile::Network), &network)?;
     }
-    if let Err(error) = directory.catch_up().and_then(|()| forget_rotation(directory)) {
+    if let Err(error) = directory
+        .catch_up()
+        .and_then(|()| forget_rotation(directory))
+    {
         tracing::warn!("{error}");
     }
     Ok(())
@@ -166,15 +187,21 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     take_new_keys(directory)?;
     let identity = load_identity(directory)?;
     let network = directory.read(store_file(state::StateFile::Network))?;
-    let Some(network) = network else { return Ok(None) };
+    let Some(network) = network else {
+        return Ok(None);
+    };
     let Some(identity) = identity else {
         bail!(CallError::precondition(
-            format!("{} contains a membership but no keys", directory.path().display()),
+            format!(
+                "{} contains a membership but no keys",
+                directory.path().display()
+            ),
             "restore identity.state from a backup, or run `hopmesh leave --force` and join again",
         ));
     };
     Ok(Some(Loaded {
-        network: Network::decode(&network, &identity).map_err(|e| unreadable(directory, "network", e))?,
+        network: Network::decode(&network, &identity)
+            .map_err(|e| unreadable(directory, "network", e))?,
         identity,
         invites: load_precious(directory, state::StateFile::Invites, state::decode)?,
         published_services: load_precious(directory, state::StateFile::Services, state::decode)?,
@@ -199,15 +226,19 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
 /// The name of the network, if the membership can be read. Changes no file.
 pub(crate) fn load_network_name(directory: &StateDirectory) -> Option<String> {
     let identity = load_identity(directory).ok()??;
-    let bytes = directory.read(store_file(state::StateFile::Network)).ok()??;
+    let bytes = directory
+        .read(store_file(state::StateFile::Network))
+        .ok()??;
     Some(Network::decode(&bytes, &identity).ok()?.name.to_string())
 }
 
 /// Reads the routes that this machine advertises.
 fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
-    let Some(bytes) = directory.read(OFFERS)? else { return Ok(vec![]) };
-    let offers: Vec<AdvertisedRoute> =
-        wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "offers", error.into()))?;
+    let Some(bytes) = directory.read(OFFERS)? else {
+        return Ok(vec![]);
+    };
+    let offers: Vec<AdvertisedRoute> = wire::cbor::decode(&bytes)
+        .map_err(|error| unreadable(directory, "offers", error.into()))?;
     if offers.len() > ROUTE_OFFERS_MAX || !offers.iter().all(AdvertisedRoute::is_valid) {
         return Err(unreadable(directory, "offers", StateError::Malformed));
     }
@@ -224,13 +255,20 @@ pub(crate) fn save_offers(
 
 /// Reads the node's keys. Returns `None` if there are none yet.
 pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identity>> {
-    load_precious(directory, state::StateFile::Identity, |bytes| Identity::decode(bytes).map(Some))
+    load_precious(directory, state::StateFile::Identity, |bytes| {
+        Identity::decode(bytes).map(Some)
+    })
 }
 
 /// The membership in a state directory that another process may have open. `None` if it cannot be read.
 pub(crate) fn peek_network(directory: &Path) -> Option<Network> {
-    let identity = Identity::decode(&store_file(state::StateFile::Identity).peek(directory)?).ok()?;
-    Network::decode(&store_file(state::StateFile::Network).peek(directory)?, &identity).ok()
+    let identity =
+        Identity::decode(&store_file(state::StateFile::Identity).peek(directory)?).ok()?;
+    Network::decode(
+        &store_file(state::StateFile::Network).peek(directory)?,
+        &identity,
+    )
+    .ok()
 }
 
 /// Reads a file that can only be restored from a backup. A missing one counts as empty.
@@ -240,7 +278,9 @@ fn load_precious<T: Default>(
     decode: impl Fn(&[u8]) -> Result<T, StateError>,
 ) -> Result<T> {
     let file = store_file(file);
-    let Some(bytes) = directory.read(file)? else { return Ok(T::default()) };
+    let Some(bytes) = directory.read(file)? else {
+        return Ok(T::default());
+    };
     decode(&bytes).map_err(|error| unreadable(directory, file.name(), error))
 }
 
@@ -250,7 +290,10 @@ fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyh
     } else {
         "if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again"
     };
-    let message = format!("cannot use {}/{file}.state: {error}", directory.path().display());
+    let message = format!(
+        "cannot use {}/{file}.state: {error}",
+        directory.path().display()
+    );
     CallError::precondition(message, advice).into()
 }
 
@@ -273,9 +316,13 @@ fn load_rebuildable<T: Default>(
     match directory.set_aside(stored) {
         Ok(aside) => {
             let aside = aside.display();
-            tracing::warn!("{why}; the file was moved to {aside} and will be rebuilt from other nodes");
+            tracing::warn!(
+                "{why}; the file was moved to {aside} and will be rebuilt from other nodes"
+            );
         }
-        Err(error) => tracing::warn!("{why}; the file will be rebuilt from other nodes, but {error}"),
+        Err(error) => {
+            tracing::warn!("{why}; the file will be rebuilt from other nodes, but {error}")
+        }
     }
     Ok(T::default())
 }
@@ -284,7 +331,10 @@ fn load_rebuildable<T: Default>(
 pub(super) fn wipe(directory: StateDirectory) -> Result<(), StoreError> {
     let left = directory.wipe()?;
     if !left.is_empty() {
-        tracing::warn!(?left, "kept files in the state directory that do not belong to Hopmesh");
+        tracing::warn!(
+            ?left,
+            "kept files in the state directory that do not belong to Hopmesh"
+        );
     }
     Ok(())
 }
@@ -334,7 +384,12 @@ pub(super) fn save_mode(directory: &StateDirectory, is_userspace: bool) {
 /// The subnets that need no consent. `None` if only earlier versions have run here, and empty if the file is damaged.
 pub(crate) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
     let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();
-    Some(String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect())
+    Some(
+        String::from_utf8_lossy(&bytes)
+            .lines()
+            .filter_map(|line| line.parse().ok())
+            .collect(),
+    )
 }
 
 /// Saves the subnets that need no consent.
@@ -347,12 +402,22 @@ pub(crate) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
 
 /// The URLs of the invite. Empty if the file is missing or damaged.
 fn load_invite_urls(directory: &StateDirectory) -> Vec<StreamUrl> {
-    let bytes = directory.read(INVITE_URLS).ok().flatten().unwrap_or_default();
-    String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect()
+    let bytes = directory
+        .read(INVITE_URLS)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    String::from_utf8_lossy(&bytes)
+        .lines()
+        .filter_map(|line| line.parse().ok())
+        .collect()
 }
 
 /// Saves the URLs of the invite, because the node may start in another process, and has no records yet.
-pub(super) fn save_invite_urls(directory: &StateDirectory, urls: &[StreamUrl]) -> Result<(), StoreError> {
+pub(super) fn save_invite_urls(
+    directory: &StateDirectory,
+    urls: &[StreamUrl],
+) -> Result<(), StoreError> {
     if urls.is_empty() {
         return Ok(());
     }
@@ -363,11 +428,16 @@ pub(super) fn save_invite_urls(directory: &StateDirectory, urls: &[StreamUrl]) -
 /// The guests' addresses before the restart. Empty if the file is missing or damaged.
 pub(super) fn load_places(directory: &StateDirectory) -> Vec<GuestEndpoint> {
     let bytes = directory.read(PLACES).ok().flatten();
-    bytes.and_then(|bytes| wire::cbor::decode(&bytes).ok()).unwrap_or_default()
+    bytes
+        .and_then(|bytes| wire::cbor::decode(&bytes).ok())
+        .unwrap_or_default()
 }
 
 /// Saves the guests' addresses.
-pub(super) fn save_places(directory: &StateDirectory, places: &Vec<GuestEndpoint>) -> Result<(), StoreError> {
+pub(super) fn save_places(
+    directory: &StateDirectory,
+    places: &Vec<GuestEndpoint>,
+) -> Result<(), StoreError> {
     directory.write_or_defer(PLACES, &wire::cbor::encode(places))
 }
 
@@ -378,15 +448,27 @@ pub(super) fn load_dht(directory: &StateDirectory) -> Vec<SocketAddrV4> {
         let [a, b, c, d, high, low] = *bytes;
         SocketAddrV4::new(Ipv4Addr::new(a, b, c, d), u16::from_be_bytes([high, low]))
     };
-    let (contacts, _rest) = bytes.as_ref().map_or(&[][..], |bytes| bytes.as_slice()).as_chunks();
-    contacts.iter().map(contact).filter(|contact| contact.port() != 0).take(DHT_CONTACTS_MAX).collect()
+    let (contacts, _rest) = bytes
+        .as_ref()
+        .map_or(&[][..], |bytes| bytes.as_slice())
+        .as_chunks();
+    contacts
+        .iter()
+        .map(contact)
+        .filter(|contact| contact.port() != 0)
+        .take(DHT_CONTACTS_MAX)
+        .collect()
 }
 
 /// Saves the first few of these DHT contacts.
-pub(super) fn save_dht(directory: &StateDirectory, contacts: &[SocketAddrV4]) -> Result<(), StoreError> {
+pub(super) fn save_dht(
+    directory: &StateDirectory,
+    contacts: &[SocketAddrV4],
+) -> Result<(), StoreError> {
     let contacts = contacts.iter().take(DHT_CONTACTS_MAX);
-    let bytes: Vec<u8> =
-        contacts.flat_map(|c| c.ip().octets().into_iter().chain(c.port().to_be_bytes())).collect();
+    let bytes: Vec<u8> = contacts
+        .flat_map(|c| c.ip().octets().into_iter().chain(c.port().to_be_bytes()))
+        .collect();
     directory.write_or_defer(DHT, &bytes)
 }
 

@@ -37,20 +37,31 @@ impl Driver {
     /// Status information that the Node does not track.
     #[must_use]
     pub fn report(&self) -> Report {
-        Report::new(&self.host, &self.reach, self.discovery.dht_view(&self.node), &self.shared)
+        Report::new(
+            &self.host,
+            &self.reach,
+            self.discovery.dht_view(&self.node),
+            &self.shared,
+        )
     }
 
     /// The state of the machine's firewall; `None` if the node has no interface on the machine.
     #[must_use]
     pub fn firewall(&self) -> Option<FirewallView> {
         let has_url = self.settings.stream.served_url().is_some();
-        self.firewall.view(&self.node, has_url || !self.settings.addresses.advertise.is_empty())
+        self.firewall.view(
+            &self.node,
+            has_url || !self.settings.addresses.advertise.is_empty(),
+        )
     }
 
     /// All problems, the worst first. `view` is the Node's.
     #[must_use]
     pub fn problems(&self, view: &View) -> Vec<Problem> {
-        let mut problems = self.firewall().map(|firewall| firewall.problems).unwrap_or_default();
+        let mut problems = self
+            .firewall()
+            .map(|firewall| firewall.problems)
+            .unwrap_or_default();
         problems.extend(view.problems.iter().cloned());
 
         problems.extend(self.files.problem());

@@ -34,7 +34,13 @@ impl ZoneWatch {
         zones: broadcast::Receiver<Arc<Zone>>,
         lookups: mpsc::Sender<LookupRequest>,
     ) -> Self {
-        Self { zone, zones, lookups, name: None, next_lookup: Instant::now() }
+        Self {
+            zone,
+            zones,
+            lookups,
+            name: None,
+            next_lookup: Instant::now(),
+        }
     }
 
     /// Makes the current zone and all later ones complete for this service name.
@@ -47,10 +53,18 @@ impl ZoneWatch {
             return Ok(());
         }
         let (reply, found) = oneshot::channel();
-        let _closes_the_reply = self.lookups.send(LookupRequest { name: name.clone(), reply }).await;
+        let _closes_the_reply = self
+            .lookups
+            .send(LookupRequest {
+                name: name.clone(),
+                reply,
+            })
+            .await;
         let stopped = |_| CallError::new(CallErrorKind::Precondition, "the node is shutting down");
         if let Some(service) = found.await.map_err(stopped)??.services.get(&name) {
-            Arc::make_mut(&mut self.zone).services.insert(name, service.clone());
+            Arc::make_mut(&mut self.zone)
+                .services
+                .insert(name, service.clone());
         }
         Ok(())
     }

@@ -34,7 +34,10 @@ pub fn take_over(state_dir: &Path) -> Result<(), CallError> {
 /// # Errors
 /// If there is no membership, if this machine holds the root key and `force` is not set, or if a file cannot be removed.
 pub async fn leave(state_dir: &Path, force: bool) -> Result<(), CallError> {
-    with_host(state_dir, async |host| driver::leave_offline(host, state_dir, force).await).await
+    with_host(state_dir, async |host| {
+        driver::leave_offline(host, state_dir, force).await
+    })
+    .await
 }
 
 /// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about to
@@ -43,7 +46,10 @@ pub async fn leave(state_dir: &Path, force: bool) -> Result<(), CallError> {
 /// # Errors
 /// If the node is running, or a change cannot be undone.
 pub async fn restore_host(state_dir: &Path, is_restart: bool) -> Result<bool, CallError> {
-    with_host(state_dir, async |host| host::restore_host(host, state_dir, is_restart).await).await
+    with_host(state_dir, async |host| {
+        host::restore_host(host, state_dir, is_restart).await
+    })
+    .await
 }
 
 /// Closes the kill switch if an exit is chosen. Returns whether one is.
@@ -51,7 +57,10 @@ pub async fn restore_host(state_dir: &Path, is_restart: bool) -> Result<bool, Ca
 /// # Errors
 /// If the node is running, or the kill switch cannot be closed.
 pub async fn close_exit(state_dir: &Path) -> Result<bool, CallError> {
-    with_host(state_dir, async |host| host::close_exit(host, state_dir).await).await
+    with_host(state_dir, async |host| {
+        host::close_exit(host, state_dir).await
+    })
+    .await
 }
 
 /// Chooses no exit, and opens the kill switch. Returns whether an exit was in use.
@@ -59,7 +68,10 @@ pub async fn close_exit(state_dir: &Path) -> Result<bool, CallError> {
 /// # Errors
 /// If the node is running, or the kill switch cannot be opened.
 pub async fn open_exit(state_dir: &Path) -> Result<bool, CallError> {
-    with_host(state_dir, async |host| host::open_exit(host, state_dir).await).await
+    with_host(state_dir, async |host| {
+        host::open_exit(host, state_dir).await
+    })
+    .await
 }
 
 /// Runs `work` with the kind of host that the node of this state directory had.

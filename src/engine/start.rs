@@ -34,9 +34,9 @@ impl Opened {
     /// Every reason why a node cannot run here.
     pub async fn open(params: StartParams, mode: Mode) -> Result<Self, CallError> {
         let opened = match mode {
-            Mode::Tun => {
-                ByMode::Tun(Box::new(driver::Opened::open(params, system_host(), Interface::tun).await?))
-            }
+            Mode::Tun => ByMode::Tun(Box::new(
+                driver::Opened::open(params, system_host(), Interface::tun).await?,
+            )),
             Mode::Userspace => ByMode::Userspace(Box::new(open_in_userspace(params).await?.0)),
         };
         Ok(Self(opened))
@@ -46,7 +46,10 @@ impl Opened {
     ///
     /// # Errors
     /// If the invite's admin refuses or does not answer, or the membership cannot be saved.
-    pub async fn become_member(self, on_progress: impl FnMut(&Progress)) -> Result<Member, CallError> {
+    pub async fn become_member(
+        self,
+        on_progress: impl FnMut(&Progress),
+    ) -> Result<Member, CallError> {
         let member = match self.0 {
             ByMode::Tun(opened) => ByMode::Tun(Box::new(opened.become_member(on_progress).await?)),
             ByMode::Userspace(opened) => {

@@ -28,10 +28,15 @@ pub(super) fn find(error: &(dyn Error + 'static)) -> Option<String> {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the text of the other errors says enough"
+)]
 fn for_command(error: &CommandError) -> Option<String> {
     let remedy = match error {
-        CommandError::NotAdmin => "run the command on a machine with the role admin in `hopmesh machines`",
+        CommandError::NotAdmin => {
+            "run the command on a machine with the role admin in `hopmesh machines`"
+        }
         CommandError::NotRoot => {
             "run the command on the machine that created the network; if that machine is \
              lost, restore the key here with `hopmesh recovery use`"
@@ -57,13 +62,19 @@ fn for_command(error: &CommandError) -> Option<String> {
             "remove them with `hopmesh tag {name} --clear` or `hopmesh unpublish NAME`, and \
              add them again under the new name"
         ),
-        CommandError::GuestKeyRemoved => "create a new key on the device, or leave out --public-key",
+        CommandError::GuestKeyRemoved => {
+            "create a new key on the device, or leave out --public-key"
+        }
         CommandError::NoSuchRoute(..) => "`hopmesh route list` shows the approved routers",
-        CommandError::NoExit(..) => "run `hopmesh exit offer` on it, or choose one from `hopmesh exit list`",
+        CommandError::NoExit(..) => {
+            "run `hopmesh exit offer` on it, or choose one from `hopmesh exit list`"
+        }
         CommandError::Uses => "for more, use --reusable",
         CommandError::SingleUse => "leave out --uses and --reusable",
         CommandError::NoSuchInvite(..) => "`hopmesh invite list` lists them",
-        CommandError::AmbiguousInvite(..) => "enter more characters from `hopmesh invite list --json`",
+        CommandError::AmbiguousInvite(..) => {
+            "enter more characters from `hopmesh invite list --json`"
+        }
         CommandError::Oneself(..) => "name another, or run the command on another machine",
         CommandError::LastRoot => {
             "unless you have a copy, print one with `hopmesh recovery create`; then run \
@@ -88,7 +99,10 @@ fn for_command(error: &CommandError) -> Option<String> {
     Some(remedy.to_owned())
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the text of the other errors says enough"
+)]
 fn for_service(error: &PublishError) -> Option<String> {
     let remedy = match error {
         PublishError::Revoked => "run `hopmesh leave`, then join again with a new invite",
@@ -105,7 +119,10 @@ fn for_service(error: &PublishError) -> Option<String> {
     Some(remedy.to_owned())
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the text of the other errors says enough"
+)]
 fn for_enrolment(error: &EnrolmentRefusal) -> Option<String> {
     let remedy = match error {
         EnrolmentRefusal::Used => "create another with `hopmesh invite`",
@@ -128,7 +145,10 @@ fn for_silence(error: &Unanswered) -> Option<String> {
     error.suspects_firewall.then(|| remedy.to_owned())
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the text of the other errors says enough"
+)]
 fn for_store(error: &StoreError) -> Option<String> {
     let remedy = match error {
         StoreError::AlreadyRunning(_) => "stop it with `hopmesh down` first",
@@ -140,11 +160,15 @@ fn for_store(error: &StoreError) -> Option<String> {
             "run hopmesh {WITH_PRIVILEGES}; if this is its service, change the owner with \
              `{CHANGE_OWNER}`; --userspace starts a node of your own"
         ),
-        StoreError::Unwritable(_, source) if source.kind() != ErrorKind::ReadOnlyFilesystem => &format!(
-            "run hopmesh {WITH_PRIVILEGES}, start it with --userspace, or choose another \
+        StoreError::Unwritable(_, source) if source.kind() != ErrorKind::ReadOnlyFilesystem => {
+            &format!(
+                "run hopmesh {WITH_PRIVILEGES}, start it with --userspace, or choose another \
              --state-dir"
-        ),
-        StoreError::Corrupt { is_precious: true, .. } => {
+            )
+        }
+        StoreError::Corrupt {
+            is_precious: true, ..
+        } => {
             "restore it from a backup, or run `hopmesh leave --force` and join again with a new \
              invite"
         }

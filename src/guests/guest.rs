@@ -24,7 +24,13 @@ struct Inner {
 
 impl Guest {
     pub(super) fn new(key: GuestKey, tunnel: Tunn) -> Self {
-        Self { key, inner: Mutex::new(Inner { tunnel, remote: None }) }
+        Self {
+            key,
+            inner: Mutex::new(Inner {
+                tunnel,
+                remote: None,
+            }),
+        }
     }
 
     /// Decrypts a data message into `scratch`. Returns the length of the packet, 0 for a keepalive, or `None` if the
@@ -37,8 +43,13 @@ impl Guest {
         send: &mut dyn FnMut(Remote, &[u8]),
     ) -> Option<usize> {
         let mut inner = lock(&self.inner);
-        let length = match inner.tunnel.decapsulate(None, datagram, &mut scratch.packet) {
-            TunnResult::WriteToTunnelV4(packet, _) | TunnResult::WriteToTunnelV6(packet, _) => packet.len(),
+        let length = match inner
+            .tunnel
+            .decapsulate(None, datagram, &mut scratch.packet)
+        {
+            TunnResult::WriteToTunnelV4(packet, _) | TunnResult::WriteToTunnelV6(packet, _) => {
+                packet.len()
+            }
             TunnResult::Done => 0,
             TunnResult::WriteToNetwork(_) | TunnResult::Err(_) => return None,
         };
@@ -63,7 +74,9 @@ impl Guest {
         match inner.tunnel.decapsulate(ip, message, buffer) {
             TunnResult::WriteToNetwork(reply) => send(remote, reply),
             TunnResult::Done => {}
-            TunnResult::WriteToTunnelV4(..) | TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => {
+            TunnResult::WriteToTunnelV4(..)
+            | TunnResult::WriteToTunnelV6(..)
+            | TunnResult::Err(_) => {
                 return false;
             }
         }
@@ -76,13 +89,22 @@ impl Guest {
 
     /// Encrypts and sends a packet, or stages it and starts a handshake. Returns `false` if the guest's address is
     /// unknown.
-    pub(super) fn seal(&self, packet: &[u8], buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) -> bool {
+    pub(super) fn seal(
+        &self,
+        packet: &[u8],
+        buffer: &mut [u8],
+        send: &mut dyn FnMut(Remote, &[u8]),
+    ) -> bool {
         let mut inner = lock(&self.inner);
-        let Some(remote) = inner.remote else { return false };
+        let Some(remote) = inner.remote else {
+            return false;
+        };
         match inner.tunnel.encapsulate(packet, buffer) {
             TunnResult::WriteToNetwork(message) => send(remote, message),
             TunnResult::Done => {}
-            TunnResult::WriteToTunnelV4(..) | TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => {
+            TunnResult::WriteToTunnelV4(..)
+            | TunnResult::WriteToTunnelV6(..)
+            | TunnResult::Err(_) => {
                 return false;
             }
         }
@@ -91,7 +113,12 @@ impl Guest {
 
     /// Starts a handshake with the address from before a restart, unless the guest has sent something since. The
     /// restart ended the session, but the guest does not know that.
-    pub(super) fn begin(&self, remote: Remote, buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
+    pub(super) fn begin(
+        &self,
+        remote: Remote,
+        buffer: &mut [u8],
+        send: &mut dyn FnMut(Remote, &[u8]),
+    ) {
         let mut inner = lock(&self.inner);
         if inner.remote.is_none()
             && let TunnResult::WriteToNetwork(initiation) =

@@ -37,7 +37,11 @@ pub(super) struct HandshakeLimiter {
 impl HandshakeLimiter {
     pub(super) fn new(public: &PublicKey, queue: SyncSender<GuestThreadMessage>) -> Self {
         let limiter = Arc::new(RateLimiter::new(public, WITHOUT_COOKIE_PER_SECOND));
-        Self { limiter, budgets: PrefixLimiter::new(PREFIX_LIMITS, entropy::seed()), queue }
+        Self {
+            limiter,
+            budgets: PrefixLimiter::new(PREFIX_LIMITS, entropy::seed()),
+            queue,
+        }
     }
 
     /// Resets the limits. Called once per second.
@@ -49,14 +53,22 @@ impl HandshakeLimiter {
     /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left. The first MAC proves
     /// that the sender knows our public key. Under load, the second one must prove that the sender receives packets at
     /// its address; if it is missing, we send a cookie reply. Returns `false` if the message was dropped.
-    pub(super) fn admit(&self, message: &[u8], remote: Remote, send: &mut dyn FnMut(Remote, &[u8])) -> bool {
+    pub(super) fn admit(
+        &self,
+        message: &[u8],
+        remote: Remote,
+        send: &mut dyn FnMut(Remote, &[u8]),
+    ) -> bool {
         let address = remote.address().map(|address| address.ip());
         if address.is_some_and(|ip| !self.budgets.take_shared(ip)) {
             return false;
         }
         let mut cookie = [0; COOKIE_REPLY_LENGTH];
         match self.limiter.verify_packet(address, message, &mut cookie) {
-            Ok(_) => self.queue.try_send(GuestThreadMessage::Message(message.to_vec(), remote)).is_ok(),
+            Ok(_) => self
+                .queue
+                .try_send(GuestThreadMessage::Message(message.to_vec(), remote))
+                .is_ok(),
             Err(TunnResult::WriteToNetwork(reply)) => {
                 send(remote, reply);
                 true

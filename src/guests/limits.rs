@@ -11,8 +11,12 @@ pub(super) const WITHOUT_COOKIE_PER_SECOND: u64 = 200;
 /// Handshake messages per second from one IPv4 address or IPv6 /64 that cost more than a counter. This many guests
 /// behind one NAT can reconnect at once; the others retry after 5 s. The limit is low enough that a flood from one
 /// prefix does not force other guests to use cookies: `WireGuard` clients send theirs only 5 s later.
-pub(super) const PREFIX_LIMITS: PrefixLimits =
-    PrefixLimits { block: BlockSize::HOST, per_block: 50, total: u32::MAX, counters: 1024 };
+pub(super) const PREFIX_LIMITS: PrefixLimits = PrefixLimits {
+    block: BlockSize::HOST,
+    per_block: 50,
+    total: u32::MAX,
+    counters: 1024,
+};
 /// Handshakes processed per second, including those with a valid cookie: at 0.2 ms each, a twelfth of a core. Twice the
 /// number allowed without a cookie, so that half are reserved for senders with one.
 pub(super) const HANDSHAKES_PER_SECOND: u32 = 400;

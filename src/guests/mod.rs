@@ -71,7 +71,10 @@ impl Default for Scratch {
     fn default() -> Self {
         let room = |length: usize| vec![0; length].into_boxed_slice();
         // The kernel allocates this memory only when it is used.
-        Self { packet: room(usize::from(u16::MAX)), queued: room(QUEUED_LENGTH_MAX) }
+        Self {
+            packet: room(usize::from(u16::MAX)),
+            queued: room(QUEUED_LENGTH_MAX),
+        }
     }
 }
 
@@ -84,12 +87,21 @@ impl Scratch {
 
 impl Guests {
     /// An empty set of guests for a host with this secret key, and the queue for [`GuestThread::start`].
-    pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<GuestThreadMessage>) {
+    pub(crate) fn new(
+        secret: [u8; 32],
+        drops: Arc<Drops>,
+    ) -> (Arc<Self>, Receiver<GuestThreadMessage>) {
         let (queue, queued_handshakes) = sync_channel(QUEUED_HANDSHAKES_MAX);
         let secret = StaticSecret::from(secret);
         let public = PublicKey::from(&secret);
         let handshake_limiter = HandshakeLimiter::new(&public, queue);
-        let guests = Self { secret, public, table: ArcSwap::default(), handshake_limiter, drops };
+        let guests = Self {
+            secret,
+            public,
+            table: ArcSwap::default(),
+            handshake_limiter,
+            drops,
+        };
         (Arc::new(guests), queued_handshakes)
     }
 
@@ -104,18 +116,32 @@ impl Guests {
         let mut table = Table::new();
         for (position, hosted) in hosted {
             let at = *position as usize;
-            let known = before.get(at).cloned().flatten().filter(|guest| guest.key == hosted.key);
+            let known = before
+                .get(at)
+                .cloned()
+                .flatten()
+                .filter(|guest| guest.key == hosted.key);
             table.resize(table.len().max(at + 1), None);
             table[at] = Some(known.unwrap_or_else(|| Arc::new(self.tunnel(*position, hosted.key))));
         }
         self.table.store(Arc::new(table));
         // If the queue is full, the thread will notice the change soon anyway.
-        let _full = self.handshake_limiter.queue.try_send(GuestThreadMessage::Changed);
+        let _full = self
+            .handshake_limiter
+            .queue
+            .try_send(GuestThreadMessage::Changed);
     }
 
     fn tunnel(&self, position: u32, key: GuestKey) -> Guest {
         let limiter = Some(self.handshake_limiter.limiter.clone());
-        let tunnel = Tunn::new(self.secret.clone(), PublicKey::from(key.0), None, None, position, limiter);
+        let tunnel = Tunn::new(
+            self.secret.clone(),
+            PublicKey::from(key.0),
+            None,
+            None,
+            position,
+            limiter,
+        );
         Guest::new(key, tunnel)
     }
 
@@ -138,9 +164,14 @@ impl Guests {
                 let opened = guest.and_then(|guest| guest.open(datagram, remote, scratch, send));
                 opened.map(|length| (position, length))
             }
-            Ok(Packet::HandshakeInit(_) | Packet::HandshakeResponse(_) | Packet::PacketCookieReply(_)) => {
-                self.handshake_limiter.admit(datagram, remote, send).then_some((0, 0))
-            }
+            Ok(
+                Packet::HandshakeInit(_)
+                | Packet::HandshakeResponse(_)
+                | Packet::PacketCookieReply(_),
+            ) => self
+                .handshake_limiter
+                .admit(datagram, remote, send)
+                .then_some((0, 0)),
             Err(_) => None,
         };
         if opened.is_none() {
@@ -168,7 +199,9 @@ impl Guests {
 
     /// The state of the guest at a position.
     pub(crate) fn state(&self, position: u32) -> GuestState {
-        self.at(position).map(|guest| guest.state()).unwrap_or_default()
+        self.at(position)
+            .map(|guest| guest.state())
+            .unwrap_or_default()
     }
 
     /// The last known address of each guest.
@@ -180,7 +213,12 @@ impl Guests {
 
     /// The guest with this public key.
     fn by_key(&self, key: &[u8; 32]) -> Option<Arc<Guest>> {
-        self.table.load().iter().flatten().find(|guest| guest.key.0 == *key).cloned()
+        self.table
+            .load()
+            .iter()
+            .flatten()
+            .find(|guest| guest.key.0 == *key)
+            .cloned()
     }
 
     fn at(&self, position: u32) -> Option<Arc<Guest>> {

@@ -21,9 +21,20 @@ struct Client {
 impl Client {
     fn new(number: u8, host: GuestKey) -> Self {
         let secret = StaticSecret::from([number; 32]);
-        let tunnel = Tunn::new(secret.clone(), PublicKey::from(host.0), None, None, number.into(), None);
+        let tunnel = Tunn::new(
+            secret.clone(),
+            PublicKey::from(host.0),
+            None,
+            None,
+            number.into(),
+            None,
+        );
         let address = Remote::udp(SocketAddr::from(([192, 0, 2, number], 51_820)));
-        Self { secret, tunnel, address }
+        Self {
+            secret,
+            tunnel,
+            address,
+        }
     }
 
     fn key(&self) -> GuestKey {
@@ -70,8 +81,15 @@ impl Host {
         guests.set(&hosted(clients));
         let (sender, by_thread) = channel();
         let send = move |remote: Remote, bytes: &[u8]| drop(sender.send((remote, bytes.to_vec())));
-        let thread = Some(GuestThread::start(guests.clone(), queued_handshakes, places, send).unwrap());
-        Self { guests, scratch: Scratch::default(), sent: VecDeque::new(), by_thread, thread }
+        let thread =
+            Some(GuestThread::start(guests.clone(), queued_handshakes, places, send).unwrap());
+        Self {
+            guests,
+            scratch: Scratch::default(),
+            sent: VecDeque::new(),
+            by_thread,
+            thread,
+        }
     }
 
     fn with(clients: &[&Client]) -> Self {
@@ -88,14 +106,17 @@ impl Host {
     fn hear(&mut self, message: &[u8], from: Remote) -> Option<(u32, Vec<u8>)> {
         let sent = &mut self.sent;
         let mut send = |remote: Remote, bytes: &[u8]| sent.push_back((remote, bytes.to_vec()));
-        let (guest, length) = self.guests.take(message, from, &mut self.scratch, &mut send)?;
+        let (guest, length) = self
+            .guests
+            .take(message, from, &mut self.scratch, &mut send)?;
         Some((guest, self.scratch.opened(length).to_vec()))
     }
 
     fn say(&mut self, guest: u32, packet: &[u8]) {
         let sent = &mut self.sent;
         let mut send = |remote: Remote, bytes: &[u8]| sent.push_back((remote, bytes.to_vec()));
-        self.guests.send(guest, packet, &mut self.scratch, &mut send);
+        self.guests
+            .send(guest, packet, &mut self.scratch, &mut send);
     }
 
     /// Establishes a session, with a cookie if one is required. Returns the position and packet that the host receives.
@@ -111,7 +132,9 @@ impl Host {
             let (_, answer) = client.hear(&reply);
             match answer {
                 Some(keepalive) => break keepalive,
-                None => initiation = sent(client.tunnel.format_handshake_initiation(&mut room, true)),
+                None => {
+                    initiation = sent(client.tunnel.format_handshake_initiation(&mut room, true))
+                }
             }
         };
         assert!(self.hear(&response, client.address).is_none());
@@ -121,7 +144,9 @@ impl Host {
 
     /// The next message that the thread sends.
     fn answer(&self) -> (Remote, Vec<u8>) {
-        self.by_thread.recv_timeout(PATIENCE).expect("the handshake thread must send a message")
+        self.by_thread
+            .recv_timeout(PATIENCE)
+            .expect("the handshake thread must send a message")
     }
 
     /// Sends initiations without a cookie until the host responds.
@@ -165,18 +190,26 @@ fn addresses() -> impl Iterator<Item = Remote> {
 
 /// A new initiation.
 fn begin(client: &mut Client) -> Vec<u8> {
-    sent(client.tunnel.format_handshake_initiation(&mut [0; QUEUED_LENGTH_MAX], true))
+    sent(
+        client
+            .tunnel
+            .format_handshake_initiation(&mut [0; QUEUED_LENGTH_MAX], true),
+    )
 }
 
 /// The message that a tunnel wants to send.
 fn sent(result: TunnResult<'_>) -> Vec<u8> {
-    let TunnResult::WriteToNetwork(message) = result else { panic!("{result:?}") };
+    let TunnResult::WriteToNetwork(message) = result else {
+        panic!("{result:?}")
+    };
     message.to_vec()
 }
 
 fn packet(text: &[u8]) -> Vec<u8> {
     let length = (20 + text.len() as u16).to_be_bytes();
-    let head = [0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, 253, 0, 0, 10, 7, 0, 1, 10, 7, 0, 2];
+    let head = [
+        0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, 253, 0, 0, 10, 7, 0, 1, 10, 7, 0, 2,
+    ];
     [&head[..], text].concat()
 }
 
@@ -199,7 +232,10 @@ fn packets_go_both_ways_and_each_guest_has_its_own_tunnel() {
     }
     host.say(1, &packet(b"to tablet"));
     let (to, message) = host.sent.pop_front().unwrap();
-    assert_eq!((to, tablet.hear(&message).0), (tablet.address, packet(b"to tablet")));
+    assert_eq!(
+        (to, tablet.hear(&message).0),
+        (tablet.address, packet(b"to tablet"))
+    );
     assert_eq!(host.refused(), 0);
 }
 
@@ -213,12 +249,18 @@ fn only_authenticated_packets_change_a_guests_address() {
     let mut forged = phone.say(&packet(b"forged"));
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(host.hear(&forged, elsewhere), None);
-    assert_eq!((host.guests.state(0).remote, host.refused()), (Some(home), 1));
+    assert_eq!(
+        (host.guests.state(0).remote, host.refused()),
+        (Some(home), 1)
+    );
     let message = phone.say(&packet(b"moved"));
     assert_eq!(host.hear(&message, elsewhere), Some((0, packet(b"moved"))));
     assert_eq!(host.guests.state(0).remote, Some(elsewhere));
     assert_eq!(host.hear(&message, home), None, "a replay must be dropped");
-    assert_eq!((host.guests.state(0).remote, host.refused()), (Some(elsewhere), 2));
+    assert_eq!(
+        (host.guests.state(0).remote, host.refused()),
+        (Some(elsewhere), 2)
+    );
     // An attacker who intercepts an initiation can send it from another address before the original arrives.
     let initiation = begin(&mut phone);
     assert_eq!(host.hear(&initiation, home), None);
@@ -230,7 +272,10 @@ fn only_authenticated_packets_change_a_guests_address() {
     );
     // The address from before a restart is ignored once the guest has sent something.
     let mut begun = 0;
-    host.guests.at(0).unwrap().begin(home, &mut [0; QUEUED_LENGTH_MAX], &mut |_, _| begun += 1);
+    host.guests
+        .at(0)
+        .unwrap()
+        .begin(home, &mut [0; QUEUED_LENGTH_MAX], &mut |_, _| begun += 1);
     assert_eq!((begun, host.guests.state(0).remote), (0, Some(elsewhere)));
 }
 
@@ -243,7 +288,10 @@ fn removing_a_guest_keeps_the_sessions_of_the_others() {
     host.connect(&mut tablet, &packet(b"x"));
     host.host(&[&phone]);
     let message = tablet.say(&packet(b"still here"));
-    assert_eq!((host.hear(&message, tablet.address), host.refused()), (None, 1));
+    assert_eq!(
+        (host.hear(&message, tablet.address), host.refused()),
+        (None, 1)
+    );
     let message = phone.say(&packet(b"still here"));
     assert!(host.hear(&message, phone.address).is_some());
     host.say(1, &packet(b"to tablet"));
@@ -270,16 +318,29 @@ fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
     assert_eq!(host.hear(&initiation, stranger.address), None);
     // These have a wrong MAC or are malformed.
     let mut lost = Client::new(7, GuestKey([4; 32]));
-    for bytes in [lost.say(&[]), vec![1, 0, 0, 0], vec![4; 40], initiation[..147].to_vec()] {
+    for bytes in [
+        lost.say(&[]),
+        vec![1, 0, 0, 0],
+        vec![4; 40],
+        initiation[..147].to_vec(),
+    ] {
         assert_eq!(host.hear(&bytes, stranger.address), None);
     }
     let mut cookies = 0;
     let mut froms = addresses();
     while cookies < 10 {
         host.hear(&initiation, froms.next().unwrap());
-        cookies += host.sent.drain(..).filter(|(_, reply)| reply.len() == 64).count();
+        cookies += host
+            .sent
+            .drain(..)
+            .filter(|(_, reply)| reply.len() == 64)
+            .count();
     }
-    assert_eq!(host.by_thread.try_iter().count(), 0, "the handshake thread must not have answered");
+    assert_eq!(
+        host.by_thread.try_iter().count(),
+        0,
+        "the handshake thread must not have answered"
+    );
     // A guest that returns its cookie gets a session.
     let mut initiation = phone.say(&packet(b"me"));
     assert_eq!(host.hear(&initiation, phone.address), None);
@@ -300,10 +361,16 @@ fn a_flood_from_one_address_is_counted_and_requires_no_cookies_from_others() {
     let mut host = Host::with(&[&phone]);
     let initiation = stranger.say(&[]);
     (0..10_000).for_each(|_| drop(host.hear(&initiation, stranger.address)));
-    assert!(host.sent.is_empty(), "a flood from one address must not get a cookie reply");
+    assert!(
+        host.sent.is_empty(),
+        "a flood from one address must not get a cookie reply"
+    );
     assert!(host.refused() > 9_000, "{}", host.refused());
     assert_eq!(host.hear(&phone.say(&packet(b"me")), phone.address), None);
-    assert!(host.sent.is_empty(), "a flood from another address must not require a cookie");
+    assert!(
+        host.sent.is_empty(),
+        "a flood from another address must not require a cookie"
+    );
     assert_eq!(host.by_thread.recv().unwrap().0, phone.address);
 }
 
@@ -312,7 +379,10 @@ fn without_guests_nothing_listens() {
     let mut host = Host::new();
     let mut client = Client::new(1, host_public_key());
     let initiation = client.say(&[]);
-    assert_eq!((host.hear(&initiation, client.address), host.refused()), (None, 1));
+    assert_eq!(
+        (host.hear(&initiation, client.address), host.refused()),
+        (None, 1)
+    );
     assert!(host.sent.is_empty());
 }
 
@@ -325,12 +395,17 @@ fn a_packet_for_a_guest_without_a_session_waits_for_it() {
     host.connect(&mut phone, &packet(b"here"));
     // The new session makes the host's own handshake unnecessary, so the packet is sent immediately.
     host.say(0, &packet(b"now"));
-    assert_eq!(phone.hear(&host.sent.pop_front().unwrap().1).0, packet(b"now"));
+    assert_eq!(
+        phone.hear(&host.sent.pop_front().unwrap().1).0,
+        packet(b"now")
+    );
 }
 
 #[test]
 fn two_hundred_guests_connect_at_once() {
-    let mut clients: Vec<Client> = (0..200).map(|number| Client::new(number, host_public_key())).collect();
+    let mut clients: Vec<Client> = (0..200)
+        .map(|number| Client::new(number, host_public_key()))
+        .collect();
     let mut host = Host::with(&clients.iter().collect::<Vec<_>>());
     for number in 0..200 {
         let text = packet(&[number]);
@@ -341,7 +416,10 @@ fn two_hundred_guests_connect_at_once() {
         host.say(number.into(), &packet(&[number]));
         let (to, message) = host.sent.pop_front().unwrap();
         let client = &mut clients[usize::from(number)];
-        assert_eq!((to, client.hear(&message).0), (client.address, packet(&[number])));
+        assert_eq!(
+            (to, client.hear(&message).0),
+            (client.address, packet(&[number]))
+        );
     }
 }
 
@@ -361,11 +439,21 @@ fn after_a_restart_the_host_initiates_to_the_last_known_addresses() {
     let (_, response) = phone.hear(&initiation);
     assert!(host.hear(&response.unwrap(), phone.address).is_none());
     let said = [host.answer(), host.answer()].map(|(_, message)| phone.hear(&message).0);
-    assert_eq!(said, [vec![], packet(b"waits")], "expected a keepalive and then the staged packet");
+    assert_eq!(
+        said,
+        [vec![], packet(b"waits")],
+        "expected a keepalive and then the staged packet"
+    );
     let message = phone.say(&packet(b"again"));
-    assert_eq!(host.hear(&message, phone.address), Some((0, packet(b"again"))));
+    assert_eq!(
+        host.hear(&message, phone.address),
+        Some((0, packet(b"again")))
+    );
     host.say(0, &packet(b"me too"));
-    assert_eq!(phone.hear(&host.sent.pop_front().unwrap().1).0, packet(b"me too"));
+    assert_eq!(
+        phone.hear(&host.sent.pop_front().unwrap().1).0,
+        packet(b"me too")
+    );
     // The host's initiation is lost, then the guest starts a handshake: the staged packet is sent in its session.
     let mut host = Host::which_remembers(&[&phone], places);
     let _lost = host.answer();
@@ -374,7 +462,10 @@ fn after_a_restart_the_host_initiates_to_the_last_known_addresses() {
     assert_eq!(host.hear(&initiation, phone.address), None);
     let (_, keepalive) = phone.hear(&host.answer().1);
     assert_eq!(host.hear(&keepalive.unwrap(), phone.address), None);
-    assert_eq!(phone.hear(&host.sent.pop_front().unwrap().1).0, packet(b"waits"));
+    assert_eq!(
+        phone.hear(&host.sent.pop_front().unwrap().1).0,
+        packet(b"waits")
+    );
 }
 
 #[test]

@@ -33,8 +33,12 @@ impl GuestThread {
         places: Vec<(GuestKey, Candidate)>,
         send: impl FnMut(Remote, &[u8]) + Send + 'static,
     ) -> std::io::Result<Self> {
-        let mut handshaker =
-            Handshaker { guests: guests.clone(), send, buffer: [0; QUEUED_LENGTH_MAX], budget: 0 };
+        let mut handshaker = Handshaker {
+            guests: guests.clone(),
+            send,
+            buffer: [0; QUEUED_LENGTH_MAX],
+            budget: 0,
+        };
         let thread = Builder::new().name("guests".into()).spawn(move || {
             handshaker.begin(&places);
             handshaker.run(&datagrams);
@@ -44,7 +48,11 @@ impl GuestThread {
 
     /// Stops the thread and waits for its end.
     pub(crate) fn stop(self) {
-        let _has_ended = self.guests.handshake_limiter.queue.send(GuestThreadMessage::Stop);
+        let _has_ended = self
+            .guests
+            .handshake_limiter
+            .queue
+            .send(GuestThreadMessage::Stop);
         // A panic has already been logged, and nothing else depends on the thread.
         let _failed = self.thread.join();
     }
@@ -84,7 +92,11 @@ impl<S: FnMut(Remote, &[u8])> Handshaker<S> {
     fn begin(&mut self, places: &[(GuestKey, Candidate)]) {
         for (key, place) in places {
             if let Some(guest) = self.guests.by_key(&key.0) {
-                guest.begin(Remote::udp(place.socket_address()), &mut self.buffer, &mut self.send);
+                guest.begin(
+                    Remote::udp(place.socket_address()),
+                    &mut self.buffer,
+                    &mut self.send,
+                );
             }
         }
     }
@@ -96,7 +108,9 @@ impl<S: FnMut(Remote, &[u8])> Handshaker<S> {
         until: Instant,
     ) -> Result<GuestThreadMessage, RecvTimeoutError> {
         if self.guests.table.load().is_empty() {
-            return queued_handshakes.recv().map_err(|_| RecvTimeoutError::Disconnected);
+            return queued_handshakes
+                .recv()
+                .map_err(|_| RecvTimeoutError::Disconnected);
         }
         queued_handshakes.recv_timeout(until.saturating_duration_since(clock::now()))
     }
@@ -110,10 +124,15 @@ impl<S: FnMut(Remote, &[u8])> Handshaker<S> {
     fn take(&mut self, message: &[u8], remote: Remote) {
         let is_within = self.budget > 0;
         self.budget = self.budget.saturating_sub(1);
-        let guest = if is_within { self.guest_of(message) } else { None };
+        let guest = if is_within {
+            self.guest_of(message)
+        } else {
+            None
+        };
         let ip = remote.address().map(|address| address.ip());
-        let is_taken =
-            guest.is_some_and(|g| g.process_handshake(message, remote, ip, &mut self.buffer, &mut self.send));
+        let is_taken = guest.is_some_and(|g| {
+            g.process_handshake(message, remote, ip, &mut self.buffer, &mut self.send)
+        });
         if !is_taken {
             self.guests.drops.count(DropReason::Guest);
         }
@@ -124,7 +143,8 @@ impl<S: FnMut(Remote, &[u8])> Handshaker<S> {
         match Tunn::parse_incoming_packet(message).ok()? {
             Packet::HandshakeInit(initiation) => {
                 let half =
-                    parse_handshake_anon(&self.guests.secret, &self.guests.public, &initiation).ok()?;
+                    parse_handshake_anon(&self.guests.secret, &self.guests.public, &initiation)
+                        .ok()?;
                 self.guests.by_key(&half.peer_static_public)
             }
             Packet::HandshakeResponse(response) => self.guests.at(response.receiver_idx >> 8),

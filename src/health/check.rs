@@ -68,7 +68,9 @@ pub(super) async fn check(
     let checked = async {
         let (mut stream, host) = match at {
             CheckTarget::Own(addresses) => (connect(dialer.network(), addresses).await?, None),
-            CheckTarget::Target(target) => (dialer.connect(target).await?, Some(target.to_string())),
+            CheckTarget::Target(target) => {
+                (dialer.connect(target).await?, Some(target.to_string()))
+            }
         };
         if needs_header {
             stream.write_all(&header::without_client()).await?;
@@ -78,11 +80,22 @@ pub(super) async fn check(
             Some(path) => status(stream, host, path).await.map(Some),
         }
     };
-    match timeout(CHECK_TIMEOUT, checked).await.map_err(|_| CheckFailure::Timeout)?? {
+    match timeout(CHECK_TIMEOUT, checked)
+        .await
+        .map_err(|_| CheckFailure::Timeout)??
+    {
         None => Ok(()),
         Some((code, stream)) => {
-            let _cut_off = timeout(REST_TIMEOUT, copy(&mut stream.take(REST_LENGTH_MAX), &mut sink())).await;
-            if GOOD_STATUS.contains(&code) { Ok(()) } else { Err(CheckFailure::Status(code)) }
+            let _cut_off = timeout(
+                REST_TIMEOUT,
+                copy(&mut stream.take(REST_LENGTH_MAX), &mut sink()),
+            )
+            .await;
+            if GOOD_STATUS.contains(&code) {
+                Ok(())
+            } else {
+                Err(CheckFailure::Status(code))
+            }
         }
     }
 }
@@ -117,7 +130,12 @@ async fn status(
     stream.write_all(request.as_bytes()).await?;
     let mut head = Vec::with_capacity(HEAD_LENGTH_MAX);
     while head.len() < HEAD_LENGTH_MAX {
-        if (&mut stream).take((HEAD_LENGTH_MAX - head.len()) as u64).read_buf(&mut head).await? == 0 {
+        if (&mut stream)
+            .take((HEAD_LENGTH_MAX - head.len()) as u64)
+            .read_buf(&mut head)
+            .await?
+            == 0
+        {
             break;
         }
         // We need no headers, so the parser gets no space for them. It still returns the status code.

@@ -15,7 +15,10 @@ impl CheckHistory {
     /// needed.
     pub(super) fn judge(&mut self, passed: bool) -> bool {
         if passed {
-            *self = Self { was_healthy: true, failures: 0 };
+            *self = Self {
+                was_healthy: true,
+                failures: 0,
+            };
             return true;
         }
         self.failures = self.failures.saturating_add(1);
@@ -44,7 +47,13 @@ mod tests {
     #[test]
     fn two_consecutive_failures_mean_unhealthy_and_one_success_healthy() {
         assert_eq!(verdicts(&[true, false, true, false, true]), [true; 5]);
-        assert_eq!(verdicts(&[true, false, false, false, true]), [true, true, false, false, true]);
-        assert_eq!(verdicts(&[false, true, false, false]), [false, true, true, false]);
+        assert_eq!(
+            verdicts(&[true, false, false, false, true]),
+            [true, true, false, false, true]
+        );
+        assert_eq!(
+            verdicts(&[false, true, false, false]),
+            [false, true, true, false]
+        );
     }
 }

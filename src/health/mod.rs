@@ -96,8 +96,18 @@ impl Checker {
     /// Like [`Checker::new`] with another interval, so that tests run faster.
     fn every(interval: Duration, dialer: UpstreamDialer) -> Self {
         let (sender, verdicts) = mpsc::channel(VERDICTS_MAX);
-        let shared = Shared { dialer, interval, slots: Semaphore::new(CHECKS_AT_ONCE_MAX), verdicts: sender };
-        Self { running: BTreeMap::new(), shared: Arc::new(shared), verdicts, started: 0 }
+        let shared = Shared {
+            dialer,
+            interval,
+            slots: Semaphore::new(CHECKS_AT_ONCE_MAX),
+            verdicts: sender,
+        };
+        Self {
+            running: BTreeMap::new(),
+            shared: Arc::new(shared),
+            verdicts,
+            started: 0,
+        }
     }
 
     /// Replaces the set of checked services. New and changed ones are checked immediately; checks of services that
@@ -109,7 +119,9 @@ impl Checker {
         addresses: impl Fn(&PublishedService) -> Vec<IpAddr>,
     ) {
         let mut before = std::mem::take(&mut self.running);
-        for published in published_services.filter(|published| published.health != HealthCheck::None) {
+        for published in
+            published_services.filter(|published| published.health != HealthCheck::None)
+        {
             let identity = identity(published);
             let own = |address: &IpAddr| SocketAddr::new(*address, published.port);
             let at = match &published.target {
@@ -133,15 +145,27 @@ impl Checker {
 
     /// One problem for each service that fails its check, except those of guests.
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
-        let checks = self.running.values().map(|(check, _)| check).filter(|check| !check.is_guest);
+        let checks = self
+            .running
+            .values()
+            .map(|(check, _)| check)
+            .filter(|check| !check.is_guest);
         checks.filter_map(|check| lock(&check.problem).clone())
     }
 
     /// Returns the next verdict. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Verdict {
         loop {
-            let (number, verdict) = self.verdicts.recv().await.expect("`self` also holds a sender");
-            if self.running.get(&verdict.identity).is_some_and(|(check, _)| check.number == number) {
+            let (number, verdict) = self
+                .verdicts
+                .recv()
+                .await
+                .expect("`self` also holds a sender");
+            if self
+                .running
+                .get(&verdict.identity)
+                .is_some_and(|(check, _)| check.number == number)
+            {
                 return verdict;
             }
         }
@@ -182,8 +206,19 @@ impl Check {
     /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict is corrected by the
     /// next one.
     async fn once(&self, judge: &mut CheckHistory, reported: &mut Option<bool>) {
-        let slot = self.shared.slots.acquire().await.expect("the semaphore is never closed");
-        let result = check(&self.health, &self.at, self.needs_header, &self.shared.dialer).await;
+        let slot = self
+            .shared
+            .slots
+            .acquire()
+            .await
+            .expect("the semaphore is never closed");
+        let result = check(
+            &self.health,
+            &self.at,
+            self.needs_header,
+            &self.shared.dialer,
+        )
+        .await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
         let failure = if is_healthy { None } else { result.err() };
@@ -201,7 +236,10 @@ impl Check {
             }
         }
         *lock(&self.problem) = problem;
-        let verdict = Verdict { identity: self.identity.clone(), is_healthy };
+        let verdict = Verdict {
+            identity: self.identity.clone(),
+            is_healthy,
+        };
         // Sending fails only while the daemon shuts down, which also ends this task.
         let _gone = self.shared.verdicts.send((self.number, verdict)).await;
     }
@@ -210,10 +248,14 @@ impl Check {
         let (name, version) = &self.identity;
         let server = match &self.at {
             // No server can listen at the addresses of the node's own stack.
-            CheckTarget::Own(addresses) if self.shared.dialer.network().is_userspace() => {
-                addresses.first().map(|own| format!("localhost:{}", own.port())).unwrap_or_default()
-            }
-            CheckTarget::Own(addresses) => addresses.first().map(ToString::to_string).unwrap_or_default(),
+            CheckTarget::Own(addresses) if self.shared.dialer.network().is_userspace() => addresses
+                .first()
+                .map(|own| format!("localhost:{}", own.port()))
+                .unwrap_or_default(),
+            CheckTarget::Own(addresses) => addresses
+                .first()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
             CheckTarget::Target(target) => target.to_string(),
         };
         Problem::ServiceUnhealthy {

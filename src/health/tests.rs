@@ -35,17 +35,29 @@ pub(super) fn published(name: &str, port: u16, health: &str) -> PublishedService
 }
 
 fn verdict(name: &str, is_healthy: bool) -> Verdict {
-    Verdict { identity: (name.parse().unwrap(), None), is_healthy }
+    Verdict {
+        identity: (name.parse().unwrap(), None),
+        is_healthy,
+    }
 }
 
 /// A dialer for targets in a network without nodes.
 fn dialer() -> UpstreamDialer {
     let zone = overlay::Zone::empty("home".parse().unwrap(), wire::NodeId([1; 32]));
-    UpstreamDialer::new(crate::net::Network::System, Arc::new(arc_swap::ArcSwap::from_pointee(zone)))
+    UpstreamDialer::new(
+        crate::net::Network::System,
+        Arc::new(arc_swap::ArcSwap::from_pointee(zone)),
+    )
 }
 
 async fn at(health: &HealthCheck, addresses: &[SocketAddr]) -> Result<(), CheckFailure> {
-    check(health, &CheckTarget::Own(addresses.to_vec()), false, &dialer()).await
+    check(
+        health,
+        &CheckTarget::Own(addresses.to_vec()),
+        false,
+        &dialer(),
+    )
+    .await
 }
 
 async fn listener() -> (TcpListener, SocketAddr) {
@@ -79,8 +91,11 @@ async fn http(answer: &'static [u8]) -> Result<(), CheckFailure> {
 
 #[tokio::test]
 async fn a_status_from_200_to_399_is_healthy() {
-    for good in [&b"HTTP/1.1 200 OK\r\n\r\n"[..], b"HTTP/1.0 204 \r\nA: b\r\n\r\n", b"HTTP/1.1 399 x\r\n\r\n"]
-    {
+    for good in [
+        &b"HTTP/1.1 200 OK\r\n\r\n"[..],
+        b"HTTP/1.0 204 \r\nA: b\r\n\r\n",
+        b"HTTP/1.1 399 x\r\n\r\n",
+    ] {
         assert!(http(good).await.is_ok(), "{good:?}");
     }
     for (bad, status) in [
@@ -88,10 +103,16 @@ async fn a_status_from_200_to_399_is_healthy() {
         (b"HTTP/1.1 503 no\r\n\r\n", 503),
         (b"HTTP/1.1 199 x\r\n\r\n", 199),
     ] {
-        assert!(matches!(http(bad).await, Err(CheckFailure::Status(said)) if said == status), "{bad:?}");
+        assert!(
+            matches!(http(bad).await, Err(CheckFailure::Status(said)) if said == status),
+            "{bad:?}"
+        );
     }
     for nonsense in [&b"SSH-2.0-OpenSSH\r\n"[..], b"", b"HTTP/1.1"] {
-        assert!(matches!(http(nonsense).await, Err(CheckFailure::NoHttp)), "{nonsense:?}");
+        assert!(
+            matches!(http(nonsense).await, Err(CheckFailure::NoHttp)),
+            "{nonsense:?}"
+        );
     }
 }
 
@@ -104,13 +125,20 @@ async fn an_endless_answer_is_not_read_to_its_end() {
 #[tokio::test]
 async fn the_check_sends_a_valid_http_request() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
-    at(&"http:/up?x=1".parse().unwrap(), &[address]).await.unwrap();
+    at(&"http:/up?x=1".parse().unwrap(), &[address])
+        .await
+        .unwrap();
     let request = requests.recv().await.unwrap();
     assert!(
-        request.starts_with(&format!("GET /up?x=1 HTTP/1.1\r\nHost: {address}\r\nUser-Agent: hopmesh/")),
+        request.starts_with(&format!(
+            "GET /up?x=1 HTTP/1.1\r\nHost: {address}\r\nUser-Agent: hopmesh/"
+        )),
         "{request}"
     );
-    assert!(request.ends_with("\r\nConnection: close\r\n\r\n"), "{request}");
+    assert!(
+        request.ends_with("\r\nConnection: close\r\n\r\n"),
+        "{request}"
+    );
 }
 
 #[tokio::test]
@@ -119,7 +147,10 @@ async fn the_second_address_is_tried_where_the_first_refuses() {
     drop(closed);
     let (_open, taken) = listener().await;
     let tcp = HealthCheck::Tcp;
-    assert!(matches!(at(&tcp, &[refused]).await, Err(CheckFailure::Connection(_))));
+    assert!(matches!(
+        at(&tcp, &[refused]).await,
+        Err(CheckFailure::Connection(_))
+    ));
     assert!(at(&tcp, &[refused, taken]).await.is_ok());
     assert!(at(&HealthCheck::None, &[refused]).await.is_ok());
 }
@@ -177,7 +208,10 @@ async fn another_port_and_a_new_publication_are_checked_at_once() {
     drop(closed);
     let (_server, address) = listener().await;
     let mut checker = Checker::every(Duration::from_secs(3600), dialer());
-    checker.keep([&published("web", refused.port(), "tcp")].into_iter(), |_| LOCAL.into());
+    checker.keep(
+        [&published("web", refused.port(), "tcp")].into_iter(),
+        |_| LOCAL.into(),
+    );
     assert_eq!(checker.next().await, verdict("web", false));
     let web = published("web", address.port(), "tcp");
     checker.keep([&web].into_iter(), |_| LOCAL.into());
@@ -214,9 +248,14 @@ async fn the_host_header_names_the_target() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
     let target = format!("localhost:{}", address.port());
     let place = CheckTarget::Target(target.parse().unwrap());
-    check(&"http:/".parse().unwrap(), &place, false, &dialer()).await.unwrap();
+    check(&"http:/".parse().unwrap(), &place, false, &dialer())
+        .await
+        .unwrap();
     let request = requests.recv().await.unwrap();
-    assert!(request.contains(&format!("\r\nHost: {target}\r\n")), "{request}");
+    assert!(
+        request.contains(&format!("\r\nHost: {target}\r\n")),
+        "{request}"
+    );
 }
 
 #[tokio::test]
@@ -224,7 +263,9 @@ async fn an_unhealthy_replica_is_no_problem_of_the_node() {
     // No server can listen on port 0.
     let server = published("db", 0, "tcp");
     let mut replica = published("web", 0, "tcp");
-    replica.labels.insert("hopmesh.guest".to_owned(), "web-0".to_owned());
+    replica
+        .labels
+        .insert("hopmesh.guest".to_owned(), "web-0".to_owned());
     let mut checker = Checker::every(QUICK, dialer());
     checker.keep([&server, &replica].into_iter(), |_| LOCAL.to_vec());
     let mut checked = BTreeSet::new();
@@ -232,6 +273,12 @@ async fn an_unhealthy_replica_is_no_problem_of_the_node() {
         let verdict = checker.next().await;
         checked.extend((!verdict.is_healthy).then_some(verdict.identity));
     }
-    let problems: Vec<String> = checker.problems().map(|problem| problem.to_string()).collect();
-    assert!(matches!(&problems[..], [only] if only.contains("unpublish db")), "{problems:?}");
+    let problems: Vec<String> = checker
+        .problems()
+        .map(|problem| problem.to_string())
+        .collect();
+    assert!(
+        matches!(&problems[..], [only] if only.contains("unpublish db")),
+        "{problems:?}"
+    );
 }

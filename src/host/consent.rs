@@ -23,7 +23,11 @@ const NEIGHBOURS_MAX: usize = 256;
 /// Refuses a network that would take the names or the routing table of another one. Runs before the invite is used.
 pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
     let similar = IpNet::new_assert(ipv6_prefix(&invite.network).addr().into(), SHARED_ID_BITS);
-    if let Some(address) = reached.mesh_addresses.iter().find(|address| similar.contains(*address)) {
+    if let Some(address) = reached
+        .mesh_addresses
+        .iter()
+        .find(|address| similar.contains(*address))
+    {
         bail!(
             "this network's id begins like that of the network in which this machine is {address}, so both would use one routing table: leave that network first, or join from another machine"
         );
@@ -41,7 +45,12 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
 
 /// Refuses a range that is public or in use on this machine, unless the configuration names it.
 pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -> Result<()> {
-    match Consent::new(host_networks(reached, &own.network), settings.routes.accept.clone(), own).objection()
+    match Consent::new(
+        host_networks(reached, &own.network),
+        settings.routes.accept.clone(),
+        own,
+    )
+    .objection()
     {
         Some(objection) => bail!("cannot join: {objection}"),
         None => Ok(()),
@@ -60,14 +69,23 @@ pub(super) fn ignore_own_network(reached: &mut Reached, own: &Claims) {
         return;
     }
     let ranges = own.network_prefixes();
-    for prefixes in [&mut reached.attached, &mut reached.local, &mut reached.routed] {
+    for prefixes in [
+        &mut reached.attached,
+        &mut reached.local,
+        &mut reached.routed,
+    ] {
         prefixes.retain(|prefix| !ranges.contains(prefix));
     }
     // The machine's own node in this network also has routes to its members and subnets.
-    let subnets = reached.held.iter().filter(|(table, _)| *table == table_number(&own.network));
+    let subnets = reached
+        .held
+        .iter()
+        .filter(|(table, _)| *table == table_number(&own.network));
     let taken: Vec<IpNet> = subnets.map(|(_, prefix)| *prefix).chain(ranges).collect();
     let is_taken = |prefix: &IpNet| taken.iter().any(|taken| taken.contains(prefix));
-    reached.attached.retain(|prefix| reached.local.contains(prefix) || !is_taken(prefix));
+    reached
+        .attached
+        .retain(|prefix| reached.local.contains(prefix) || !is_taken(prefix));
 }
 
 /// The networks and name servers that the machine reaches without this mesh.
@@ -84,19 +102,36 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
         ..
     } = reached;
     attached.extend(
-        held.into_iter().filter(|(number, _)| *number != table_number(network)).map(|(_, prefix)| prefix),
+        held.into_iter()
+            .filter(|(number, _)| *number != table_number(network))
+            .map(|(_, prefix)| prefix),
     );
     // This node may be among the name servers.
-    let servers = name_servers.into_iter().filter(|server| !own_addresses.contains(server));
-    HostNetworks { attached, local, routed, name_servers: servers.collect(), local_addresses, mesh_addresses }
+    let servers = name_servers
+        .into_iter()
+        .filter(|server| !own_addresses.contains(server));
+    HostNetworks {
+        attached,
+        local,
+        routed,
+        name_servers: servers.collect(),
+        local_addresses,
+        mesh_addresses,
+    }
 }
 
 /// The ranges of the networks that have invited this machine and keep their state beside `state_dir`. The kernel shows them
 /// only while their nodes run, and a stranger's network must not receive their packets in between.
 pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
-    let is_protected =
-        |parent: &&Path| parent.metadata().is_ok_and(|it| !platform::file::is_writable_by_all(parent, &it));
-    let entries = state_dir.parent().filter(is_protected).and_then(|parent| parent.read_dir().ok());
+    let is_protected = |parent: &&Path| {
+        parent
+            .metadata()
+            .is_ok_and(|it| !platform::file::is_writable_by_all(parent, &it))
+    };
+    let entries = state_dir
+        .parent()
+        .filter(is_protected)
+        .and_then(|parent| parent.read_dir().ok());
     let range = |directory: &Path| {
         let network = peek_network(directory)?;
         let claims = network.chain.claims();
@@ -115,7 +150,10 @@ pub(crate) fn exposure(settings: &Inbound) -> Option<Exposure> {
         ports => ports.parse().ok(),
     };
     let has_published = entries.iter().any(|entry| entry == Inbound::PUBLISHED);
-    Some(Exposure { has_published, ports: entries.iter().filter_map(ports_of).collect() })
+    Some(Exposure {
+        has_published,
+        ports: entries.iter().filter_map(ports_of).collect(),
+    })
 }
 
 #[cfg(test)]
@@ -125,33 +163,74 @@ mod tests {
     #[test]
     fn the_inbound_filter_has_the_ports_of_the_access_policy() {
         let parse = |list: &str| config::parse(&format!("[inbound]\nallow = [{list}]\n"));
-        let valid = ["ping", "icmp", "tcp", "udp", "tcp/22", "udp/53,6000-6100", "proto/47"];
-        for entry in
-            valid.into_iter().chain(["ssh", "22", "tcp/0", "tcp/9-8", "tcp/", "udp/65536", "proto/256"])
-        {
-            let ports = parse(&format!("'{entry}'")).ok().map(|it| exposure(&it.inbound).unwrap().ports);
+        let valid = [
+            "ping",
+            "icmp",
+            "tcp",
+            "udp",
+            "tcp/22",
+            "udp/53,6000-6100",
+            "proto/47",
+        ];
+        for entry in valid.into_iter().chain([
+            "ssh",
+            "22",
+            "tcp/0",
+            "tcp/9-8",
+            "tcp/",
+            "udp/65536",
+            "proto/256",
+        ]) {
+            let ports = parse(&format!("'{entry}'"))
+                .ok()
+                .map(|it| exposure(&it.inbound).unwrap().ports);
             assert_eq!(ports, entry.parse().ok(), "{entry}");
         }
         let of = |list| exposure(&parse(list).unwrap().inbound).unwrap();
-        assert_eq!(of(""), Exposure { has_published: false, ports: Ports::default() });
-        assert_eq!(of("'published'"), Exposure { has_published: true, ports: Ports::default() });
+        assert_eq!(
+            of(""),
+            Exposure {
+                has_published: false,
+                ports: Ports::default()
+            }
+        );
+        assert_eq!(
+            of("'published'"),
+            Exposure {
+                has_published: true,
+                ports: Ports::default()
+            }
+        );
         assert!(of("'everything'").ports.is_all());
     }
 
     #[test]
     fn the_resolver_settings_come_from_the_underlay() {
         let network = NetworkId([7; 16]);
-        let link = wire::open::link(network, "garden".parse().unwrap(), wire::NodeId([1; 32]), vec![]);
+        let link = wire::open::link(
+            network,
+            "garden".parse().unwrap(),
+            wire::NodeId([1; 32]),
+            vec![],
+        );
         let settings = Settings::default();
         let [own, other] = ["10.77.0.1", "192.0.2.1"].map(|address| address.parse().unwrap());
         let reached = Reached {
-            search_domains: vec![format!("lab.garden.{}", settings.dns.suffix.trim_end_matches('.'))],
+            search_domains: vec![format!(
+                "lab.garden.{}",
+                settings.dns.suffix.trim_end_matches('.')
+            )],
             name_servers: vec![own, other],
             own_addresses: vec![own],
             ..Reached::default()
         };
         let error = check_network(&link, &reached, &settings).unwrap_err();
-        assert!(error.to_string().contains("already uses the domain lab.garden."), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("already uses the domain lab.garden."),
+            "{error}"
+        );
         assert_eq!(host_networks(reached, &network).name_servers, [other]);
     }
 
@@ -161,7 +240,10 @@ mod tests {
         let issuer = wire::NodeId([1; 32]);
         let link = wire::open::link(network, "garden".parse().unwrap(), issuer, vec![]);
         let beside = |address: &str| {
-            let reached = Reached { mesh_addresses: vec![address.parse().unwrap()], ..Reached::default() };
+            let reached = Reached {
+                mesh_addresses: vec![address.parse().unwrap()],
+                ..Reached::default()
+            };
             check_network(&link, &reached, &Settings::default())
         };
         assert!(beside("fd07:799::1").is_err());

@@ -41,8 +41,14 @@ pub(super) struct MeshInterface {
 
 impl Desired {
     pub(super) fn state(&self) -> HostState {
-        let MeshInterface { name, index, is_public_member, configured_mtu, path_mtu, addresses } =
-            &self.interface;
+        let MeshInterface {
+            name,
+            index,
+            is_public_member,
+            configured_mtu,
+            path_mtu,
+            addresses,
+        } = &self.interface;
         HostState {
             kill_switch: self.exit.kill_switch(Some(name)),
             interface: Some(Interface {
@@ -60,7 +66,9 @@ impl Desired {
         let mut routing = self.routes.desired(self.names.for_containers());
         // Direct replies pass the kill switch.
         if self.exit.is_closed() {
-            routing.nearby.retain(|subnet| self.exit.allows_lan() && is_lan_range(subnet));
+            routing
+                .nearby
+                .retain(|subnet| self.exit.allows_lan() && is_lan_range(subnet));
         }
         routing
     }

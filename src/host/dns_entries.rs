@@ -46,11 +46,24 @@ pub(super) struct Machine<'a> {
 
 /// The host names that the node resolves to reach the mesh.
 pub(super) fn underlay_hosts(settings: &Settings) -> Vec<String> {
-    let configured = settings.addresses.seeds.iter().chain(settings.dht.bootstrap.iter().flatten());
-    let with_port = settings.stun.servers.iter().map(String::as_str).chain(dht::ROUTERS);
+    let configured = settings
+        .addresses
+        .seeds
+        .iter()
+        .chain(settings.dht.bootstrap.iter().flatten());
+    let with_port = settings
+        .stun
+        .servers
+        .iter()
+        .map(String::as_str)
+        .chain(dht::ROUTERS);
     let others = with_port.filter_map(|server| Some(server.rsplit_once(':')?.0));
     let configured = configured.chain(settings.stream.proxy.as_ref().map(|proxy| &proxy.server));
-    configured.map(|seed| seed.host.as_str()).chain(others).map(str::to_owned).collect()
+    configured
+        .map(|seed| seed.host.as_str())
+        .chain(others)
+        .map(str::to_owned)
+        .collect()
 }
 
 impl Machine<'_> {
@@ -66,7 +79,12 @@ impl Machine<'_> {
                 }
                 let kind = Some(value.kind());
                 let value = value.text(self.zone);
-                applied.views.push(DnsEntryView { name: name.full(self.zone), kind, value, obstacle });
+                applied.views.push(DnsEntryView {
+                    name: name.full(self.zone),
+                    kind,
+                    value,
+                    obstacle,
+                });
             }
         }
         for (domain, servers) in &entries.servers {
@@ -78,19 +96,35 @@ impl Machine<'_> {
             } else if obstacle.is_none() {
                 applied.domains.extend(Zone::new(&name));
             }
-            let value = servers.iter().map(Server::to_string).collect::<Vec<_>>().join(" ");
-            applied.views.push(DnsEntryView { name, kind: None, value, obstacle });
+            let value = servers
+                .iter()
+                .map(Server::to_string)
+                .collect::<Vec<_>>()
+                .join(" ");
+            applied.views.push(DnsEntryView {
+                name,
+                kind: None,
+                value,
+                obstacle,
+            });
         }
         applied.domains.sort();
         applied.domains.dedup();
         applied
     }
 
-    fn add_record(&self, name: &DomainName, value: &Value, rules: &mut Rules) -> Result<(), String> {
+    fn add_record(
+        &self,
+        name: &DomainName,
+        value: &Value,
+        rules: &mut Rules,
+    ) -> Result<(), String> {
         self.check_consent(name)?;
         let zone = self.node.naming().zone();
         let is_in_use = |name: &Name| {
-            zone.node(name).is_some() || zone.services.contains_key(name) || zone.guests.contains_key(name)
+            zone.node(name).is_some()
+                || zone.services.contains_key(name)
+                || zone.guests.contains_key(name)
         };
         if let Some(name) = name.reserved_name().filter(is_in_use) {
             return Err(format!("a machine or a service is called {name}"));
@@ -98,23 +132,39 @@ impl Machine<'_> {
         if !name.in_zone().is_none_or(is_answerable) {
             return Err("it could capture a name of another network".to_owned());
         }
-        if rules.add_record(name, value, self.zone) { Ok(()) } else { Err("a name is too long".to_owned()) }
+        if rules.add_record(name, value, self.zone) {
+            Ok(())
+        } else {
+            Err("a name is too long".to_owned())
+        }
     }
 
-    fn add_servers(&self, domain: &DomainName, servers: &[Server], rules: &mut Rules) -> Result<(), String> {
+    fn add_servers(
+        &self,
+        domain: &DomainName,
+        servers: &[Server],
+        rules: &mut Rules,
+    ) -> Result<(), String> {
         self.check_consent(domain)?;
         let name = domain.full(self.zone);
         if servers.iter().any(|server| self.is_this_machine(server)) {
             rules.set_servers(&name, Servers::ThisMachine);
-            return Err("this machine is the name server, so its own queries would loop".to_owned());
+            return Err(
+                "this machine is the name server, so its own queries would loop".to_owned(),
+            );
         }
         if domain.is_root() && self.uses_exit {
             return Err("the exit in use resolves all other names".to_owned());
         }
         let addresses = servers.iter().filter_map(|server| self.address_of(server));
-        let addresses: Vec<SocketAddr> = addresses.map(|address| SocketAddr::new(address, PORT)).collect();
+        let addresses: Vec<SocketAddr> = addresses
+            .map(|address| SocketAddr::new(address, PORT))
+            .collect();
         if addresses.is_empty() {
-            return Err("its servers have left the network, or this machine has no route to them".to_owned());
+            return Err(
+                "its servers have left the network, or this machine has no route to them"
+                    .to_owned(),
+            );
         }
         rules.set_servers(&name, Servers::Mesh(addresses));
         Ok(())
@@ -128,12 +178,12 @@ impl Machine<'_> {
         };
         let is_private = self.node.claims().roles.admission == Admission::Private;
         match self.accept {
-            Some(accepted) if accepted < needed => {
-                Err(format!("it needs `dns.accept = \"{word}\"` in the configuration"))
-            }
-            None if !is_private => {
-                Err(format!("an open network needs `dns.accept = \"{word}\"` in the configuration"))
-            }
+            Some(accepted) if accepted < needed => Err(format!(
+                "it needs `dns.accept = \"{word}\"` in the configuration"
+            )),
+            None if !is_private => Err(format!(
+                "an open network needs `dns.accept = \"{word}\"` in the configuration"
+            )),
             _ if name.in_zone().is_none()
                 && format!(".{}", name.full(self.zone)).ends_with(&format!(".{}", self.zone)) =>
             {
@@ -155,15 +205,22 @@ impl Machine<'_> {
                 let zone = self.node.naming().zone();
                 let node = zone.node(name)?;
                 let ceded = self.node.naming().host_addresses().ceded;
-                let addresses = [Some(node.v4.into()), zone.usable_ipv6(&node.node, node.v6).map(IpAddr::V6)];
+                let addresses = [
+                    Some(node.v4.into()),
+                    zone.usable_ipv6(&node.node, node.v6).map(IpAddr::V6),
+                ];
                 addresses
                     .into_iter()
                     .flatten()
                     .find(|address| !ceded.iter().any(|part| part.contains(address)))
             }
             Server::Address(address) => {
-                let mut routes =
-                    self.node.naming().routes().into_iter().filter(|route| route.prefix.contains(address));
+                let mut routes = self
+                    .node
+                    .naming()
+                    .routes()
+                    .into_iter()
+                    .filter(|route| route.prefix.contains(address));
                 routes
                     .any(|route| matches!(route.state, RouteState::Active(_) | RouteState::Serving))
                     .then_some(*address)

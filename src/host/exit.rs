@@ -74,7 +74,10 @@ pub(super) struct Exit {
 impl Exit {
     /// Loads the user's choice for `network`.
     pub(super) fn load(directory: &StateDirectory, network: &str) -> Self {
-        let mut exit = Self { saved: read(directory), ..Self::unreadable(network) };
+        let mut exit = Self {
+            saved: read(directory),
+            ..Self::unreadable(network)
+        };
         if let Saved::Chosen(record) = &exit.saved {
             exit.name.clone_from(&record.table);
         }
@@ -110,7 +113,10 @@ impl Exit {
 
     /// Whether a new choice would cut off an address outside the mesh that can be reached now.
     pub(super) fn would_cut(&self, address: IpAddr, allow_lan: bool) -> bool {
-        if Bridge::all_containers(&self.bridges).iter().any(|prefix| prefix.contains(&address)) {
+        if Bridge::all_containers(&self.bridges)
+            .iter()
+            .any(|prefix| prefix.contains(&address))
+        {
             false
         } else if self.lan.iter().any(|prefix| prefix.contains(&address)) {
             !allow_lan && (!self.is_closed() || self.allows_lan())
@@ -144,7 +150,11 @@ impl Exit {
     /// The prefixes that keep their routes, or `None` if the kill switch is open. They include the gateways, although
     /// the kill switch blocks them: with `rp_filter`, Linux answers ARP requests only from addresses that it can route to.
     pub(super) fn bypass(&self) -> Option<Vec<IpNet>> {
-        let lan = if self.allows_lan() { &self.lan[..] } else { &[] };
+        let lan = if self.allows_lan() {
+            &self.lan[..]
+        } else {
+            &[]
+        };
         self.is_closed().then(|| [lan, &self.gateways].concat())
     }
 
@@ -157,11 +167,17 @@ impl Exit {
         host: &mut dyn Host,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
-        let chosen = Saved::Chosen(Record { choice, table: self.name.clone() });
+        let chosen = Saved::Chosen(Record {
+            choice,
+            table: self.name.clone(),
+        });
         write(directory, &chosen)?;
         let before = std::mem::replace(&mut self.saved, chosen);
-        state.kill_switch = self.kill_switch(state.interface.as_ref().map(|interface| &*interface.name));
-        let Err(error) = host.apply(&state, directory).await else { return Ok(()) };
+        state.kill_switch =
+            self.kill_switch(state.interface.as_ref().map(|interface| &*interface.name));
+        let Err(error) = host.apply(&state, directory).await else {
+            return Ok(());
+        };
         self.saved = before;
         if !self.is_closed() {
             // If this fails too, there were no rules.
@@ -195,7 +211,9 @@ impl Exit {
 /// Whether the state directory has a choice, intact or not. This needs neither its lock nor a working disk for writes.
 pub(super) fn may_be_chosen(state_dir: &Path) -> bool {
     EXIT.path_in(state_dir).symlink_metadata().is_ok()
-        && EXIT.peek(state_dir).is_none_or(|content| !content.is_empty())
+        && EXIT
+            .peek(state_dir)
+            .is_none_or(|content| !content.is_empty())
 }
 
 fn read(state: &StateDirectory) -> Saved {
@@ -213,9 +231,14 @@ fn read(state: &StateDirectory) -> Saved {
 fn write(state: &StateDirectory, saved: &Saved) -> Result<(), StoreError> {
     match saved {
         // The owner may need the internet to repair the disk. A reboot before that closes the kill switch again.
-        Saved::Open => state.remove(EXIT).or_else(|error| state.defer(EXIT, &[]).map_err(|_| error))?,
+        Saved::Open => state
+            .remove(EXIT)
+            .or_else(|error| state.defer(EXIT, &[]).map_err(|_| error))?,
         Saved::Chosen(record) => {
-            state.write(EXIT, &minicbor::to_vec(record).expect("writing to memory does not fail"))?;
+            state.write(
+                EXIT,
+                &minicbor::to_vec(record).expect("writing to memory does not fail"),
+            )?;
         }
         // Any file keeps the kill switch closed.
         Saved::Unreadable => {}
@@ -225,7 +248,11 @@ fn write(state: &StateDirectory, saved: &Saved) -> Result<(), StoreError> {
 
 /// The prefixes that belong to local networks. Any other route may lead to the internet, even if a router calls it local.
 fn lan(prefixes: &[IpNet]) -> Vec<IpNet> {
-    prefixes.iter().copied().filter(wire::address::is_lan_range).collect()
+    prefixes
+        .iter()
+        .copied()
+        .filter(wire::address::is_lan_range)
+        .collect()
 }
 
 #[cfg(test)]
@@ -234,8 +261,9 @@ mod tests {
 
     #[test]
     fn a_routers_local_prefixes_count_only_in_private_ranges() {
-        let prefixes =
-            |text: &[&str]| -> Vec<IpNet> { text.iter().map(|text| text.parse().unwrap()).collect() };
+        let prefixes = |text: &[&str]| -> Vec<IpNet> {
+            text.iter().map(|text| text.parse().unwrap()).collect()
+        };
         let offered = [
             "0.0.0.0/1",
             "128.0.0.0/1",
@@ -246,7 +274,10 @@ mod tests {
             "fd00:9::/64",
             "2a00::/16",
         ];
-        assert_eq!(lan(&prefixes(&offered)), prefixes(&["192.168.1.0/24", "10.1.0.0/16", "fd00:9::/64"]));
+        assert_eq!(
+            lan(&prefixes(&offered)),
+            prefixes(&["192.168.1.0/24", "10.1.0.0/16", "fd00:9::/64"])
+        );
     }
 
     #[test]
@@ -255,8 +286,14 @@ mod tests {
         let path = parent.path().join("state");
         let state = StateDirectory::open(&path).unwrap();
         assert_eq!(read(&state), Saved::Open);
-        let choice = Choice { node: NodeId([7; 32]), allow_lan: true };
-        let chosen = Saved::Chosen(Record { choice, table: "hopmesh-home-exit".to_owned() });
+        let choice = Choice {
+            node: NodeId([7; 32]),
+            allow_lan: true,
+        };
+        let chosen = Saved::Chosen(Record {
+            choice,
+            table: "hopmesh-home-exit".to_owned(),
+        });
         write(&state, &chosen).unwrap();
         assert_eq!(read(&state), chosen);
         let file = EXIT.path_in(&path);
@@ -275,8 +312,15 @@ mod tests {
         write(&state, &Saved::Open).unwrap();
         assert!(!may_be_chosen(&path));
         state.write(EXIT, b"").unwrap();
-        assert!(!may_be_chosen(&path), "a directory that cannot be opened must not close the kill switch");
-        assert_eq!(read(&state), Saved::Open, "the format of older versions must be readable");
+        assert!(
+            !may_be_chosen(&path),
+            "a directory that cannot be opened must not close the kill switch"
+        );
+        assert_eq!(
+            read(&state),
+            Saved::Open,
+            "the format of older versions must be readable"
+        );
         assert!(!file.exists());
     }
 }

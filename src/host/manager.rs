@@ -78,7 +78,14 @@ pub struct HostManager {
 /// Start, inputs and shutdown.
 impl HostManager {
     pub(crate) fn new(guarded: GuardedHost, own: &Claims, params: HostParams<'_>) -> Self {
-        let HostParams { network_name, offers, settings, interface_index, port, names } = params;
+        let HostParams {
+            network_name,
+            offers,
+            settings,
+            interface_index,
+            port,
+            names,
+        } = params;
         let interface = MeshInterface {
             name: guarded.interface,
             index: interface_index,
@@ -154,7 +161,10 @@ impl HostManager {
             Err(error) => return tracing::warn!("{error}; using the previous list of routes"),
         };
         if self.desired.exit.handle_networks(&reached) {
-            self.desired.names.forwarding.serve_containers(Bridge::all_containers(&reached.bridges));
+            self.desired
+                .names
+                .forwarding
+                .serve_containers(Bridge::all_containers(&reached.bridges));
             self.desired.routes.bridges.clone_from(&reached.bridges);
             self.desired.routes.exit_bypass = self.desired.exit.bypass();
             self.is_outdated = true;
@@ -166,7 +176,8 @@ impl HostManager {
         if node.claims().roles.is_public() {
             networks.routed.extend(invited_ranges(directory.path()));
         }
-        node.naming_mut().handle_host_networks(networks, self.accept.clone());
+        node.naming_mut()
+            .handle_host_networks(networks, self.accept.clone());
         self.has_new_addresses = true;
     }
 
@@ -217,7 +228,10 @@ impl HostManager {
             return false;
         }
         if self.desired.exit.is_closed() {
-            return node.naming().exit().is_none_or(|exit| exit.state != overlay::ExitState::Reached);
+            return node
+                .naming()
+                .exit()
+                .is_none_or(|exit| exit.state != overlay::ExitState::Reached);
         }
         self.desired.names.forwarding.has_entry_for(name)
     }
@@ -255,12 +269,26 @@ impl HostManager {
     /// members while this machine is an exit.
     pub(crate) fn refresh_dns_clients(&mut self, node: &Node) {
         let hosted = node.naming().hosted_guests();
-        let addresses =
-            |guest: &overlay::HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
-        let replicas = hosted.values().filter(|guest| guest.is_transient && policy::is_replica(&guest.name));
-        self.desired.names.forwarding.set_replicas(replicas.flat_map(addresses).collect());
+        let addresses = |guest: &overlay::HostedGuest| {
+            guest
+                .v4
+                .map(IpAddr::V4)
+                .into_iter()
+                .chain([IpAddr::V6(guest.v6)])
+        };
+        let replicas = hosted
+            .values()
+            .filter(|guest| guest.is_transient && policy::is_replica(&guest.name));
+        self.desired
+            .names
+            .forwarding
+            .set_replicas(replicas.flat_map(addresses).collect());
         let guests = hosted.values().flat_map(addresses).map(IpNet::from);
-        let members = node.claims().network_prefixes().into_iter().filter(|_| self.is_exit());
+        let members = node
+            .claims()
+            .network_prefixes()
+            .into_iter()
+            .filter(|_| self.is_exit());
         let clients: Vec<IpNet> = guests.chain(members).collect();
         self.desired.names.forwarding.permit(&clients);
         self.desired.routes.dns_clients = clients;
@@ -281,7 +309,10 @@ impl HostManager {
     /// Sends DNS queries for all names to the exit, at its current addresses.
     pub(crate) fn refresh_exit_servers(&self, node: &Node) {
         if let Some(choice) = self.desired.exit.choice() {
-            self.desired.names.forwarding.set_exit_servers(Some(dns_servers_of(&choice.node, node)));
+            self.desired
+                .names
+                .forwarding
+                .set_exit_servers(Some(dns_servers_of(&choice.node, node)));
         }
     }
 
@@ -307,5 +338,7 @@ fn dns_servers_of(exit: &NodeId, node: &Node) -> Vec<SocketAddr> {
     let view = node.status().view(clock::now());
     let peer = view.peers.iter().find(|peer| peer.node == *exit);
     let addresses = peer.into_iter().flat_map(|peer| &peer.addresses);
-    addresses.map(|address| SocketAddr::new(*address, name_service::PORT)).collect()
+    addresses
+        .map(|address| SocketAddr::new(*address, name_service::PORT))
+        .collect()
 }

@@ -18,7 +18,9 @@ use wire::credential::{Admission, Claims};
 
 use super::dns_entries::{Applied, DnsEntryView, Machine};
 use crate::dial::Dialer;
-use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, Resolver, Rules, loopback_address};
+use crate::dns::{
+    Counters, Dns, Domain, Forwarding, LookupRequest, Resolver, Rules, loopback_address,
+};
 use crate::net::Network;
 
 /// The port that resolvers query. Most cannot use another one.
@@ -99,7 +101,9 @@ impl NameService {
             Ok(server) if self.settings.enabled => self.server = Some(server),
             Ok(server) => self.unbound = Some(server.dns),
             Err(error) => {
-                let problem = Problem::DnsServerFailed { reason: error.to_string() };
+                let problem = Problem::DnsServerFailed {
+                    reason: error.to_string(),
+                };
                 tracing::warn!("{problem}");
                 self.problem = Some(problem);
             }
@@ -108,27 +112,43 @@ impl NameService {
         if let Some(Server { dns, domain, .. }) = &self.server {
             tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
             // The host may send us all queries from the moment that it is configured, before it can report that.
-            self.forwarding.serve_host(self.settings.host == DnsHost::Auto);
+            self.forwarding
+                .serve_host(self.settings.host == DnsHost::Auto);
         }
     }
 
     fn spawn(&self, own: &Claims, ceded: &[IpNet]) -> anyhow::Result<Server> {
         let NameSources { zone, lookups, .. } = &self.sources;
         let network = zone.load().network.clone();
-        let domain =
-            Domain::new(&network, &self.settings.suffix, own.ipv4.trunc(), ipv6_prefix(&own.network))?;
+        let domain = Domain::new(
+            &network,
+            &self.settings.suffix,
+            own.ipv4.trunc(),
+            ipv6_prefix(&own.network),
+        )?;
         let domain = domain.without(ceded.to_vec());
         let name = domain.name();
-        let ranges =
-            own.network_prefixes().into_iter().filter(|range| !ceded.iter().any(|part| range.contains(part)));
+        let ranges = own
+            .network_prefixes()
+            .into_iter()
+            .filter(|range| !ceded.iter().any(|part| range.contains(part)));
         // In an open network, strangers choose the names.
-        let has_short_names = self.settings.short_names && own.roles.admission == Admission::Private;
-        let dns = Dns::start(zone.clone(), domain, lookups.clone(), self.forwarding.clone())?;
+        let has_short_names =
+            self.settings.short_names && own.roles.admission == Admission::Private;
+        let dns = Dns::start(
+            zone.clone(),
+            domain,
+            lookups.clone(),
+            self.forwarding.clone(),
+        )?;
         self.resolver.attach(&dns, has_short_names);
         Ok(Server {
             search: Zone::new(&format!("{SHORT_NAMES_LABEL}.{name}")).filter(|_| has_short_names),
             dns,
-            zones: Zone::new(&name).into_iter().chain(ranges.flat_map(Zone::reverse)).collect(),
+            zones: Zone::new(&name)
+                .into_iter()
+                .chain(ranges.flat_map(Zone::reverse))
+                .collect(),
             domain: name,
             // Configured addresses are bound with exactly their ports, so other programs must leave these free.
             is_redirected: self.settings.listen.is_none() && !self.is_userspace(),
@@ -137,27 +157,48 @@ impl NameService {
 
     /// Moves the server to this machine's mesh addresses, unless the configuration sets others.
     pub(super) fn rebind(&mut self, own: &Claims, addresses: &HostAddresses) {
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         if let (Network::Stack(stack), None) = (&self.sources.network, &self.settings.listen) {
-            return server.dns.rebind_on_stack(stack, addresses.own.iter().map(IpNet::addr), PORT);
+            return server
+                .dns
+                .rebind_on_stack(stack, addresses.own.iter().map(IpNet::addr), PORT);
         }
         let loopback = HAS_LOOPBACK_RANGE.then(|| IpAddr::V4(loopback_address(&own.network)));
-        let usual = addresses.own.iter().map(IpNet::addr).chain(loopback).map(|ip| SocketAddr::new(ip, PORT));
-        server
-            .dns
-            .rebind(self.settings.listen.clone().unwrap_or_else(|| usual.collect()), server.is_redirected);
+        let usual = addresses
+            .own
+            .iter()
+            .map(IpNet::addr)
+            .chain(loopback)
+            .map(|ip| SocketAddr::new(ip, PORT));
+        server.dns.rebind(
+            self.settings
+                .listen
+                .clone()
+                .unwrap_or_else(|| usual.collect()),
+            server.is_redirected,
+        );
     }
 
     /// Applies the admins' entries. Returns whether the host's resolver needs other settings.
     pub(super) fn refresh_entries(&mut self, node: &Node) -> bool {
-        if self.entries.views.is_empty() && *node.access().policy().dns == policy::dns::Entries::default() {
+        if self.entries.views.is_empty()
+            && *node.access().policy().dns == policy::dns::Entries::default()
+        {
             return false;
         }
         let mut rules = Rules::default();
-        self.underlay_hosts.iter().for_each(|host| rules.exempt(host));
+        self.underlay_hosts
+            .iter()
+            .for_each(|host| rules.exempt(host));
         let zone = &self.settings.zone(node.naming().zone().network.as_str());
-        let machine =
-            Machine { node, zone, accept: self.settings.accept, uses_exit: self.resolves_all_names };
+        let machine = Machine {
+            node,
+            zone,
+            accept: self.settings.accept,
+            uses_exit: self.resolves_all_names,
+        };
         let before = std::mem::replace(&mut self.entries, machine.apply(&mut rules));
         self.forwarding.set_rules(rules);
         before.domains != self.entries.domains || before.is_everything != self.entries.is_everything
@@ -174,8 +215,10 @@ impl NameService {
 
     /// Binds port 53 itself, because the host cannot redirect queries. Returns whether it had relied on that.
     pub(super) fn bind_directly(&mut self, own: &Claims, addresses: &HostAddresses) -> bool {
-        let was_redirected =
-            self.server.as_mut().is_some_and(|server| std::mem::take(&mut server.is_redirected));
+        let was_redirected = self
+            .server
+            .as_mut()
+            .is_some_and(|server| std::mem::take(&mut server.is_redirected));
         if was_redirected {
             self.rebind(own, addresses);
         }
@@ -184,7 +227,12 @@ impl NameService {
 
     pub(super) fn stop(&mut self) {
         self.problem = None;
-        if let Some(dns) = self.server.take().map(|server| server.dns).or(self.unbound.take()) {
+        if let Some(dns) = self
+            .server
+            .take()
+            .map(|server| server.dns)
+            .or(self.unbound.take())
+        {
             dns.shutdown();
         }
     }
@@ -201,9 +249,15 @@ impl NameService {
     /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
     /// resolver can reach them through the interface.
     pub(super) fn desired(&self, interface: &str, index: u32) -> Option<ResolverPlan> {
-        let server =
-            self.server.as_ref().filter(|_| self.settings.host == DnsHost::Auto && !self.is_userspace())?;
-        let at_port = server.dns.addresses().into_iter().filter(|address| address.port() == PORT);
+        let server = self
+            .server
+            .as_ref()
+            .filter(|_| self.settings.host == DnsHost::Auto && !self.is_userspace())?;
+        let at_port = server
+            .dns
+            .addresses()
+            .into_iter()
+            .filter(|address| address.port() == PORT);
         let mut servers: Vec<IpAddr> = at_port.map(|address| address.ip()).collect();
         servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
         Some(ResolverPlan {
@@ -219,8 +273,14 @@ impl NameService {
     /// The server as the machine's containers can reach it.
     pub(super) fn for_containers(&self) -> Option<ContainerDns> {
         let server = self.server.as_ref()?;
-        let is_reachable = |address: &SocketAddr| address.port() == PORT && !address.ip().is_loopback();
-        let servers = server.dns.addresses().into_iter().filter(is_reachable).map(|address| address.ip());
+        let is_reachable =
+            |address: &SocketAddr| address.port() == PORT && !address.ip().is_loopback();
+        let servers = server
+            .dns
+            .addresses()
+            .into_iter()
+            .filter(is_reachable)
+            .map(|address| address.ip());
         Some(ContainerDns {
             servers: servers.filter(|server| !server.is_unspecified()).collect(),
             zone: Zone::new(&server.domain)?,
@@ -230,7 +290,10 @@ impl NameService {
 
     /// The redirects that the server needs for queries to port 53.
     pub(super) fn port_redirects(&self) -> Vec<PortRedirect> {
-        self.server.as_ref().map(|server| server.dns.port_redirects()).unwrap_or_default()
+        self.server
+            .as_ref()
+            .map(|server| server.dns.port_redirects())
+            .unwrap_or_default()
     }
 
     /// The server's query counters, or `None` if it is not running.
@@ -251,10 +314,19 @@ impl NameService {
         });
         let all = self.entries.views.len();
         if all > 0 {
-            let applied = self.entries.views.iter().filter(|view| view.obstacle.is_none()).count();
+            let applied = self
+                .entries
+                .views
+                .iter()
+                .filter(|view| view.obstacle.is_none())
+                .count();
             host += &format!("; {applied} of {all} entries of `hopmesh dns` apply");
         }
-        Some(NameServiceView { domain: domain.clone(), listen, host })
+        Some(NameServiceView {
+            domain: domain.clone(),
+            listen,
+            host,
+        })
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {

@@ -34,10 +34,17 @@ impl GuardedHost {
         if exit.is_closed() {
             exit.handle_networks(&underlay.reached_beside(interface).await?);
         }
-        let state = HostState { kill_switch: exit.kill_switch(Some(interface)), ..HostState::default() };
+        let state = HostState {
+            kill_switch: exit.kill_switch(Some(interface)),
+            ..HostState::default()
+        };
         // A failure must not stop the node, which may be the only way to this machine.
         let _shown_in_status = host.apply(&state, directory).await;
-        Ok(Self { host, exit, interface: interface.to_owned() })
+        Ok(Self {
+            host,
+            exit,
+            interface: interface.to_owned(),
+        })
     }
 }
 
@@ -51,7 +58,9 @@ pub(crate) async fn restore_host(
     state_dir: &Path,
     is_restart: bool,
 ) -> anyhow::Result<bool> {
-    let Some(directory) = take_over(state_dir)? else { return Ok(false) };
+    let Some(directory) = take_over(state_dir)? else {
+        return Ok(false);
+    };
     undo_changes(host, &directory, is_restart).await
 }
 
@@ -60,7 +69,9 @@ pub(crate) async fn restore_host(
 /// # Errors
 /// When the node is running, or the kill switch cannot be opened.
 pub(crate) async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
-    let Some(directory) = take_over(state_dir)? else { return Ok(false) };
+    let Some(directory) = take_over(state_dir)? else {
+        return Ok(false);
+    };
     let mut exit = load_exit(&directory);
     let was_closed = exit.is_closed();
     exit.open(host, &directory).await?;
@@ -116,15 +127,20 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
         let _needs_root = host.close_kill_switch(&kill_switch).await;
         bail!(CallError::precondition(
             "this machine uses an exit, which in userspace would cover only the proxy",
-            format!("run {} first, or start the node with a TUN device", privileged("hopmesh exit use none")),
+            format!(
+                "run {} first, or start the node with a TUN device",
+                privileged("hopmesh exit use none")
+            ),
         ));
     }
-    undo_changes(&mut *host, directory, false).await.map_err(|error| {
-        CallError::precondition(
-            format!("the last run with a TUN device has left changes ({error:#})"),
-            format!("run {} first", privileged("hopmesh restore-host")),
-        )
-    })?;
+    undo_changes(&mut *host, directory, false)
+        .await
+        .map_err(|error| {
+            CallError::precondition(
+                format!("the last run with a TUN device has left changes ({error:#})"),
+                format!("run {} first", privileged("hopmesh restore-host")),
+            )
+        })?;
     tracing::warn!(
         "this node now runs in userspace, and keeps that mode unless `interface.mode` selects another, such as \"tun\""
     );
@@ -136,13 +152,20 @@ async fn undo_changes(
     directory: &StateDirectory,
     is_restart: bool,
 ) -> anyhow::Result<bool> {
-    let restored: Result<Vec<_>, _> = host.recover(is_restart, directory).await.into_iter().collect();
+    let restored: Result<Vec<_>, _> = host
+        .recover(is_restart, directory)
+        .await
+        .into_iter()
+        .collect();
     Ok(!restored?.is_empty())
 }
 
 /// Opens a state directory, unless it is empty: that would create a lock file in it.
 fn take_over(state_dir: &Path) -> Result<Option<StateDirectory>, StoreError> {
-    if !state_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+    if !state_dir
+        .read_dir()
+        .is_ok_and(|mut entries| entries.next().is_some())
+    {
         return Ok(None);
     }
     // A systemd service runs the node as its own user, which gets the directory back at the next start.
@@ -152,11 +175,15 @@ fn take_over(state_dir: &Path) -> Result<Option<StateDirectory>, StoreError> {
 
 fn load_exit(directory: &StateDirectory) -> Exit {
     let name = state::load_network_name(directory);
-    Exit::load(directory, name.as_deref().unwrap_or(network_by_path(directory.path())))
+    Exit::load(
+        directory,
+        name.as_deref().unwrap_or(network_by_path(directory.path())),
+    )
 }
 
 /// The network of a state directory whose files cannot be read.
 fn network_by_path(state_dir: &Path) -> &str {
     let name = state_dir.file_name().and_then(|name| name.to_str());
-    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir).unwrap_or(DEFAULT_NETWORK)
+    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir)
+        .unwrap_or(DEFAULT_NETWORK)
 }

@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
-use platform::host::{ContainerDns, PortRedirect, Routing, ServiceRedirect, Table, everything, table_number};
+use platform::host::{
+    ContainerDns, PortRedirect, Routing, ServiceRedirect, Table, everything, table_number,
+};
 use platform::underlay::Bridge;
 use wire::NetworkId;
 use wire::credential::PREFIXES_MAX;
@@ -44,7 +46,10 @@ impl Offers {
             return Err(RequestError::TooManySubnets);
         }
         if let Some(other) = offers.iter().find(|other| other.subnet() == offer.subnet()) {
-            return Err(RequestError::AlreadyAdvertised { subnet: offer.subnet(), prefix: other.prefix });
+            return Err(RequestError::AlreadyAdvertised {
+                subnet: offer.subnet(),
+                prefix: other.prefix,
+            });
         }
         offers.push(offer);
         self.replace(offers, node, directory)
@@ -73,7 +78,13 @@ impl Offers {
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
         let subnets = self.0.iter().copied().filter(|offer| !offer.is_exit());
-        self.replace(subnets.chain(default_routes.map(AdvertisedRoute::exit)).collect(), node, directory)
+        self.replace(
+            subnets
+                .chain(default_routes.map(AdvertisedRoute::exit))
+                .collect(),
+            node,
+            directory,
+        )
     }
 
     /// Saves the routes before the Node advertises them.
@@ -115,7 +126,12 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(network: String, id: &NetworkId, port: u16) -> Self {
-        Self { network, table_number: table_number(id), port, ..Self::default() }
+        Self {
+            network,
+            table_number: table_number(id),
+            port,
+            ..Self::default()
+        }
     }
 
     pub(super) fn desired(&self, container_dns: Option<ContainerDns>) -> Routing {
@@ -149,17 +165,29 @@ fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) ->
     // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their packets, which would
     // leave unencrypted.
     let is_ours = |prefix: &IpNet| {
-        through().chain(&wanted.mesh).chain(&wanted.blocked).any(|ours| ours.contains(prefix))
+        through()
+            .chain(&wanted.mesh)
+            .chain(&wanted.blocked)
+            .any(|ours| ours.contains(prefix))
     };
-    let beside = bypass.into_iter().flatten().filter(|prefix| !is_ours(prefix));
-    let containers = bridges.iter().flat_map(|it| it.containers.iter().map(|prefix| (it.index, *prefix)));
-    let is_direct = |prefix: &IpNet| bypass.is_some() && (!is_ours(prefix) || wanted.local.contains(prefix));
+    let beside = bypass
+        .into_iter()
+        .flatten()
+        .filter(|prefix| !is_ours(prefix));
+    let containers = bridges
+        .iter()
+        .flat_map(|it| it.containers.iter().map(|prefix| (it.index, *prefix)));
+    let is_direct =
+        |prefix: &IpNet| bypass.is_some() && (!is_ours(prefix) || wanted.local.contains(prefix));
     Table {
         containers: containers.filter(|(_, prefix)| is_direct(prefix)).collect(),
         beside: wanted.local.iter().chain(beside).copied().collect(),
         blocked: wanted.blocked.clone(),
         mesh: wanted.mesh.clone(),
-        through: through().copied().chain(bypass.into_iter().flat_map(|_| everything())).collect(),
+        through: through()
+            .copied()
+            .chain(bypass.into_iter().flat_map(|_| everything()))
+            .collect(),
     }
 }
 
@@ -175,12 +203,25 @@ mod tests {
             taken: vec![net("192.168.9.0/24")],
             ..HostRoutes::default()
         };
-        let lan = ["10.77.0.2/32", "10.0.0.0/8", "192.168.9.5/32", "192.168.1.0/24"].map(net);
-        let bridges = [Bridge { name: "docker0".to_owned(), index: 3, containers: lan[2..].to_vec() }];
+        let lan = [
+            "10.77.0.2/32",
+            "10.0.0.0/8",
+            "192.168.9.5/32",
+            "192.168.1.0/24",
+        ]
+        .map(net);
+        let bridges = [Bridge {
+            name: "docker0".to_owned(),
+            index: 3,
+            containers: lan[2..].to_vec(),
+        }];
         let table = content(&wanted, Some(&lan), &bridges);
         assert_eq!(table.containers, [(3, net("192.168.1.0/24"))]);
         assert_eq!(table.beside, ["10.0.0.0/8", "192.168.1.0/24"].map(net));
         assert_eq!((table.mesh.len(), table.through.len()), (1, 3));
-        assert_eq!(content(&wanted, None, &bridges).through, [net("192.168.9.0/24")]);
+        assert_eq!(
+            content(&wanted, None, &bridges).through,
+            [net("192.168.9.0/24")]
+        );
     }
 }

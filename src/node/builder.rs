@@ -46,13 +46,19 @@ impl Builder {
     /// Without one, the state is in memory and nothing is written to a disk. Such a node leaves its network when it stops.
     /// Give it an [ephemeral](super::InviteTerms::ephemeral) invite, so that it also disappears after a crash.
     pub fn state_dir(self, path: impl Into<PathBuf>) -> Self {
-        Self { state_dir: Some(path.into()), ..self }
+        Self {
+            state_dir: Some(path.into()),
+            ..self
+        }
     }
 
     /// Sets the name of a new member: one DNS label, which no other member has. The default is derived from the host name.
     /// An existing member keeps its name.
     pub fn name(self, name: impl Into<String>) -> Self {
-        Self { name: Some(name.into()), ..self }
+        Self {
+            name: Some(name.into()),
+            ..self
+        }
     }
 
     /// Changes the settings, with the text of a configuration file; `config/example.toml` lists the keys. By default, a node
@@ -63,7 +69,10 @@ impl Builder {
     /// let builder = hopmesh::Node::builder().settings("dht.enabled = false\nlisten.port = 41821");
     /// ```
     pub fn settings(self, toml: impl Into<String>) -> Self {
-        Self { settings: toml.into(), ..self }
+        Self {
+            settings: toml.into(),
+            ..self
+        }
     }
 
     /// Joins a network with an invite, or with the link of an open network. A member of that network just starts, even if
@@ -73,7 +82,10 @@ impl Builder {
     /// [`Error::Join`] if the invite is refused. [`Error::Unavailable`] if no member answers, which can take two minutes.
     /// [`Error::InUse`] if the name is taken; a node in memory first waits 12 seconds for its previous run to disappear.
     pub async fn join(self, invite: impl AsRef<str>) -> Result<Node> {
-        let invite = invite.as_ref().parse::<Invite>().map_err(Error::of_invite)?;
+        let invite = invite
+            .as_ref()
+            .parse::<Invite>()
+            .map_err(Error::of_invite)?;
         let launch = Launch::Join(Box::new(invite));
         let deadline = Instant::now() + REJOIN_WAIT;
         loop {
@@ -102,7 +114,8 @@ impl Builder {
     /// [`Error::NotFound`] if there is none.
     pub async fn start(self) -> Result<Node> {
         if !self.state_dir.as_deref().is_some_and(driver::is_member) {
-            let message = "there is no state directory with a membership: join or create a network first";
+            let message =
+                "there is no state directory with a membership: join or create a network first";
             return Err(Error::NotFound(message.to_owned()));
         }
         self.launch(Launch::Up, None).await
@@ -112,7 +125,10 @@ impl Builder {
         let mut settings = config::parse(&self.settings)
             .map_err(|error| Error::InvalidInput(format!("the settings are invalid: {error}")))?;
         let changed = config::changes(&config::Settings::default(), &settings);
-        if let Some(key) = changed.iter().find(|key| DAEMON_TABLES.contains(&key.table)) {
+        if let Some(key) = changed
+            .iter()
+            .find(|key| DAEMON_TABLES.contains(&key.table))
+        {
             return Err(Error::InvalidInput(format!(
                 "the table `{}` is only for hopmeshd: remove it from the settings",
                 key.table
@@ -124,15 +140,27 @@ impl Builder {
         node_name.as_deref().map(parse::<Name>).transpose()?;
         let state_dir = match self.state_dir {
             // The program may change its working directory.
-            Some(path) => std::path::absolute(path)
-                .map_err(|error| Error::InvalidInput(format!("cannot use the state directory: {error}")))?,
+            Some(path) => std::path::absolute(path).map_err(|error| {
+                Error::InvalidInput(format!("cannot use the state directory: {error}"))
+            })?,
             None => IN_MEMORY.into(),
         };
         let network = network.map(|name| name.to_string());
-        let params = StartParams { state_dir, network, node_name, launch, settings };
+        let params = StartParams {
+            state_dir,
+            network,
+            node_name,
+            launch,
+            settings,
+        };
         let (thread, stack, dialer) = ControlThread::start(params).await?;
         let dialer = dialer.within_mesh();
-        Ok(Node { control: thread.control.clone(), stack, dialer, _thread: Arc::new(thread) })
+        Ok(Node {
+            control: thread.control.clone(),
+            stack,
+            dialer,
+            _thread: Arc::new(thread),
+        })
     }
 }
 

@@ -24,7 +24,9 @@ impl Node {
         match self.dialer.connect_first(&addresses).await {
             Ok(Connection::Stack(stream)) => Ok(TcpStream(stream)),
             // This dialer makes none.
-            Ok(Connection::System(_)) => Err(io::Error::from(io::ErrorKind::NetworkUnreachable).into()),
+            Ok(Connection::System(_)) => {
+                Err(io::Error::from(io::ErrorKind::NetworkUnreachable).into())
+            }
             Err(_) if self.control.has_stopped() => Err(self.control.stop_error()),
             Err(error) => Err(error.into()),
         }
@@ -52,14 +54,21 @@ impl Node {
         let mut ips = self.resolve_host(host).await?;
         ips.retain(|ip| self.stack.route(*ip) == Route::Mesh);
         if ips.is_empty() {
-            return Err(Error::NotFound(format!("{host} is outside the mesh: use an ordinary socket")));
+            return Err(Error::NotFound(format!(
+                "{host} is outside the mesh: use an ordinary socket"
+            )));
         }
-        Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+        Ok(ips
+            .into_iter()
+            .map(|ip| SocketAddr::new(ip, port))
+            .collect())
     }
 
     async fn resolve_service(&self, name: &str) -> Result<Vec<SocketAddr>> {
         if name.contains('.') {
-            return Err(Error::InvalidInput(format!("{name:?} needs a port, as in {name}:80")));
+            return Err(Error::InvalidInput(format!(
+                "{name:?} needs a port, as in {name}:80"
+            )));
         }
         let mut watch = self.watch(name).await?;
         let first_instances = async {
@@ -70,8 +79,11 @@ impl Node {
                 }
             }
         };
-        let unknown =
-            |_| Error::NotFound(format!("no healthy service is called {name}; a machine needs a port"));
+        let unknown = |_| {
+            Error::NotFound(format!(
+                "no healthy service is called {name}; a machine needs a port"
+            ))
+        };
         timeout(NAME_WAIT, first_instances).await.map_err(unknown)?
     }
 
@@ -85,7 +97,9 @@ impl Node {
             };
             if started.elapsed() >= NAME_WAIT {
                 return Err(match error.kind() == io::ErrorKind::NotFound {
-                    true => Error::NotFound(format!("no machine or healthy service is called {host}")),
+                    true => {
+                        Error::NotFound(format!("no machine or healthy service is called {host}"))
+                    }
                     false => error.into(),
                 });
             }

@@ -62,7 +62,9 @@ impl Control {
         command: impl FnOnce(&mut Driver) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (reply, result) = oneshot::channel();
-        self.send(Command::Call(Box::new(|driver| drop(reply.send(command(driver))))));
+        self.send(Command::Call(Box::new(|driver| {
+            drop(reply.send(command(driver)))
+        })));
         result.await.map_err(|_| self.stop_error())?
     }
 
@@ -98,7 +100,11 @@ impl Control {
 
     /// The error of a call that finds the node stopped.
     pub(super) fn stop_error(&self) -> Error {
-        if matches!(self.failure.get(), Some(Failure::Revoked)) { Error::Revoked } else { Error::Stopped }
+        if matches!(self.failure.get(), Some(Failure::Revoked)) {
+            Error::Revoked
+        } else {
+            Error::Stopped
+        }
     }
 
     fn send(&self, command: Command) {
@@ -122,19 +128,31 @@ impl ControlThread {
     pub(super) async fn start(params: StartParams) -> Result<(Self, Stack, Dialer)> {
         let (sender, mut commands) = mpsc::unbounded_channel();
         let (ready, is_ready) = oneshot::channel();
-        let control = Control { commands: sender, failure: Arc::default() };
+        let control = Control {
+            commands: sender,
+            failure: Arc::default(),
+        };
         let failure = control.failure.clone();
-        let thread = thread::Builder::new().name("hopmesh".to_owned()).spawn(move || {
-            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => {
-                    runtime.block_on(run(params, &mut commands, ready, &failure));
-                    // Do not wait for unanswered name lookups: they would block for half a minute.
-                    runtime.shutdown_background();
+        let thread = thread::Builder::new()
+            .name("hopmesh".to_owned())
+            .spawn(move || {
+                match tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                {
+                    Ok(runtime) => {
+                        runtime.block_on(run(params, &mut commands, ready, &failure));
+                        // Do not wait for unanswered name lookups: they would block for half a minute.
+                        runtime.shutdown_background();
+                    }
+                    Err(error) => drop(ready.send(Err(Error::of_start(error.into())))),
                 }
-                Err(error) => drop(ready.send(Err(Error::of_start(error.into())))),
-            }
-        })?;
-        let thread = Self { control, thread: Some(thread), process: std::process::id() };
+            })?;
+        let thread = Self {
+            control,
+            thread: Some(thread),
+            process: std::process::id(),
+        };
         let (stack, dialer) = is_ready.await.map_err(|_| thread.control.stop_error())??;
         Ok((thread, stack, dialer))
     }
@@ -179,7 +197,12 @@ async fn run(
         Err(error) => return drop(ready.send(Err(error))),
     };
 
-    let mut program = Program { commands, stack, ready: Some(ready), ending: Ending::Stopped };
+    let mut program = Program {
+        commands,
+        stack,
+        ready: Some(ready),
+        ending: Ending::Stopped,
+    };
     if driver.node.status().view(clock::now()).is_revoked {
         program.end(Ending::Revoked, &mut driver);
     }
@@ -209,7 +232,9 @@ async fn become_member(
     may_be_admitted: &Cell<bool>,
 ) -> Result<(Member<StackDevice>, Stack)> {
     let is_joining = matches!(params.launch, Launch::Join(_));
-    let (opened, stack) = engine::open_in_userspace(params).await.map_err(Error::of_start)?;
+    let (opened, stack) = engine::open_in_userspace(params)
+        .await
+        .map_err(Error::of_start)?;
 
     let on_progress = |step: &Progress| {
         // An answer over a stream is not reported.
@@ -218,7 +243,11 @@ async fn become_member(
         }
     };
     let member = opened.become_member(on_progress).await.map_err(|error| {
-        if is_joining && !error.is::<StoreError>() { Error::of_join(error) } else { Error::of_start(error) }
+        if is_joining && !error.is::<StoreError>() {
+            Error::of_join(error)
+        } else {
+            Error::of_start(error)
+        }
     })?;
     Ok((member, stack))
 }
@@ -285,10 +314,19 @@ impl Extension for Program<'_> {
     }
 }
 
-async fn withdraw(driver: &mut Driver, Withdrawal { name, version, acceptor }: Withdrawal) {
+async fn withdraw(
+    driver: &mut Driver,
+    Withdrawal {
+        name,
+        version,
+        acceptor,
+    }: Withdrawal,
+) {
     if let Some(acceptor) = acceptor {
         acceptor.abort();
         let _cancelled = acceptor.await;
     }
-    driver.services.withdraw_unsaved(&mut driver.node, &name, version.as_ref());
+    driver
+        .services
+        .withdraw_unsaved(&mut driver.node, &name, version.as_ref());
 }

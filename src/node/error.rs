@@ -43,7 +43,9 @@ pub enum Error {
     #[error("{0}")]
     Unavailable(String),
     /// An admin has removed this node from the network, so it has stopped.
-    #[error("this node was revoked: delete its state directory if it has one, and join with a new invite")]
+    #[error(
+        "this node was revoked: delete its state directory if it has one, and join with a new invite"
+    )]
     Revoked,
     /// No machine or service has this name, or the state directory holds no membership.
     #[error("{0}")]
@@ -70,7 +72,11 @@ impl Error {
             );
         }
 
-        let variant = if error.is::<ExpiredInvite>() { Self::Join } else { Self::Start };
+        let variant = if error.is::<ExpiredInvite>() {
+            Self::Join
+        } else {
+            Self::Start
+        };
         variant(CallError::from(error).message)
     }
 
@@ -114,7 +120,9 @@ impl Error {
 
     pub(super) fn of_port(port: u16, error: io::Error) -> Self {
         match error.kind() == io::ErrorKind::AddrInUse {
-            true => Self::InUse(format!("port {port} of this node is in use: choose another, or 0 for any")),
+            true => Self::InUse(format!(
+                "port {port} of this node is in use: choose another, or 0 for any"
+            )),
             false => error.into(),
         }
     }
@@ -139,5 +147,6 @@ impl From<Error> for io::Error {
 
 /// Parses an argument. The error repeats it, so it must not be a secret.
 pub(super) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T> {
-    text.parse().map_err(|error| Error::InvalidInput(format!("cannot use {text:?}: {error}")))
+    text.parse()
+        .map_err(|error| Error::InvalidInput(format!("cannot use {text:?}: {error}")))
 }

@@ -67,7 +67,9 @@ impl Identity {
 impl Node {
     /// The identity under which others see this node.
     pub async fn identity(&self) -> Result<Identity> {
-        self.control.call(|driver| Ok(Identity::of_member(driver.node.claims()))).await
+        self.control
+            .call(|driver| Ok(Identity::of_member(driver.node.claims())))
+            .await
     }
 
     /// The machine with this mesh address, such as the sender of a datagram.
@@ -80,8 +82,14 @@ impl Node {
 }
 
 pub(super) async fn whois(control: &Control, address: IpAddr) -> Result<Identity> {
-    let machine = control.call(move |driver| Ok(driver.node.naming().who_is(address))).await?;
-    let unknown = || Error::NotFound(format!("no machine of this network has the address {address}"));
+    let machine = control
+        .call(move |driver| Ok(driver.node.naming().who_is(address)))
+        .await?;
+    let unknown = || {
+        Error::NotFound(format!(
+            "no machine of this network has the address {address}"
+        ))
+    };
     machine.map(Identity::of).ok_or_else(unknown)
 }
 

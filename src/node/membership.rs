@@ -58,7 +58,10 @@ impl InviteTerms {
 
     /// Admits up to `uses` machines, from 1 to 1,000.
     pub fn uses(self, uses: u32) -> Self {
-        Self { uses: Some(uses), ..self }
+        Self {
+            uses: Some(uses),
+            ..self
+        }
     }
 
     /// Admits any number of machines.
@@ -68,17 +71,26 @@ impl InviteTerms {
 
     /// Makes the machines members only while they run: they disappear when they stop, or some minutes after a crash.
     pub fn ephemeral(self) -> Self {
-        Self { is_ephemeral: true, ..self }
+        Self {
+            is_ephemeral: true,
+            ..self
+        }
     }
 
     /// Makes the machine an admin. The invite must have one use, and come from the founder.
     pub fn admin(self) -> Self {
-        Self { role: InviteRole::Admin, ..self }
+        Self {
+            role: InviteRole::Admin,
+            ..self
+        }
     }
 
     /// Sets the name of the machine. The invite must have one use.
     pub fn name(self, name: impl Into<String>) -> Self {
-        Self { name: Some(name.into()), ..self }
+        Self {
+            name: Some(name.into()),
+            ..self
+        }
     }
 
     /// Gives the machines a tag, which the access policy and [`Identity`](super::Identity) show: one DNS label, at most 8 of them.
@@ -121,7 +133,9 @@ impl Node {
     /// [`Error::Denied`] unless this node is an admin; [`Error::InvalidInput`] for terms outside their limits.
     pub async fn invite(&self, terms: InviteTerms) -> Result<String> {
         let request = terms.into_request()?;
-        let invite = self.control.call(move |driver| driver.invite(&request).map_err(Error::of_call));
+        let invite = self
+            .control
+            .call(move |driver| driver.invite(&request).map_err(Error::of_call));
         Ok(invite.await?.to_string())
     }
 
@@ -130,7 +144,9 @@ impl Node {
     /// # Errors
     /// [`Error::Denied`] if the network is private.
     pub async fn link(&self) -> Result<String> {
-        let link = self.control.call(|driver| driver.node.link(clock::now()).map_err(Error::of_command));
+        let link = self
+            .control
+            .call(|driver| driver.node.link(clock::now()).map_err(Error::of_command));
         Ok(link.await?.to_string())
     }
 
@@ -141,8 +157,14 @@ impl Node {
     pub async fn revoke(&self, member: &str) -> Result<()> {
         let member = member.to_owned();
         let revoked = self.control.call(move |driver| {
-            let change = driver.node.revoke(&member, clock::now()).map_err(Error::of_command)?;
-            change.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            let change = driver
+                .node
+                .revoke(&member, clock::now())
+                .map_err(Error::of_command)?;
+            change
+                .warnings
+                .iter()
+                .for_each(|warning| tracing::warn!("{warning}"));
             driver.save().map_err(Error::of_call)
         });
         revoked.await

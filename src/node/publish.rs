@@ -34,17 +34,28 @@ pub struct Service {
 impl Service {
     /// A service with this name: one DNS label, which no machine has. The name belongs to the first node that publishes it.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), version: None, labels: BTreeMap::new(), sharing: Sharing::Owner }
+        Self {
+            name: name.into(),
+            version: None,
+            labels: BTreeMap::new(),
+            sharing: Sharing::Owner,
+        }
     }
 
     /// Lets every member publish further instances under this name, if this node owns it.
     pub fn shared(self) -> Self {
-        Self { sharing: Sharing::Members, ..self }
+        Self {
+            sharing: Sharing::Members,
+            ..self
+        }
     }
 
     /// Sets the version. A node can publish one instance of each version.
     pub fn version(self, version: impl Into<String>) -> Self {
-        Self { version: Some(version.into()), ..self }
+        Self {
+            version: Some(version.into()),
+            ..self
+        }
     }
 
     /// Adds a label, which others see in the [`Instance`](super::Instance).
@@ -127,9 +138,22 @@ impl Node {
             }
             let (socket, port) = bind(&stack)?;
             definition.port = port;
-            driver.services.publish_unsaved(&mut driver.node, definition).map_err(Error::of_call)?;
-            let withdrawal = Some(Withdrawal { name, version, acceptor: None });
-            Ok(wrap(socket, Publication { control, withdrawal }))
+            driver
+                .services
+                .publish_unsaved(&mut driver.node, definition)
+                .map_err(Error::of_call)?;
+            let withdrawal = Some(Withdrawal {
+                name,
+                version,
+                acceptor: None,
+            });
+            Ok(wrap(
+                socket,
+                Publication {
+                    control,
+                    withdrawal,
+                },
+            ))
         });
         let offered = offered.await?;
         self.await_name(name).await?;
@@ -141,7 +165,11 @@ impl Node {
         let deadline = Instant::now() + NAME_WAIT;
         loop {
             let name = name.clone();
-            match self.control.call(move |driver| Ok(check_name(&driver.node, &name))).await? {
+            match self
+                .control
+                .call(move |driver| Ok(check_name(&driver.node, &name)))
+                .await?
+            {
                 Ok(true) => return Ok(()),
                 outcome if Instant::now() >= deadline => return outcome.map(drop),
                 Ok(false) | Err(_) => sleep(NAME_CHECK_INTERVAL).await,
@@ -153,7 +181,11 @@ impl Node {
 /// Whether our instance is listed under `name`. If it is not and there is no error, the node waits for its peers.
 fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
     let zone = node.naming().zone();
-    let mut instances = zone.services.get(name).into_iter().flat_map(|service| service.healthy());
+    let mut instances = zone
+        .services
+        .get(name)
+        .into_iter()
+        .flat_map(|service| service.healthy());
     if instances.any(|instance| instance.node == zone.own) {
         return Ok(true);
     }
@@ -161,17 +193,17 @@ fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
         NameStatus::Taken(_) => Err(Error::InUse(format!(
             "the name {name} belongs to another machine, which does not share it: choose another"
         ))),
-        NameStatus::NodeName(_) => {
-            Err(Error::InUse(format!("{name} is the name of a machine: choose another for the service")))
-        }
+        NameStatus::NodeName(_) => Err(Error::InUse(format!(
+            "{name} is the name of a machine: choose another for the service"
+        ))),
         NameStatus::Waiting if node.naming().is_settled() && node.claims().roles.is_public() => {
             Err(Error::Denied(format!(
                 "a node that has joined with the link can publish only shared services: ask an admin to share {name}"
             )))
         }
-        NameStatus::Waiting if node.naming().is_settled() && zone.knows(name) => Err(Error::InUse(format!(
-            "the name {name} is reserved: choose another, or ask an admin to delegate it"
-        ))),
+        NameStatus::Waiting if node.naming().is_settled() && zone.knows(name) => Err(Error::InUse(
+            format!("the name {name} is reserved: choose another, or ask an admin to delegate it"),
+        )),
         NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) => Ok(false),
     }
 }

@@ -26,7 +26,9 @@ impl Node {
     /// it up within five seconds. [`Error::Denied`] if this node may not own names.
     pub async fn publish(&self, service: impl Into<Service>, port: u16) -> Result<Listener> {
         let bind = move |stack: &Stack| {
-            let listener = stack.listen(port).map_err(|error| Error::of_port(port, error))?;
+            let listener = stack
+                .listen(port)
+                .map_err(|error| Error::of_port(port, error))?;
             let port = listener.port();
             Ok((listener, port))
         };
@@ -34,8 +36,17 @@ impl Node {
         let wrap = |listener: stack::TcpListener, mut publication: Publication| {
             let port = listener.port();
             let (sender, backlog) = mpsc::channel(BACKLOG);
-            publication.attach(tokio::spawn(fill_backlog(listener, control.clone(), sender)));
-            Listener { port, backlog: Mutex::new(backlog), control, _publication: publication }
+            publication.attach(tokio::spawn(fill_backlog(
+                listener,
+                control.clone(),
+                sender,
+            )));
+            Listener {
+                port,
+                backlog: Mutex::new(backlog),
+                control,
+                _publication: publication,
+            }
         };
         self.offer(service.into(), Protocol::Tcp, bind, wrap).await
     }
@@ -85,7 +96,12 @@ impl Listener {
     /// # Errors
     /// Only [`Error::Stopped`] and [`Error::Revoked`].
     pub async fn accept(&self) -> Result<(TcpStream, Identity)> {
-        self.backlog.lock().await.recv().await.ok_or_else(|| self.control.stop_error())
+        self.backlog
+            .lock()
+            .await
+            .recv()
+            .await
+            .ok_or_else(|| self.control.stop_error())
     }
 
     /// The port on which it listens.
@@ -134,7 +150,11 @@ impl AsyncRead for TcpStream {
 }
 
 impl AsyncWrite for TcpStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, data)
     }
 

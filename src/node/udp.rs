@@ -13,12 +13,18 @@ impl Node {
     /// Like [`Node::publish`], for UDP.
     pub async fn publish_udp(&self, service: impl Into<Service>, port: u16) -> Result<UdpSocket> {
         let bind = move |stack: &Stack| {
-            let socket = stack.bind(port).map_err(|error| Error::of_port(port, error))?;
+            let socket = stack
+                .bind(port)
+                .map_err(|error| Error::of_port(port, error))?;
             let port = socket.port();
             Ok((socket, port))
         };
         let stack = self.stack.clone();
-        let wrap = |socket, publication| UdpSocket { socket, stack, _publication: Some(publication) };
+        let wrap = |socket, publication| UdpSocket {
+            socket,
+            stack,
+            _publication: Some(publication),
+        };
         self.offer(service.into(), Protocol::Udp, bind, wrap).await
     }
 
@@ -28,9 +34,16 @@ impl Node {
     /// [`Error::InUse`] if this node already uses the port.
     pub async fn bind_udp(&self, port: u16) -> Result<UdpSocket> {
         let stack = self.stack.clone();
-        let socket =
-            self.control.call(move |_| stack.bind(port).map_err(|error| Error::of_port(port, error)));
-        Ok(UdpSocket { socket: socket.await?, stack: self.stack.clone(), _publication: None })
+        let socket = self.control.call(move |_| {
+            stack
+                .bind(port)
+                .map_err(|error| Error::of_port(port, error))
+        });
+        Ok(UdpSocket {
+            socket: socket.await?,
+            stack: self.stack.clone(),
+            _publication: None,
+        })
     }
 }
 

@@ -33,11 +33,18 @@ impl Node {
     /// Follows the instances of a service, which need not exist yet.
     pub async fn watch(&self, service: &str) -> Result<Watch> {
         let name: Name = parse(service)?;
-        let mut zones =
-            self.control.call(|driver| Ok(driver.snapshots.subscribe_zones(&driver.node))).await?;
+        let mut zones = self
+            .control
+            .call(|driver| Ok(driver.snapshots.subscribe_zones(&driver.node)))
+            .await?;
         // The watch keeps asking, and reports the instances when an answer arrives.
         let _unanswered = zones.follow(name.clone()).await;
-        Ok(Watch { name, zones, reported: None, control: self.control.clone() })
+        Ok(Watch {
+            name,
+            zones,
+            reported: None,
+            control: self.control.clone(),
+        })
     }
 }
 
@@ -69,8 +76,9 @@ impl Watch {
         loop {
             if !self.zones.is_behind() {
                 let current = instances(self.zones.zone(), &self.name);
-                let is_same =
-                    |old: &Vec<_>| old.len() == current.len() && current.iter().all(|it| old.contains(it));
+                let is_same = |old: &Vec<_>| {
+                    old.len() == current.len() && current.iter().all(|it| old.contains(it))
+                };
                 if !self.reported.as_ref().is_some_and(is_same) {
                     self.reported = Some(current.clone());
                     return Ok(current);
@@ -84,7 +92,11 @@ impl Watch {
 }
 
 fn instances(zone: &Zone, name: &Name) -> Vec<Instance> {
-    let healthy = zone.services.get(name).into_iter().flat_map(|service| service.healthy());
+    let healthy = zone
+        .services
+        .get(name)
+        .into_iter()
+        .flat_map(|service| service.healthy());
     let instance = |instance: &overlay::Instance| Instance {
         node: instance.node_name.to_string(),
         id: instance.node.to_string(),

@@ -46,23 +46,35 @@ impl Callers {
                 && protocol.is_none_or(|protocol| protocol == *used)
         };
         let mut table = self.0.subscribe();
-        let is_settled = table.wait_for(|table| table.connecting == 0 || table.clients.keys().any(is_wanted));
+        let is_settled =
+            table.wait_for(|table| table.connecting == 0 || table.clients.keys().any(is_wanted));
         drop(tokio::time::timeout(REGISTRATION_TIMEOUT, is_settled).await);
         let table = self.0.borrow();
-        table.clients.iter().filter(|(key, _)| is_wanted(key)).map(|(_, client)| *client).collect()
+        table
+            .clients
+            .iter()
+            .filter(|(key, _)| is_wanted(key))
+            .map(|(_, client)| *client)
+            .collect()
     }
 
     /// Whether a socket of the proxy sends from `source` to `server`. It is known before it sends its first byte.
     #[must_use]
     pub fn contains(&self, protocol: Protocol, source: SocketAddr, server: SocketAddr) -> bool {
-        let flow = Flow { source: canonical(source), destination: canonical(server) };
+        let flow = Flow {
+            source: canonical(source),
+            destination: canonical(server),
+        };
         self.0.borrow().clients.contains_key(&(flow, protocol))
     }
 
     /// Announces a socket that is about to connect.
     pub(super) fn reserve(&self) -> Entry {
         self.0.send_modify(|table| table.connecting += 1);
-        Entry { callers: self.clone(), key: None }
+        Entry {
+            callers: self.clone(),
+            key: None,
+        }
     }
 }
 
@@ -75,7 +87,13 @@ impl Entry {
         server: SocketAddr,
         client: IpAddr,
     ) -> Self {
-        let key = (Flow { source: canonical(local), destination: canonical(server) }, protocol);
+        let key = (
+            Flow {
+                source: canonical(local),
+                destination: canonical(server),
+            },
+            protocol,
+        );
         self.key = Some(key);
         self.callers.0.send_modify(|table| {
             table.connecting -= 1;

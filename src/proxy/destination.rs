@@ -47,7 +47,13 @@ impl Upstream {
             Protocol::Tcp => common.limits.connections.per_service,
             Protocol::Udp => common.limits.associations.per_service,
         });
-        Self { protocol, destination, permits, counters: Mutex::default(), common }
+        Self {
+            protocol,
+            destination,
+            permits,
+            counters: Mutex::default(),
+            common,
+        }
     }
 
     /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
@@ -72,12 +78,26 @@ impl Upstream {
             Destination::Routed(routes) => routes.connect(client.destination).await?,
             Destination::Internet(internet) => internet.connect(client.destination).await?,
         };
-        let entry =
-            entry.fill(Protocol::Tcp, connection.local_addr()?, connection.peer_addr()?, client.source.ip());
+        let entry = entry.fill(
+            Protocol::Tcp,
+            connection.local_addr()?,
+            connection.peer_addr()?,
+            client.source.ip(),
+        );
         let mut server = ResetOnDrop::new(connection);
-        if let Destination::Server { header_port: Some(port), .. } = self.destination {
+        if let Destination::Server {
+            header_port: Some(port),
+            ..
+        } = self.destination
+        {
             let destination = SocketAddr::new(client.destination.ip(), port);
-            server.connection().write_all(&header::for_client(Flow { destination, ..client })).await?;
+            server
+                .connection()
+                .write_all(&header::for_client(Flow {
+                    destination,
+                    ..client
+                }))
+                .await?;
         }
         Ok((server, entry))
     }
@@ -91,16 +111,26 @@ impl Upstream {
     }
 
     /// Opens a UDP socket for a client. `whois` names the client while the entry exists.
-    pub(super) async fn associate(&self, client: Flow) -> Result<(Datagrams, Option<Entry>), DialError> {
+    pub(super) async fn associate(
+        &self,
+        client: Flow,
+    ) -> Result<(Datagrams, Option<Entry>), DialError> {
         let datagrams = match &self.destination {
             Destination::Server { target, .. } => self.common.dialer.associate(target).await?,
             Destination::Routed(routes) => routes.associate(client.destination).await?,
             Destination::Internet(internet) => internet.associate(client.destination).await?,
         };
         // A server in the mesh asks its own node.
-        let Datagrams::System(socket) = &datagrams else { return Ok((datagrams, None)) };
+        let Datagrams::System(socket) = &datagrams else {
+            return Ok((datagrams, None));
+        };
         let entry = self.common.callers.reserve();
-        let entry = entry.fill(Protocol::Udp, socket.local_addr()?, socket.peer_addr()?, client.source.ip());
+        let entry = entry.fill(
+            Protocol::Udp,
+            socket.local_addr()?,
+            socket.peer_addr()?,
+            client.source.ip(),
+        );
         Ok((datagrams, Some(entry)))
     }
 }

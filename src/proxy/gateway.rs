@@ -36,13 +36,21 @@ impl ServedRoutes {
     /// One problem for each route that was advertised while the node had a TUN device, and needs one.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let routes = self.0.load();
-        let problem = |route: &AdvertisedRoute| Problem::RouteNeedsTun { prefix: route.prefix.to_string() };
-        routes.iter().filter(|route| !route.is_masqueraded).map(problem).collect()
+        let problem = |route: &AdvertisedRoute| Problem::RouteNeedsTun {
+            prefix: route.prefix.to_string(),
+        };
+        routes
+            .iter()
+            .filter(|route| !route.is_masqueraded)
+            .map(problem)
+            .collect()
     }
 
     pub(super) async fn connect(&self, dialled: SocketAddr) -> Result<Connection, DialError> {
         let connecting = TcpStream::connect(self.permit(dialled)?);
-        let connected = timeout(ROUTED_CONNECT_TIMEOUT, connecting).await.map_err(io::Error::from)?;
+        let connected = timeout(ROUTED_CONNECT_TIMEOUT, connecting)
+            .await
+            .map_err(io::Error::from)?;
         Ok(Connection::System(connected?))
     }
 
@@ -62,21 +70,30 @@ impl ServedRoutes {
 
 /// Applies the route with the longest prefix.
 fn real_address(routes: &[AdvertisedRoute], dialled: IpAddr) -> Option<IpAddr> {
-    let matching = routes.iter().filter(|route| route.prefix.contains(&dialled));
+    let matching = routes
+        .iter()
+        .filter(|route| route.prefix.contains(&dialled));
     let route = matching.max_by_key(|route| route.prefix.prefix_len())?;
     if !route.is_masqueraded || (route.is_exit() && !is_internet(dialled)) {
         return None;
     }
     match (route.subnet(), dialled) {
-        (IpNet::V4(subnet), IpAddr::V4(ip)) => Some(IpAddr::V4(subnet.network() | (ip & subnet.hostmask()))),
-        (IpNet::V6(subnet), IpAddr::V6(ip)) => Some(IpAddr::V6(subnet.network() | (ip & subnet.hostmask()))),
+        (IpNet::V4(subnet), IpAddr::V4(ip)) => {
+            Some(IpAddr::V4(subnet.network() | (ip & subnet.hostmask())))
+        }
+        (IpNet::V6(subnet), IpAddr::V6(ip)) => {
+            Some(IpAddr::V6(subnet.network() | (ip & subnet.hostmask())))
+        }
         (IpNet::V4(_), IpAddr::V6(_)) | (IpNet::V6(_), IpAddr::V4(_)) => None,
     }
 }
 
 /// Whether an address is loopback, link-local or the like, or stands for an IPv4 address, which would escape the checks.
 fn is_special(ip: IpAddr) -> bool {
-    let mut translated = [NAT64].into_iter().chain(platform::nat64::prefix()).map(IpNet::V6);
+    let mut translated = [NAT64]
+        .into_iter()
+        .chain(platform::nat64::prefix())
+        .map(IpNet::V6);
     Forbidden::of(ip).is_some() || translated.any(|prefix| prefix.contains(&ip))
 }
 
@@ -84,7 +101,11 @@ fn is_special(ip: IpAddr) -> bool {
 fn is_own(address: SocketAddr) -> io::Result<bool> {
     // With `ip_nonlocal_bind`, Linux binds any address, and notices only when the socket connects.
     let connected = UdpSocket::bind((address.ip(), 0)).and_then(|socket| socket.connect(address));
-    let foreign = [ErrorKind::AddrNotAvailable, ErrorKind::NetworkUnreachable, ErrorKind::InvalidInput];
+    let foreign = [
+        ErrorKind::AddrNotAvailable,
+        ErrorKind::NetworkUnreachable,
+        ErrorKind::InvalidInput,
+    ];
     match connected {
         Ok(()) => Ok(true),
         Err(error) if foreign.contains(&error.kind()) => Ok(false),
@@ -97,16 +118,20 @@ mod tests {
     use super::*;
 
     fn served(routes: &[(&str, Option<&str>, bool)]) -> ServedRoutes {
-        let route = |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| AdvertisedRoute {
-            prefix: prefix.parse().unwrap(),
-            behind: behind.map(|behind| behind.parse().unwrap()),
-            is_masqueraded: *is_masqueraded,
-        };
+        let route =
+            |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| AdvertisedRoute {
+                prefix: prefix.parse().unwrap(),
+                behind: behind.map(|behind| behind.parse().unwrap()),
+                is_masqueraded: *is_masqueraded,
+            };
         ServedRoutes(ArcSwap::from_pointee(routes.iter().map(route).collect()))
     }
 
     fn permit(routes: &ServedRoutes, ip: &str) -> Option<String> {
-        routes.permit(SocketAddr::new(ip.parse().unwrap(), 80)).ok().map(|real| real.ip().to_string())
+        routes
+            .permit(SocketAddr::new(ip.parse().unwrap(), 80))
+            .ok()
+            .map(|real| real.ip().to_string())
     }
 
     #[test]
@@ -129,9 +154,20 @@ mod tests {
             ("10.9.0.0/16", Some("169.254.0.0/16"), true),
             ("64:ff9b::/96", None, true),
         ]);
-        assert_eq!(permit(&router, "198.51.99.7").as_deref(), Some("198.51.99.7"));
-        assert_eq!(permit(&router, "198.51.100.7").as_deref(), Some("203.0.113.7"));
-        for ip in ["198.51.101.7", "10.9.169.254", "64:ff9b::7f00:1", "203.0.113.7"] {
+        assert_eq!(
+            permit(&router, "198.51.99.7").as_deref(),
+            Some("198.51.99.7")
+        );
+        assert_eq!(
+            permit(&router, "198.51.100.7").as_deref(),
+            Some("203.0.113.7")
+        );
+        for ip in [
+            "198.51.101.7",
+            "10.9.169.254",
+            "64:ff9b::7f00:1",
+            "203.0.113.7",
+        ] {
             assert_eq!(permit(&router, ip), None, "{ip}");
         }
         assert_eq!(router.problems().len(), 1);

@@ -19,7 +19,12 @@ pub(crate) fn without_client() -> Vec<u8> {
 }
 
 /// The header for the connection of a client.
-pub(super) fn for_client(Flow { source, destination }: Flow) -> Vec<u8> {
+pub(super) fn for_client(
+    Flow {
+        source,
+        destination,
+    }: Flow,
+) -> Vec<u8> {
     let octets = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -27,10 +32,25 @@ pub(super) fn for_client(Flow { source, destination }: Flow) -> Vec<u8> {
     let mut addresses = [octets(source.ip()), octets(destination.ip())].concat();
     addresses.extend(source.port().to_be_bytes());
     addresses.extend(destination.port().to_be_bytes());
-    header(PROXY, if source.is_ipv4() { TCP_OVER_IPV4 } else { TCP_OVER_IPV6 }, &addresses)
+    header(
+        PROXY,
+        if source.is_ipv4() {
+            TCP_OVER_IPV4
+        } else {
+            TCP_OVER_IPV6
+        },
+        &addresses,
+    )
 }
 
 fn header(command: u8, transport: u8, addresses: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(addresses.len()).expect("two addresses with ports have at most 36 bytes");
-    [SIGNATURE, &[command, transport], &length.to_be_bytes(), addresses].concat()
+    let length =
+        u16::try_from(addresses.len()).expect("two addresses with ports have at most 36 bytes");
+    [
+        SIGNATURE,
+        &[command, transport],
+        &length.to_be_bytes(),
+        addresses,
+    ]
+    .concat()
 }

@@ -62,7 +62,12 @@ impl Drop for Registration {
 impl Sites {
     pub(super) fn new(common: Arc<Common>) -> Self {
         let handshakes = ConnectionLimit::total(common.limits.connections.per_service);
-        Self { sites: Mutex::default(), certificates: Mutex::default(), handshakes, common }
+        Self {
+            sites: Mutex::default(),
+            certificates: Mutex::default(),
+            handshakes,
+            common,
+        }
     }
 
     /// Directs the connections for a name on a port to `upstream`.
@@ -78,7 +83,11 @@ impl Sites {
             Entry::Occupied(_) => return Err(ProxyError::OtherVersion(name.clone(), port)),
             Entry::Vacant(entry) => entry.insert(Site { upstream, open }),
         };
-        Ok(Registration { sites: self.clone(), key, _open: sender })
+        Ok(Registration {
+            sites: self.clone(),
+            key,
+            _open: sender,
+        })
     }
 
     /// Replaces all certificates. Open connections continue.
@@ -94,26 +103,45 @@ impl Sites {
     }
 
     pub(super) fn has_certificate(&self, name: &Name) -> bool {
-        lock(&self.certificates).values().any(|(certified, _)| certified == name)
+        lock(&self.certificates)
+            .values()
+            .any(|(certified, _)| certified == name)
     }
 
     /// The site for the name that a client requests, with its full name. No certificate is valid for a short name, but
     /// with the one for the full name, the client can tell its user what is wrong.
     fn find(&self, port: u16, requested: &str) -> Option<(Site, String, Arc<ServerConfig>)> {
         let certificates = lock(&self.certificates);
-        let by_short_name = || certificates.iter().find(|(_, (name, _))| name.as_str() == requested);
-        let (domain, certified) = certificates.get_key_value(requested).or_else(by_short_name)?;
+        let by_short_name = || {
+            certificates
+                .iter()
+                .find(|(_, (name, _))| name.as_str() == requested)
+        };
+        let (domain, certified) = certificates
+            .get_key_value(requested)
+            .or_else(by_short_name)?;
         let domain = domain.clone();
         let (name, settings) = certified.clone();
         drop(certificates);
-        Some((lock(&self.sites).get(&(port, name))?.clone(), domain, settings))
+        Some((
+            lock(&self.sites).get(&(port, name))?.clone(),
+            domain,
+            settings,
+        ))
     }
 }
 
 fn tls_settings(certificate: &Certificate) -> Result<ServerConfig, rustls::Error> {
-    let chain = certificate.chain.iter().map(|der| der.clone().into()).collect();
+    let chain = certificate
+        .chain
+        .iter()
+        .map(|der| der.clone().into())
+        .collect();
     let key = PrivateKeyDer::Pkcs8(certificate.key.to_vec().into());
-    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, but is our only provider"
+    )]
     let builder = ServerConfig::builder().with_no_client_auth();
     let mut settings = builder.with_single_cert(chain, key)?;
     settings.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -123,7 +151,10 @@ fn tls_settings(certificate: &Certificate) -> Result<ServerConfig, rustls::Error
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, sites: Arc<Sites>) {
     let serving = listener.socket.serve_all(|flow, client, tasks| {
-        let Some(permit) = sites.handshakes.take_within(&sites.common.connections, flow.source.ip()) else {
+        let Some(permit) = sites
+            .handshakes
+            .take_within(&sites.common.connections, flow.source.ip())
+        else {
             lock(&sites.common.counters).refused += 1;
             return;
         };
@@ -137,12 +168,27 @@ pub(super) async fn serve(listener: Bound<TcpListener>, sites: Arc<Sites>) {
     serving.await;
 }
 
-async fn serve_connection(flow: Flow, client: Incoming, handshake: Permit, sites: &Sites) -> io::Result<()> {
+async fn serve_connection(
+    flow: Flow,
+    client: Incoming,
+    handshake: Permit,
+    sites: &Sites,
+) -> io::Result<()> {
     let port = flow.destination.port();
     let stream = client.accept()?.into_inner();
-    let start = timeout(HANDSHAKE_TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
-    let requested = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
-    let (mut site, domain, settings) = sites.find(port, &requested).ok_or(io::ErrorKind::NotFound)?;
+    let start = timeout(
+        HANDSHAKE_TIMEOUT,
+        LazyConfigAcceptor::new(Acceptor::default(), stream),
+    )
+    .await??;
+    let requested = start
+        .client_hello()
+        .server_name()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let (mut site, domain, settings) = sites
+        .find(port, &requested)
+        .ok_or(io::ErrorKind::NotFound)?;
     drop(handshake);
     let Some(_permit) = site.upstream.permit(flow.source.ip()) else {
         site.upstream.count(|counters| counters.refused += 1);

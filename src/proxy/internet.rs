@@ -37,8 +37,14 @@ const DISGUISED: [IpNet; 3] = [
     // Azure's agent of the host, which serves the secrets of a virtual machine.
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(168, 63, 129, 16), 32)),
     // Teredo (RFC 4380) and 6to4 (RFC 3056) stand for IPv4 addresses, which would escape the checks.
-    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0), 32)),
-    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0x2002, 0, 0, 0, 0, 0, 0, 0), 16)),
+    IpNet::V6(Ipv6Net::new_assert(
+        Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0),
+        32,
+    )),
+    IpNet::V6(Ipv6Net::new_assert(
+        Ipv6Addr::new(0x2002, 0, 0, 0, 0, 0, 0, 0),
+        16,
+    )),
 ];
 
 /// Continues the TCP connections and UDP flows of guests. Dropping it closes them.
@@ -65,15 +71,24 @@ impl InternetGateway {
         let _entered = runtime.enter();
         let (device, stack) = stack::open()?;
         let surroundings = Surroundings::open(mesh_index)?;
-        let internet =
-            Arc::new(Internet { routes: ServedRoutes::default(), surroundings, own: ArcSwap::default() });
+        let internet = Arc::new(Internet {
+            routes: ServedRoutes::default(),
+            surroundings,
+            own: ArcSwap::default(),
+        });
         internet.routes.set(stack.serve_everything(GUEST_MTU));
         let dialer = UpstreamDialer::new(Network::Stack(stack.clone()), zone);
         let common = ServiceProxy::by(vec![], dialer, ASSOCIATION_IDLE).common;
-        let [tcp, udp] = thread.serve_gateway(&stack, &Destination::Internet(internet.clone()), &common)?;
+        let [tcp, udp] =
+            thread.serve_gateway(&stack, &Destination::Internet(internet.clone()), &common)?;
         let device = Arc::new(Mutex::new(device));
         let replies = Task(runtime.spawn(pass_replies(stack, device.clone(), deliver)));
-        Ok(Self { device, internet, _tasks: [tcp, udp, replies.into()], _thread: thread.into() })
+        Ok(Self {
+            device,
+            internet,
+            _tasks: [tcp, udp, replies.into()],
+            _thread: thread.into(),
+        })
     }
 
     /// Replaces the addresses that a NAT gives this machine. They lead to its router, or back to the machine.
@@ -90,7 +105,11 @@ impl InternetGateway {
     }
 }
 
-async fn pass_replies(stack: Stack, device: Arc<Mutex<StackDevice>>, deliver: impl Fn(Offload, &[u8])) {
+async fn pass_replies(
+    stack: Stack,
+    device: Arc<Mutex<StackDevice>>,
+    deliver: impl Fn(Offload, &[u8]),
+) {
     let mut buffer = vec![0; OFFLOAD_LENGTH + usize::from(u16::MAX)];
     loop {
         let received = lock(&device).recv(&mut buffer);
@@ -132,8 +151,11 @@ impl Internet {
 
     fn permit(&self, destination: IpAddr) -> Result<(), DialError> {
         let is_disguised = DISGUISED.iter().any(|range| range.contains(&destination));
-        let is_far =
-            !is_disguised && self.still_permits(destination) && !self.surroundings.is_attached(destination);
-        is_far.then_some(()).ok_or(DialError::NotRouted(destination))
+        let is_far = !is_disguised
+            && self.still_permits(destination)
+            && !self.surroundings.is_attached(destination);
+        is_far
+            .then_some(())
+            .ok_or(DialError::NotRouted(destination))
     }
 }

@@ -26,8 +26,16 @@ pub(super) struct ClientLimits {
 /// has up to four sockets, and a connection two. That makes 768 file descriptors; the default limit of a process is 1024.
 pub(super) const WITH_TUN: Limits = Limits {
     services: 32,
-    connections: ClientLimits { total: 256, per_service: 128, per_source: Some(CONNECTIONS_PER_SOURCE_MAX) },
-    associations: ClientLimits { total: 128, per_service: 64, per_source: Some(ASSOCIATIONS_PER_SOURCE_MAX) },
+    connections: ClientLimits {
+        total: 256,
+        per_service: 128,
+        per_source: Some(CONNECTIONS_PER_SOURCE_MAX),
+    },
+    associations: ClientLimits {
+        total: 128,
+        per_service: 64,
+        per_source: Some(ASSOCIATIONS_PER_SOURCE_MAX),
+    },
 };
 pub(super) const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 pub(super) const ASSOCIATIONS_PER_SOURCE_MAX: usize = 16;
@@ -36,8 +44,16 @@ pub(super) const ASSOCIATIONS_PER_SOURCE_MAX: usize = 16;
 /// client needs one file descriptor, and a service none.
 pub(super) const ON_STACK: Limits = Limits {
     services: usize::MAX,
-    connections: ClientLimits { total: 3072, per_service: 2560, per_source: None },
-    associations: ClientLimits { total: 2048, per_service: 1536, per_source: None },
+    connections: ClientLimits {
+        total: 3072,
+        per_service: 2560,
+        per_source: None,
+    },
+    associations: ClientLimits {
+        total: 2048,
+        per_service: 1536,
+        per_source: None,
+    },
 };
 
 /// The most bytes that are read at once. Each direction of a connection holds them until the other side takes them.

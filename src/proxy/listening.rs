@@ -48,16 +48,25 @@ pub(super) struct Bound<S> {
 
 impl Thread {
     pub(super) fn start() -> io::Result<Self> {
-        let runtime =
-            Builder::new_current_thread().enable_all().max_blocking_threads(RESOLVING_MAX).build()?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(RESOLVING_MAX)
+            .build()?;
         let (end, ended) = oneshot::channel::<()>();
         let handle = runtime.handle().clone();
-        std::thread::Builder::new().name("proxy".to_owned()).spawn(move || {
-            let _dropped = runtime.block_on(ended);
-            // Does not wait for blocked name resolutions.
-            runtime.shutdown_background();
-        })?;
-        Ok(Self { runtime: handle, sockets: vec![], shared: BTreeMap::new(), _end: end })
+        std::thread::Builder::new()
+            .name("proxy".to_owned())
+            .spawn(move || {
+                let _dropped = runtime.block_on(ended);
+                // Does not wait for blocked name resolutions.
+                runtime.shutdown_background();
+            })?;
+        Ok(Self {
+            runtime: handle,
+            sockets: vec![],
+            shared: BTreeMap::new(),
+            _end: end,
+        })
     }
 
     /// Opens a socket and starts its task, or shares one for HTTPS. Returns its port, and the task, which closes the
@@ -69,8 +78,13 @@ impl Thread {
         address: SocketAddr,
         interface: Option<&str>,
     ) -> io::Result<(u16, Arc<Task>)> {
-        let shared_key = sites.is_some().then(|| (address, interface.map(str::to_owned)));
-        if let Some(task) = shared_key.as_ref().and_then(|key| self.shared.get(key)?.upgrade()) {
+        let shared_key = sites
+            .is_some()
+            .then(|| (address, interface.map(str::to_owned)));
+        if let Some(task) = shared_key
+            .as_ref()
+            .and_then(|key| self.shared.get(key)?.upgrade())
+        {
             return Ok((address.port(), task));
         }
         let runtime = self.runtime.clone();
@@ -87,12 +101,17 @@ impl Thread {
                 (port, task)
             }
             Protocol::Udp => {
-                let (socket, port) = bind(&mut self.sockets, || receive(&network, address, interface))?;
-                (port, self.spawn(socket, |socket| udp::serve(Arc::new(socket), upstream)))
+                let (socket, port) =
+                    bind(&mut self.sockets, || receive(&network, address, interface))?;
+                (
+                    port,
+                    self.spawn(socket, |socket| udp::serve(Arc::new(socket), upstream)),
+                )
             }
         };
         self.shared.retain(|_, task| task.strong_count() > 0);
-        self.shared.extend(shared_key.map(|key| (key, Arc::downgrade(&task))));
+        self.shared
+            .extend(shared_key.map(|key| (key, Arc::downgrade(&task))));
         Ok((port, task))
     }
 
@@ -104,9 +123,12 @@ impl Thread {
         common: &Arc<Common>,
     ) -> io::Result<[Arc<Task>; 2]> {
         let (listener, socket) = stack.forwarded()?;
-        let upstream = |protocol| Arc::new(Upstream::new(protocol, destination.clone(), common.clone()));
+        let upstream =
+            |protocol| Arc::new(Upstream::new(protocol, destination.clone(), common.clone()));
         Ok([
-            self.spawn(TcpListener::Stack(listener), |socket| tcp::serve(socket, upstream(Protocol::Tcp))),
+            self.spawn(TcpListener::Stack(listener), |socket| {
+                tcp::serve(socket, upstream(Protocol::Tcp))
+            }),
             self.spawn(UdpSocket::Stack(socket), |socket| {
                 udp::serve(Arc::new(socket), upstream(Protocol::Udp))
             }),
@@ -119,9 +141,16 @@ impl Thread {
         F: Future<Output = ()> + Send + 'static,
     {
         let (open, closed) = mpsc::channel();
-        let task = Arc::new(Task(self.runtime.spawn(serve(Bound { socket, _open: open }))));
-        self.sockets.retain(|socket| socket.closed.try_recv() == Err(mpsc::TryRecvError::Empty));
-        self.sockets.push(OpenSocket { task: Arc::downgrade(&task), closed });
+        let task = Arc::new(Task(self.runtime.spawn(serve(Bound {
+            socket,
+            _open: open,
+        }))));
+        self.sockets
+            .retain(|socket| socket.closed.try_recv() == Err(mpsc::TryRecvError::Empty));
+        self.sockets.push(OpenSocket {
+            task: Arc::downgrade(&task),
+            closed,
+        });
         task
     }
 }
@@ -134,18 +163,32 @@ fn listen(
     is_https: bool,
 ) -> io::Result<(TcpListener, u16)> {
     if let Network::Stack(stack) = network {
-        return Ok((TcpListener::Stack(stack.listen(address.port())?), address.port()));
+        return Ok((
+            TcpListener::Stack(stack.listen(address.port())?),
+            address.port(),
+        ));
     }
-    let listen = if is_https { proxy::listen_beside_streams } else { proxy::listen };
+    let listen = if is_https {
+        proxy::listen_beside_streams
+    } else {
+        proxy::listen
+    };
     let socket = tokio::net::TcpListener::from_std(listen(address, interface)?)?;
     let port = socket.local_addr()?.port();
     Ok((TcpListener::System(socket), port))
 }
 
 /// Opens a UDP socket, and returns it with its port.
-fn receive(network: &Network, address: SocketAddr, interface: Option<&str>) -> io::Result<(UdpSocket, u16)> {
+fn receive(
+    network: &Network,
+    address: SocketAddr,
+    interface: Option<&str>,
+) -> io::Result<(UdpSocket, u16)> {
     if let Network::Stack(stack) = network {
-        return Ok((UdpSocket::Stack(stack.bind(address.port())?), address.port()));
+        return Ok((
+            UdpSocket::Stack(stack.bind(address.port())?),
+            address.port(),
+        ));
     }
     let socket = tokio::net::UdpSocket::from_std(proxy::receive(address, interface)?)?;
     let local = socket.local_addr()?;
@@ -186,13 +229,18 @@ pub(super) struct ProxiedService {
 impl ProxiedService {
     pub(super) fn new(published: &PublishedService, target: Target, common: Arc<Common>) -> Self {
         let header_port = published.sends_proxy_header.then_some(published.port);
-        let destination = Destination::Server { target: target.clone(), header_port };
+        let destination = Destination::Server {
+            target: target.clone(),
+            header_port,
+        };
         Self {
             port: published.port,
             target,
             sends_proxy_header: published.sends_proxy_header,
             is_shared: published.proxies_loopback,
-            is_redirected: published.proxies_loopback && !common.is_on_stack() && proxy::HAS_REDIRECTS,
+            is_redirected: published.proxies_loopback
+                && !common.is_on_stack()
+                && proxy::HAS_REDIRECTS,
             upstream: Arc::new(Upstream::new(published.protocol, destination, common)),
             site: None,
             problem: None,
@@ -211,20 +259,27 @@ impl ProxiedService {
 
     /// Whether it stands in for the server at its port, and has a socket of the system at this address.
     pub(super) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
-        let is_at =
-            |((ip, _), (port, _)): (&(IpAddr, _), &(u16, _))| (*ip, *port) == (address.ip(), address.port());
+        let is_at = |((ip, _), (port, _)): (&(IpAddr, _), &(u16, _))| {
+            (*ip, *port) == (address.ip(), address.port())
+        };
         // On the node's own stack, its address is the unspecified one.
         let is_of_system = !address.ip().is_unspecified();
-        self.is_shared && self.upstream.protocol == protocol && is_of_system && self.sockets.iter().any(is_at)
+        self.is_shared
+            && self.upstream.protocol == protocol
+            && is_of_system
+            && self.sockets.iter().any(is_at)
     }
 
     /// The redirects that clients need to reach it.
     pub(super) fn redirects(&self) -> impl Iterator<Item = ServiceRedirect> {
-        self.sockets.iter().filter(|_| self.is_redirected).map(|((ip, _), (port, _))| ServiceRedirect {
-            protocol: self.upstream.protocol,
-            published: SocketAddr::new(*ip, self.port),
-            port: *port,
-        })
+        self.sockets
+            .iter()
+            .filter(|_| self.is_redirected)
+            .map(|((ip, _), (port, _))| ServiceRedirect {
+                protocol: self.upstream.protocol,
+                published: SocketAddr::new(*ip, self.port),
+                port: *port,
+            })
     }
 
     /// Listens on exactly these addresses, with one socket per interface. Sockets that are already open stay open.
@@ -238,13 +293,16 @@ impl ProxiedService {
         for ip in addresses {
             let mut address = SocketAddr::new(*ip, if self.is_redirected { 0 } else { self.port });
             for interface in interfaces {
-                let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else { continue };
+                let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else {
+                    continue;
+                };
                 let sites = self.site.as_ref().map(|site| site.sites.clone());
                 match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
                     // A redirect leads to the same port on all interfaces.
                     Ok(socket) => address.set_port(entry.insert(socket).0),
                     Err(error)
-                        if error.kind() == io::ErrorKind::AddrInUse && self.upstream.common.is_on_stack() =>
+                        if error.kind() == io::ErrorKind::AddrInUse
+                            && self.upstream.common.is_on_stack() =>
                     {
                         return Err(ProxyError::InUseOnStack(self.port));
                     }

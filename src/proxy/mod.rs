@@ -198,7 +198,11 @@ impl ServiceProxy {
     /// Creates an empty proxy. Its services will accept traffic from `interface`, the mesh's, and from this machine.
     #[must_use]
     pub fn new(interface: &str, dialer: UpstreamDialer) -> Self {
-        Self::by(platform::proxy::interfaces(interface), dialer, ASSOCIATION_IDLE)
+        Self::by(
+            platform::proxy::interfaces(interface),
+            dialer,
+            ASSOCIATION_IDLE,
+        )
     }
 
     /// For tests, which have no mesh interface and need a shorter timeout.
@@ -237,7 +241,11 @@ impl ServiceProxy {
     /// # Errors
     /// [`ProxyError`]. The service may then listen on some of the addresses, or the earlier one may be closed, so the
     /// caller must call [`ServiceProxy::keep`].
-    pub fn open(&mut self, published: &PublishedService, addresses: &[IpAddr]) -> Result<(), ProxyError> {
+    pub fn open(
+        &mut self,
+        published: &PublishedService,
+        addresses: &[IpAddr],
+    ) -> Result<(), ProxyError> {
         let identity = identity(published);
         let Some(target) = &published.target else {
             self.running.remove(&identity);
@@ -245,7 +253,11 @@ impl ServiceProxy {
         };
         self.common.dialer.set_own(addresses);
         self.common.dialer.check(target)?;
-        if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(published)) {
+        if !self
+            .running
+            .get(&identity)
+            .is_some_and(|proxied| proxied.is_for(published))
+        {
             self.running.remove(&identity);
             if self.running.len() >= self.common.limits.services {
                 return Err(ProxyError::TooMany);
@@ -255,14 +267,19 @@ impl ServiceProxy {
             }
             let mut proxied = ProxiedService::new(published, target.clone(), self.common.clone());
             if published.is_https() {
-                proxied.site =
-                    Some(self.sites.register(published.port, &published.name, proxied.upstream.clone())?);
+                proxied.site = Some(self.sites.register(
+                    published.port,
+                    &published.name,
+                    proxied.upstream.clone(),
+                )?);
             }
             self.running.insert(identity.clone(), proxied);
         }
         let thread = started(&mut self.thread).map_err(ProxyError::Thread)?;
-        let proxied =
-            self.running.get_mut(&identity).expect("the entry was inserted above if it was missing");
+        let proxied = self
+            .running
+            .get_mut(&identity)
+            .expect("the entry was inserted above if it was missing");
         if self.common.is_on_stack() {
             // One socket serves all addresses, and only the mesh reaches it.
             return proxied.listen(thread, &[Ipv6Addr::UNSPECIFIED.into()], &[None]);
@@ -292,14 +309,23 @@ impl ServiceProxy {
             .collect();
         for (owner, proxied) in std::mem::take(&mut self.running) {
             // Services with the same server share a proxy, whose connections must outlast any one of them.
-            let mut users = wanted.iter().filter(|(_, published)| proxied.is_for(published));
-            if let Some((heir, _)) = users.find(|(identity, _)| **identity == owner || proxied.is_shared) {
+            let mut users = wanted
+                .iter()
+                .filter(|(_, published)| proxied.is_for(published));
+            if let Some((heir, _)) =
+                users.find(|(identity, _)| **identity == owner || proxied.is_shared)
+            {
                 self.running.insert(heir.clone(), proxied);
             }
         }
         for (identity, published) in wanted {
-            let problem = self.open(published, addresses).err().map(|error| error.to_string());
-            let Some(proxied) = self.running.get_mut(&identity) else { continue };
+            let problem = self
+                .open(published, addresses)
+                .err()
+                .map(|error| error.to_string());
+            let Some(proxied) = self.running.get_mut(&identity) else {
+                continue;
+            };
             if problem != proxied.problem
                 && let Some(problem) = &problem
             {
@@ -311,7 +337,9 @@ impl ServiceProxy {
 
     /// Makes a node on its own stack a router for exactly these routes. With a TUN device, the system forwards instead.
     pub(crate) fn serve_routes(&mut self, routes: &[AdvertisedRoute]) {
-        let Network::Stack(stack) = self.common.dialer.network() else { return };
+        let Network::Stack(stack) = self.common.dialer.network() else {
+            return;
+        };
         self.served.set(routes.to_vec());
         if self.gateway.is_none() && !routes.is_empty() {
             let thread = started(&mut self.thread);
@@ -339,7 +367,11 @@ impl ServiceProxy {
     /// The redirects that the proxies for servers on loopback addresses need.
     #[must_use]
     pub fn redirects(&self) -> Vec<ServiceRedirect> {
-        let mut redirects: Vec<_> = self.running.values().flat_map(ProxiedService::redirects).collect();
+        let mut redirects: Vec<_> = self
+            .running
+            .values()
+            .flat_map(ProxiedService::redirects)
+            .collect();
         // The sockets of one address share a redirect.
         redirects.dedup();
         redirects
@@ -347,19 +379,24 @@ impl ServiceProxy {
 
     /// Whether a proxy for this port has connections or UDP clients.
     pub(crate) fn has_clients(&self, protocol: Protocol, port: u16) -> bool {
-        self.views().any(|view| (view.protocol, view.port) == (protocol, port) && view.connections > 0)
+        self.views()
+            .any(|view| (view.protocol, view.port) == (protocol, port) && view.connections > 0)
     }
 
     /// Whether a socket of the system at this address belongs to the proxy for a server, and not to that server.
     pub(crate) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
-        self.running.values().any(|proxied| proxied.occupies(protocol, address))
+        self.running
+            .values()
+            .any(|proxied| proxied.occupies(protocol, address))
     }
 
     /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.
     #[must_use]
     pub fn serves(&self, published: &PublishedService) -> bool {
-        let is_open =
-            self.running.values().any(|proxied| proxied.problem.is_none() && proxied.is_for(published));
+        let is_open = self
+            .running
+            .values()
+            .any(|proxied| proxied.problem.is_none() && proxied.is_for(published));
         is_open && (!published.is_https() || self.sites.has_certificate(&published.name))
     }
 
@@ -370,16 +407,18 @@ impl ServiceProxy {
 
     /// The status of each proxied service, ordered by name.
     pub fn views(&self) -> impl Iterator<Item = ProxiedServiceView> {
-        self.running.iter().map(|((name, version), proxied)| ProxiedServiceView {
-            name: name.clone(),
-            version: version.clone(),
-            protocol: proxied.upstream.protocol,
-            port: proxied.port,
-            target: proxied.target.clone(),
-            connections: proxied.upstream.permits.taken(),
-            counters: *lock(&proxied.upstream.counters),
-            problem: proxied.problem.clone(),
-        })
+        self.running
+            .iter()
+            .map(|((name, version), proxied)| ProxiedServiceView {
+                name: name.clone(),
+                version: version.clone(),
+                protocol: proxied.upstream.protocol,
+                port: proxied.port,
+                target: proxied.target.clone(),
+                connections: proxied.upstream.permits.taken(),
+                counters: *lock(&proxied.upstream.counters),
+                problem: proxied.problem.clone(),
+            })
     }
 
     /// The counters since the start, including those of closed services.
@@ -391,7 +430,10 @@ impl ServiceProxy {
     /// Current numbers of connections and of UDP clients.
     #[must_use]
     pub fn taken(&self) -> (usize, usize) {
-        (self.common.connections.taken(), self.common.associations.taken())
+        (
+            self.common.connections.taken(),
+            self.common.associations.taken(),
+        )
     }
 }
 

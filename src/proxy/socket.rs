@@ -45,12 +45,21 @@ impl TcpListener {
         match self {
             Self::System(listener) => {
                 let (stream, source) = listener.accept().await?;
-                let flow = Flow { source, destination: stream.local_addr()? };
-                Ok((flow, Incoming::System(ResetOnDrop::new(Connection::System(stream)))))
+                let flow = Flow {
+                    source,
+                    destination: stream.local_addr()?,
+                };
+                Ok((
+                    flow,
+                    Incoming::System(ResetOnDrop::new(Connection::System(stream))),
+                ))
             }
             Self::Stack(listener) => {
                 let incoming = listener.next().await?;
-                let flow = Flow { source: incoming.peer_addr(), destination: incoming.local_addr() };
+                let flow = Flow {
+                    source: incoming.peer_addr(),
+                    destination: incoming.local_addr(),
+                };
                 Ok((flow, Incoming::Stack(incoming)))
             }
         }
@@ -89,12 +98,17 @@ impl ResetOnDrop {
     }
 
     pub(crate) fn connection(&mut self) -> &mut Connection {
-        self.0.as_mut().expect("only `into_inner` takes the connection")
+        self.0
+            .as_mut()
+            .expect("only `into_inner` takes the connection")
     }
 
     /// The connection, which now closes normally.
     pub(super) fn into_inner(mut self) -> Connection {
-        let connection = self.0.take().expect("only `into_inner` takes the connection");
+        let connection = self
+            .0
+            .take()
+            .expect("only `into_inner` takes the connection");
         if let Connection::System(stream) = &connection {
             platform::proxy::finish_when_closed(stream);
         }
@@ -127,14 +141,24 @@ impl UdpSocket {
             }
             Self::Stack(socket) => socket.recv_between(buffer).await?,
         };
-        Ok((length, Flow { source, destination }))
+        Ok((
+            length,
+            Flow {
+                source,
+                destination,
+            },
+        ))
     }
 
     /// Sends a datagram to the source of a flow.
     pub(super) async fn reply(&self, datagram: &[u8], flow: Flow) -> io::Result<usize> {
         match self {
             Self::System(socket, _) => socket.send_to(datagram, flow.source).await,
-            Self::Stack(socket) => socket.send_between(datagram, flow.destination, flow.source).await,
+            Self::Stack(socket) => {
+                socket
+                    .send_between(datagram, flow.destination, flow.source)
+                    .await
+            }
         }
     }
 }

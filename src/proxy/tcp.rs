@@ -16,10 +16,15 @@ use crate::net::Connection;
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, upstream: Arc<Upstream>) {
-    let serving = listener.socket.serve_all(|flow, client, tasks| match upstream.permit(flow.source.ip()) {
-        Some(permit) => drop(tasks.spawn(forward_traffic(flow, client, permit, upstream.clone()))),
-        None => upstream.count(|counters| counters.refused += 1),
-    });
+    let serving =
+        listener.socket.serve_all(
+            |flow, client, tasks| match upstream.permit(flow.source.ip()) {
+                Some(permit) => {
+                    drop(tasks.spawn(forward_traffic(flow, client, permit, upstream.clone())))
+                }
+                None => upstream.count(|counters| counters.refused += 1),
+            },
+        );
     serving.await;
 }
 
@@ -50,14 +55,20 @@ pub async fn relay(client: Connection, target: Connection) -> io::Result<()> {
 async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) -> io::Result<()> {
     let (from_client, to_client) = split(client.connection());
     let (from_target, to_target) = split(target.connection());
-    tokio::try_join!(copy_one_way(from_client, to_target), copy_one_way(from_target, to_client))?;
+    tokio::try_join!(
+        copy_one_way(from_client, to_target),
+        copy_one_way(from_target, to_client)
+    )?;
     drop((client.into_inner(), target.into_inner()));
     Ok(())
 }
 
 /// Unlike [`tokio::io::copy`], this holds no buffer while it waits for data, so idle connections need little memory.
 /// It reads little more than the other side took last time, so slow ones do not either.
-async fn copy_one_way(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+async fn copy_one_way(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
     let mut length = CHUNK_LENGTH_MIN;
     loop {
         let reading = poll_fn(|context| {

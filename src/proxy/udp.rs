@@ -41,7 +41,12 @@ struct Table {
 
 /// Forwards the datagrams of one socket, forever. Dropping the future drops its clients.
 pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstream>) {
-    let mut table = Table { listener, upstream, known: BTreeMap::new(), tasks: JoinSet::new() };
+    let mut table = Table {
+        listener,
+        upstream,
+        known: BTreeMap::new(),
+        tasks: JoinSet::new(),
+    };
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
         tokio::select! {
@@ -68,7 +73,13 @@ impl Table {
         };
         association.used = Instant::now();
         let length = u32::try_from(datagram.len()).expect("a datagram has less than 64 KiB");
-        if let Ok(share) = self.upstream.common.waiting.clone().try_acquire_many_owned(length) {
+        if let Ok(share) = self
+            .upstream
+            .common
+            .waiting
+            .clone()
+            .try_acquire_many_owned(length)
+        {
             let _full = association.to_target.try_send((datagram.to_vec(), share));
         }
         if association.to_target.capacity() == 0 {
@@ -87,17 +98,36 @@ impl Table {
         }
         let Some(permit) = permit else { return };
         let (to_target, datagrams) = mpsc::channel(WAITING_MAX);
-        let client = Client { flow, listener: self.listener.clone(), upstream: self.upstream.clone() };
+        let client = Client {
+            flow,
+            listener: self.listener.clone(),
+            upstream: self.upstream.clone(),
+        };
         let task = self.tasks.spawn(client.forward_traffic(datagrams));
-        self.known.insert(flow, Association { to_target, task, used: Instant::now(), _permit: permit });
+        self.known.insert(
+            flow,
+            Association {
+                to_target,
+                task,
+                used: Instant::now(),
+                _permit: permit,
+            },
+        );
     }
 
     fn give_up_oldest(&mut self, source: IpAddr) -> bool {
-        let first =
-            Flow { source: SocketAddr::new(source, 0), destination: (Ipv4Addr::UNSPECIFIED, 0).into() };
-        let of_source = self.known.range(first..).take_while(|(flow, _)| flow.source.ip() == source);
+        let first = Flow {
+            source: SocketAddr::new(source, 0),
+            destination: (Ipv4Addr::UNSPECIFIED, 0).into(),
+        };
+        let of_source = self
+            .known
+            .range(first..)
+            .take_while(|(flow, _)| flow.source.ip() == source);
         let oldest = of_source.min_by_key(|(_, association)| association.used);
-        let Some(client) = oldest.map(|(client, _)| *client) else { return false };
+        let Some(client) = oldest.map(|(client, _)| *client) else {
+            return false;
+        };
         if let Some(association) = self.known.remove(&client) {
             association.task.abort();
         }
@@ -139,12 +169,17 @@ impl Client {
 
     /// Sends a datagram to the target. Returns `false` if the association was removed, or must end.
     async fn send_to_target(&self, target: &Datagrams, datagram: Option<Waiting>) -> bool {
-        let Some((datagram, _share)) = datagram.filter(|_| self.upstream.still_permits(self.flow)) else {
+        let Some((datagram, _share)) = datagram.filter(|_| self.upstream.still_permits(self.flow))
+        else {
             return false;
         };
         // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this one was not sent.
         // Send it again; on other errors it is lost.
-        if target.send(&datagram).await.is_err_and(|error| is_rejection(&error)) {
+        if target
+            .send(&datagram)
+            .await
+            .is_err_and(|error| is_rejection(&error))
+        {
             let _lost = target.send(&datagram).await;
         }
         true
@@ -166,7 +201,10 @@ impl Client {
 
 /// Whether an error reports an ICMP port unreachable. Windows calls that a reset.
 fn is_rejection(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset
+    )
 }
 
 /// Receives a datagram. With a socket of the system, no buffer is held while it waits. Cancel-safe.

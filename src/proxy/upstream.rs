@@ -52,7 +52,11 @@ impl UpstreamDialer {
     /// Uses the latest `zone` to recognize nodes.
     #[must_use]
     pub fn new(network: Network, zone: Arc<ArcSwap<Zone>>) -> Self {
-        Self { network, zone, own: Arc::default() }
+        Self {
+            network,
+            zone,
+            own: Arc::default(),
+        }
     }
 
     /// The network through which it connects.
@@ -82,12 +86,18 @@ impl UpstreamDialer {
     async fn addresses(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
         let name = match target.host() {
             Host::Address(address) => {
-                return Ok(vec![SocketAddr::new(self.check_address(*address)?, target.port())]);
+                return Ok(vec![SocketAddr::new(
+                    self.check_address(*address)?,
+                    target.port(),
+                )]);
             }
             // RFC 6761. No name server must be able to move an application of this machine elsewhere.
             Host::Name(name) if name == "localhost" => {
                 let port = target.port();
-                return Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]);
+                return Ok(vec![
+                    (Ipv4Addr::LOCALHOST, port).into(),
+                    (Ipv6Addr::LOCALHOST, port).into(),
+                ]);
             }
             Host::Name(name) => name,
         };
@@ -96,7 +106,9 @@ impl UpstreamDialer {
         let mut refused = DialError::NoAddress(name.clone());
         let mut addresses = Vec::new();
         for address in found {
-            let Ok(ip) = machine_address(address.ip()) else { continue };
+            let Ok(ip) = machine_address(address.ip()) else {
+                continue;
+            };
             match self.check_address(ip) {
                 Ok(ip) => addresses.push(SocketAddr::new(ip, address.port())),
                 Err(error) => refused = error,
@@ -104,7 +116,11 @@ impl UpstreamDialer {
         }
         addresses.dedup();
         addresses.truncate(ADDRESSES_MAX);
-        if addresses.is_empty() { Err(refused) } else { Ok(addresses) }
+        if addresses.is_empty() {
+            Err(refused)
+        } else {
+            Ok(addresses)
+        }
     }
 
     /// Connects to the first address of a target that accepts the connection.
@@ -114,11 +130,13 @@ impl UpstreamDialer {
     pub async fn connect(&self, target: &Target) -> Result<Connection, DialError> {
         let mut last = None;
         for address in self.addresses(target).await? {
-            last = Some(match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => error.into(),
-                Err(_) => DialError::Timeout(address),
-            });
+            last = Some(
+                match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
+                    Ok(Ok(stream)) => return Ok(stream),
+                    Ok(Err(error)) => error.into(),
+                    Err(_) => DialError::Timeout(address),
+                },
+            );
         }
         Err(last.expect("there is at least one address"))
     }
@@ -141,7 +159,10 @@ impl UpstreamDialer {
 
     fn check_address(&self, address: IpAddr) -> Result<IpAddr, DialError> {
         let zone = self.zone.load();
-        let known = zone.addresses.get(&address).and_then(|name| zone.nodes.get(name));
+        let known = zone
+            .addresses
+            .get(&address)
+            .and_then(|name| zone.nodes.get(name));
         let is_node = known.is_some_and(|node| address == node.v4 || address == node.v6);
         if is_node || self.own.load().contains(&address) {
             return Err(DialError::Node(address));

@@ -47,8 +47,12 @@ pub(crate) const STUN_REQUEST_LENGTH_MAX: usize = 548;
 /// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at most 5 kB/s of STUN,
 /// and each member may send several requests. Households and small parts of a carrier's network stay below the limit of
 /// their block, and the victim of a forged source address receives at most 480 bytes per second.
-pub(crate) const RESPONSE_LIMITS: PrefixLimits =
-    PrefixLimits { block: BlockSize::SITE, per_block: 10, total: 100, counters: 1024 };
+pub(crate) const RESPONSE_LIMITS: PrefixLimits = PrefixLimits {
+    block: BlockSize::SITE,
+    per_block: 10,
+    total: 100,
+    counters: 1024,
+};
 /// Unknown attributes listed in an error response: enough for diagnosis, and the response stays small.
 pub(super) const STUN_UNKNOWN_MAX: usize = 8;
 

@@ -24,8 +24,17 @@ impl Nat64Discovery {
     pub(crate) fn start(underlay: Arc<dyn Underlay>, interface: &str) -> Self {
         let network_changed = Arc::new(Notify::new());
         let prefix_changed = Arc::new(Notify::new());
-        let task = run(underlay, interface.to_owned(), network_changed.clone(), prefix_changed.clone());
-        Self { network_changed, prefix_changed, _task: Task(tokio::spawn(task)) }
+        let task = run(
+            underlay,
+            interface.to_owned(),
+            network_changed.clone(),
+            prefix_changed.clone(),
+        );
+        Self {
+            network_changed,
+            prefix_changed,
+            _task: Task(tokio::spawn(task)),
+        }
     }
 
     /// Starts again, because the machine may be in another network.
@@ -51,7 +60,11 @@ async fn run(
             prefix_changed.notify_one();
         }
         // A new network's name servers often arrive later than its addresses.
-        let pause = if nat64::prefix().is_some() { NAT64_INTERVAL } else { retry };
+        let pause = if nat64::prefix().is_some() {
+            NAT64_INTERVAL
+        } else {
+            retry
+        };
         let next = has_only_ipv6().then(|| platform::clock::now() + pause);
         retry = tokio::select! {
             () = sleep_until(next) => NAT64_INTERVAL.min(retry * 2),
@@ -64,14 +77,20 @@ async fn run(
 pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
     let mut found = None;
     if has_only_ipv6() {
-        let Ok(reached) = underlay.reached_beside(interface).await else { return false };
+        let Ok(reached) = underlay.reached_beside(interface).await else {
+            return false;
+        };
         let direct = [reached.attached, reached.routed].concat();
         // Only the network's own servers know its prefix (RFC 8880 section 7.1); an exit's would answer with another.
         let answer = local_servers::lookup(DISCOVERY_NAME).await;
         let is_certain = answer.is_some();
         let addresses = match answer {
             Some(addresses) => addresses,
-            None => resolve(&format!("{DISCOVERY_NAME}:0")).await.iter().map(|found| found.ip()).collect(),
+            None => resolve(&format!("{DISCOVERY_NAME}:0"))
+                .await
+                .iter()
+                .map(|found| found.ip())
+                .collect(),
         };
         found = Nat64::from_addresses(&addresses, direct);
         if found.is_none() && !is_certain {
@@ -80,7 +99,9 @@ pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
     }
     let is_changed = nat64::set(found);
     match nat64::prefix() {
-        Some(prefix) if is_changed => tracing::info!(%prefix, "reaching IPv4 addresses through NAT64"),
+        Some(prefix) if is_changed => {
+            tracing::info!(%prefix, "reaching IPv4 addresses through NAT64")
+        }
         None if is_changed => tracing::info!("no longer using NAT64"),
         Some(_) | None => {}
     }

@@ -68,7 +68,11 @@ impl Params {
     /// The default parameters for `port`.
     #[must_use]
     pub(crate) fn new(port: NonZeroU16) -> Self {
-        Self { port, lease: LEASE, protocols: Protocol::ALL.to_vec() }
+        Self {
+            port,
+            lease: LEASE,
+            protocols: Protocol::ALL.to_vec(),
+        }
     }
 }
 
@@ -129,7 +133,15 @@ impl PortMapping {
     pub(crate) fn start(params: Params) -> Self {
         let (network, network_updates) = watch::channel(None);
         let (events_out, events) = mpsc::channel(EVENTS_MAX);
-        Self { network, events, task: Task(tokio::spawn(actor::run(params, network_updates, events_out))) }
+        Self {
+            network,
+            events,
+            task: Task(tokio::spawn(actor::run(
+                params,
+                network_updates,
+                events_out,
+            ))),
+        }
     }
 
     /// Sets the network. Call this at the start and after each change of addresses or routes, with `None` if there is

@@ -21,8 +21,14 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_need_no_resolver_and_invalid_names_resolve_to_nothing() {
-        assert_eq!(resolve("192.0.2.1:3478").await, ["192.0.2.1:3478".parse().unwrap()]);
-        assert_eq!(resolve("[2001:db8::1]:3478").await, ["[2001:db8::1]:3478".parse().unwrap()]);
+        assert_eq!(
+            resolve("192.0.2.1:3478").await,
+            ["192.0.2.1:3478".parse().unwrap()]
+        );
+        assert_eq!(
+            resolve("[2001:db8::1]:3478").await,
+            ["[2001:db8::1]:3478".parse().unwrap()]
+        );
         assert!(resolve("no port").await.is_empty());
     }
 }

@@ -17,7 +17,9 @@ use std::time::Instant;
 
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
-use stun_rs::{MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder};
+use stun_rs::{
+    MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder,
+};
 use wire::limiter::PrefixLimiter;
 
 use super::limits::{RESPONSE_LIMITS, STUN_REQUEST_LENGTH_MAX, STUN_UNKNOWN_MAX};
@@ -65,12 +67,20 @@ pub(crate) fn answer(
     if !is_whole_request(datagram) || !is_possible(from) {
         return None;
     }
-    let shortest = if from.is_ipv4() { ANSWER_LENGTH_V4 } else { ANSWER_LENGTH_V6 };
+    let shortest = if from.is_ipv4() {
+        ANSWER_LENGTH_V4
+    } else {
+        ANSWER_LENGTH_V6
+    };
     if !is_within_half(shortest, datagram, from) || !budget.take(from.ip(), now) {
         return None;
     }
     let (request, _) = MessageDecoder::default().decode(datagram).ok()?;
-    let unknown = request.attributes().iter().filter_map(not_understood).take(STUN_UNKNOWN_MAX);
+    let unknown = request
+        .attributes()
+        .iter()
+        .filter_map(not_understood)
+        .take(STUN_UNKNOWN_MAX);
     let unknown = unknown.fold(UnknownAttributes::default(), |mut list, attribute| {
         list.add(attribute);
         list
@@ -101,9 +111,19 @@ fn is_within_half(answer: usize, request: &[u8], from: SocketAddr) -> bool {
 /// because only this id proves that a response belongs to it.
 #[must_use]
 pub fn request(transaction: [u8; 12]) -> Vec<u8> {
-    let value = SOFTWARE_NAME.iter().copied().cycle().take(usize::from(SOFTWARE[3]));
+    let value = SOFTWARE_NAME
+        .iter()
+        .copied()
+        .cycle()
+        .take(usize::from(SOFTWARE[3]));
     let length = [0, SOFTWARE[3] + SOFTWARE.len() as u8];
-    let header = [&BINDING_REQUEST[..], &length, &MAGIC_COOKIE, &transaction, &SOFTWARE];
+    let header = [
+        &BINDING_REQUEST[..],
+        &length,
+        &MAGIC_COOKIE,
+        &transaction,
+        &SOFTWARE,
+    ];
     header.concat().into_iter().chain(value).collect()
 }
 
@@ -111,7 +131,11 @@ pub fn request(transaction: [u8; 12]) -> Vec<u8> {
 #[must_use]
 pub(crate) fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
     let is_response = looks_like_stun(datagram) && datagram[0] == 1 && is_length_right(datagram);
-    if is_response { datagram[8..HEADER_LENGTH].try_into().ok() } else { None }
+    if is_response {
+        datagram[8..HEADER_LENGTH].try_into().ok()
+    } else {
+        None
+    }
 }
 
 /// The address at which a server sees us. Returns `None` unless this is a success response to `transaction`.
@@ -124,7 +148,10 @@ pub(crate) fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<S
     if response.method() != BINDING || response.class() != MessageClass::SuccessResponse {
         return None;
     }
-    let address = response.get::<XorMappedAddress>()?.as_xor_mapped_address().ok()?;
+    let address = response
+        .get::<XorMappedAddress>()?
+        .as_xor_mapped_address()
+        .ok()?;
     let address = *address.socket_address();
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     is_possible(address).then_some(address)
@@ -146,7 +173,10 @@ fn is_length_right(datagram: &[u8]) -> bool {
 /// Whether this can be the address and port of a single host.
 fn is_possible(address: SocketAddr) -> bool {
     let broadcast = matches!(address.ip(), IpAddr::V4(ip) if ip.is_broadcast());
-    address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast() && !broadcast
+    address.port() != 0
+        && !address.ip().is_unspecified()
+        && !address.ip().is_multicast()
+        && !broadcast
 }
 
 fn not_understood(attribute: &StunAttribute) -> Option<u16> {

@@ -68,7 +68,11 @@ enum ServerState {
     /// The name is being looked up.
     Resolving,
     /// Requests have been sent. `answered` is set after the first response.
-    Asking { questions: Vec<Question>, answered: bool, next_round: Instant },
+    Asking {
+        questions: Vec<Question>,
+        answered: bool,
+        next_round: Instant,
+    },
 }
 
 #[derive(Debug)]
@@ -90,19 +94,26 @@ impl StunClient {
             fresh_until: now,
             state: ServerState::Idle(now),
         };
-        Self { servers: servers.iter().map(server).collect(), outputs: VecDeque::new() }
+        Self {
+            servers: servers.iter().map(server).collect(),
+            outputs: VecDeque::new(),
+        }
     }
 
     /// Takes the addresses of a server's name.
     pub(crate) fn handle_resolved(&mut self, name: &str, addresses: &[SocketAddr], now: Instant) {
-        let resolving =
-            |server: &&mut Server| server.name == name && matches!(server.state, ServerState::Resolving);
+        let resolving = |server: &&mut Server| {
+            server.name == name && matches!(server.state, ServerState::Resolving)
+        };
         for server in self.servers.iter_mut().filter(resolving) {
             if !addresses.is_empty() {
                 server.addresses = one_of_each_family(addresses);
             }
             if server.addresses.is_empty() {
-                self.outputs.push_back(Output::Silent { server: server.name.clone(), unresolved: true });
+                self.outputs.push_back(Output::Silent {
+                    server: server.name.clone(),
+                    unresolved: true,
+                });
                 server.state = ServerState::Idle(now + STUN_INTERVAL);
             } else {
                 // If the resolver failed, keep using the old addresses.
@@ -114,17 +125,34 @@ impl StunClient {
 
     /// Takes a STUN datagram from the data socket. Returns `false` if it is not a response to one of our requests.
     pub(crate) fn handle_datagram(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
-        let Some(transaction) = stun::response_transaction(datagram) else { return false };
+        let Some(transaction) = stun::response_transaction(datagram) else {
+            return false;
+        };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         for server in &mut self.servers {
-            let ServerState::Asking { questions, answered, .. } = &mut server.state else { continue };
-            let ours = |question: &Question| question.to == from && question.transaction == transaction;
-            let Some(at) = questions.iter().position(ours) else { continue };
+            let ServerState::Asking {
+                questions,
+                answered,
+                ..
+            } = &mut server.state
+            else {
+                continue;
+            };
+            let ours =
+                |question: &Question| question.to == from && question.transaction == transaction;
+            let Some(at) = questions.iter().position(ours) else {
+                continue;
+            };
             // Ignore error responses. The request stays open, and the server finally counts as silent.
-            let Some(observed) = stun::parse_response(datagram, transaction) else { return true };
+            let Some(observed) = stun::parse_response(datagram, transaction) else {
+                return true;
+            };
             questions.remove(at);
             *answered = true;
-            self.outputs.push_back(Output::Observed { server: from, observed });
+            self.outputs.push_back(Output::Observed {
+                server: from,
+                observed,
+            });
             return true;
         }
         false
@@ -132,7 +160,10 @@ impl StunClient {
 
     /// Queries all servers immediately, after the machine's addresses or routes have changed.
     pub(crate) fn handle_network_change(&mut self, now: Instant) {
-        for server in self.servers.iter_mut().filter(|server| !matches!(server.state, ServerState::Resolving))
+        for server in self
+            .servers
+            .iter_mut()
+            .filter(|server| !matches!(server.state, ServerState::Resolving))
         {
             server.state = ServerState::Idle(now);
         }
@@ -146,7 +177,9 @@ impl StunClient {
             }
         }
         let deadline = || self.servers.iter().filter_map(Server::deadline).min();
-        self.outputs.pop_front().unwrap_or_else(|| Output::Wait(deadline()))
+        self.outputs
+            .pop_front()
+            .unwrap_or_else(|| Output::Wait(deadline()))
     }
 }
 
@@ -160,13 +193,20 @@ impl Server {
                 self.state = ServerState::Resolving;
             }
             ServerState::Resolving => {}
-            ServerState::Asking { questions, answered, next_round } => {
+            ServerState::Asking {
+                questions,
+                answered,
+                next_round,
+            } => {
                 questions.retain_mut(|question| question.advance(outputs, now));
                 if questions.is_empty() {
                     let answered = *answered;
                     let next_round = *next_round;
                     if !answered {
-                        outputs.push_back(Output::Silent { server: self.name.clone(), unresolved: false });
+                        outputs.push_back(Output::Silent {
+                            server: self.name.clone(),
+                            unresolved: false,
+                        });
                         // Its address may have changed.
                         self.fresh_until = now;
                     }
@@ -180,20 +220,38 @@ impl Server {
         let ask = |to: &SocketAddr| {
             let mut transaction = [0; 12];
             entropy::fill(&mut transaction);
-            outputs.push_back(Output::Send { to: *to, bytes: stun::request(transaction) });
-            Question { to: *to, transaction, repeated: 0, deadline: now + STUN_RETRANSMIT }
+            outputs.push_back(Output::Send {
+                to: *to,
+                bytes: stun::request(transaction),
+            });
+            Question {
+                to: *to,
+                transaction,
+                repeated: 0,
+                deadline: now + STUN_RETRANSMIT,
+            }
         };
         let questions = self.addresses.iter().map(ask).collect();
-        self.state = ServerState::Asking { questions, answered: false, next_round: now + STUN_INTERVAL };
+        self.state = ServerState::Asking {
+            questions,
+            answered: false,
+            next_round: now + STUN_INTERVAL,
+        };
     }
 
     fn deadline(&self) -> Option<Instant> {
         match &self.state {
             ServerState::Idle(until) => Some(*until),
             ServerState::Resolving => None,
-            ServerState::Asking { questions, next_round, .. } => {
-                questions.iter().map(|question| question.deadline).min().or(Some(*next_round))
-            }
+            ServerState::Asking {
+                questions,
+                next_round,
+                ..
+            } => questions
+                .iter()
+                .map(|question| question.deadline)
+                .min()
+                .or(Some(*next_round)),
         }
     }
 }
@@ -209,7 +267,10 @@ impl Question {
         }
         self.repeated += 1;
         self.deadline = now + STUN_RETRANSMIT;
-        outputs.push_back(Output::Send { to: self.to, bytes: stun::request(self.transaction) });
+        outputs.push_back(Output::Send {
+            to: self.to,
+            bytes: stun::request(self.transaction),
+        });
         true
     }
 }
@@ -218,7 +279,10 @@ fn one_of_each_family(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let mut chosen: Vec<SocketAddr> = Vec::with_capacity(STUN_ADDRESSES_MAX);
     for address in addresses {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-        if chosen.iter().all(|other| other.is_ipv4() != address.is_ipv4()) {
+        if chosen
+            .iter()
+            .all(|other| other.is_ipv4() != address.is_ipv4())
+        {
             chosen.push(address);
         }
     }

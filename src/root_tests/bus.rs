@@ -52,8 +52,13 @@ pub(crate) fn start_bus() -> Daemon {
         .spawn()
         .expect("dbus-daemon is installed");
     let mut address = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut address).unwrap();
-    assert!(address.starts_with("unix:path="), "the bus did not start: {address:?}");
+    BufReader::new(child.stdout.take().unwrap())
+        .read_line(&mut address)
+        .unwrap();
+    assert!(
+        address.starts_with("unix:path="),
+        "the bus did not start: {address:?}"
+    );
     Daemon(child)
 }
 
@@ -61,23 +66,40 @@ pub(crate) fn start_bus() -> Daemon {
 pub(crate) async fn start_resolved() -> Daemon {
     add_user("systemd-resolve");
     fs::create_dir_all("/run/systemd").unwrap();
-    start("/lib/systemd/systemd-resolved", &[], "org.freedesktop.resolve1").await
+    start(
+        "/lib/systemd/systemd-resolved",
+        &[],
+        "org.freedesktop.resolve1",
+    )
+    .await
 }
 
 /// Starts a service and waits until it has registered its name on the bus.
 pub(crate) async fn start(program: &str, arguments: &[&str], name: &str) -> Daemon {
     let bus = Builder::address(BUS).build().await.unwrap();
-    let rule = MatchRule::builder().msg_type(zbus::message::Type::Signal).member("NameOwnerChanged");
-    let mut changes =
-        MessageStream::for_match_rule(rule.arg(0, name).build().unwrap(), &bus, None).await.unwrap();
+    let rule = MatchRule::builder()
+        .msg_type(zbus::message::Type::Signal)
+        .member("NameOwnerChanged");
+    let mut changes = MessageStream::for_match_rule(rule.arg(0, name).build().unwrap(), &bus, None)
+        .await
+        .unwrap();
     let log = File::create(LOG).unwrap();
-    let child = Command::new(program).args(arguments).stdout(log.try_clone().unwrap()).stderr(log).spawn();
+    let child = Command::new(program)
+        .args(arguments)
+        .stdout(log.try_clone().unwrap())
+        .stderr(log)
+        .spawn();
     let daemon = Daemon(child.unwrap());
     loop {
         let change = tokio::time::timeout(PATIENCE, changes.next()).await;
-        let change = change
-            .unwrap_or_else(|_| panic!("{program} did not start: {}", fs::read_to_string(LOG).unwrap()));
-        let (_, _, owner): (String, String, String) = change.unwrap().unwrap().body().deserialize().unwrap();
+        let change = change.unwrap_or_else(|_| {
+            panic!(
+                "{program} did not start: {}",
+                fs::read_to_string(LOG).unwrap()
+            )
+        });
+        let (_, _, owner): (String, String, String) =
+            change.unwrap().unwrap().body().deserialize().unwrap();
         if !owner.is_empty() {
             return daemon;
         }
@@ -87,10 +109,16 @@ pub(crate) async fn start(program: &str, arguments: &[&str], name: &str) -> Daem
 /// Adds a system user, as the installation of the package does.
 pub(crate) fn add_user(name: &str) {
     for (file, line) in [
-        ("/etc/passwd", format!("{name}:x:64053:64053::/:/usr/sbin/nologin")),
+        (
+            "/etc/passwd",
+            format!("{name}:x:64053:64053::/:/usr/sbin/nologin"),
+        ),
         ("/etc/group", format!("{name}:x:64053:")),
     ] {
-        if !fs::read_to_string(file).unwrap().contains(&format!("{name}:")) {
+        if !fs::read_to_string(file)
+            .unwrap()
+            .contains(&format!("{name}:"))
+        {
             let mut file = File::options().append(true).open(file).unwrap();
             writeln!(file, "{line}").unwrap();
         }

@@ -21,12 +21,22 @@ fn libc_falls_back_when_our_server_refuses_or_is_down() {
         let mut resolver = Resolver::detect(host.clone()).await;
         assert_eq!(*resolver.kind(), ResolverKind::File);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
-        resolver.apply(&plan(7, &[OURS, OURS_ON_LOOPBACK]), &state).await.unwrap();
+        resolver
+            .apply(&plan(7, &[OURS, OURS_ON_LOOPBACK]), &state)
+            .await
+            .unwrap();
 
         assert_eq!(look_up("a.home.internal").as_deref(), Some(OUR_ANSWER));
-        assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
+        assert_eq!(
+            theirs.asked(),
+            [""; 0],
+            "mesh names must not reach other servers"
+        );
         assert_eq!(look_up("www.example.org").as_deref(), Some(THEIR_ANSWER));
-        assert!(ours.asked().contains(&"www.example.org".to_owned()), "our server must be queried first");
+        assert!(
+            ours.asked().contains(&"www.example.org".to_owned()),
+            "our server must be queried first"
+        );
 
         // After a kill -9, no process listens, and the kernel reports this immediately.
         drop(ours);
@@ -51,6 +61,9 @@ fn a_file_that_is_mounted_is_written_in_place() {
         let text = fs::read_to_string("/etc/resolv.conf").unwrap();
         fs::write("/etc/resolv.conf", &text[..text.len() / 2]).unwrap();
         assert!(restore(&System::default(), &state).await.unwrap());
-        assert_eq!(fs::read_to_string("/etc/resolv.conf").unwrap(), format!("nameserver {THEIRS}\n"));
+        assert_eq!(
+            fs::read_to_string("/etc/resolv.conf").unwrap(),
+            format!("nameserver {THEIRS}\n")
+        );
     });
 }

@@ -31,11 +31,21 @@ pub(crate) fn alone<F: Future>(packages: &[&str], body: impl FnOnce(Netlink) -> 
     let directory = tempfile::tempdir().unwrap();
     let enter = || {
         let flags = UnshareFlags::NEWNET | UnshareFlags::NEWNS;
-        #[expect(deprecated, reason = "it became unsafe for UnshareFlags::FILES, which is not used here")]
+        #[expect(
+            deprecated,
+            reason = "it became unsafe for UnshareFlags::FILES, which is not used here"
+        )]
         rustix::thread::unshare(flags).expect("these tests need root: run them with sudo");
-        mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
+        mount_change(
+            "/",
+            MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
+        )
+        .unwrap();
         enter_root(directory.path(), packages);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let netlink = Netlink::open().unwrap();
             netlink.configure("lo", &[], 65_536).await.unwrap();
@@ -46,37 +56,71 @@ pub(crate) fn alone<F: Future>(packages: &[&str], body: impl FnOnce(Netlink) -> 
             body(netlink).await;
         });
     };
-    thread::scope(|scope| scope.spawn(enter).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    thread::scope(|scope| scope.spawn(enter).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }
 
 fn enter_root(directory: &Path, packages: &[&str]) {
-    mount("tmpfs", directory, "tmpfs", MountFlags::empty(), Some(c"mode=755")).unwrap();
+    mount(
+        "tmpfs",
+        directory,
+        "tmpfs",
+        MountFlags::empty(),
+        Some(c"mode=755"),
+    )
+    .unwrap();
     let at = |name: &str| directory.join(name);
     for name in ["changes", "work", "root"] {
         fs::create_dir(at(name)).unwrap();
     }
-    let layers = format!("lowerdir=/,upperdir={},workdir={}", at("changes").display(), at("work").display());
+    let layers = format!(
+        "lowerdir=/,upperdir={},workdir={}",
+        at("changes").display(),
+        at("work").display()
+    );
     let layers = std::ffi::CString::new(layers).unwrap();
-    mount("overlay", at("root"), "overlay", MountFlags::empty(), Some(layers.as_c_str())).unwrap();
+    mount(
+        "overlay",
+        at("root"),
+        "overlay",
+        MountFlags::empty(),
+        Some(layers.as_c_str()),
+    )
+    .unwrap();
     for name in ["proc", "sys", "dev"] {
         mount_bind_recursive(format!("/{name}"), at("root").join(name)).unwrap();
     }
     // Make it read-only, as in a container. Otherwise, NetworkManager waits for udev.
     mount_remount(at("root/sys"), MountFlags::BIND | MountFlags::RDONLY, c"").unwrap();
-    mount("tmpfs", at("root/run"), "tmpfs", MountFlags::empty(), Some(c"mode=755")).unwrap();
+    mount(
+        "tmpfs",
+        at("root/run"),
+        "tmpfs",
+        MountFlags::empty(),
+        Some(c"mode=755"),
+    )
+    .unwrap();
     for package in packages {
         unpack(&package_file(package), &at("root"));
     }
     chroot(at("root")).unwrap();
     std::env::set_current_dir("/").unwrap();
-    fs::write("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n").unwrap();
+    fs::write(
+        "/etc/nsswitch.conf",
+        "passwd: files\ngroup: files\nhosts: files dns\n",
+    )
+    .unwrap();
     put_resolv_conf("");
 }
 
 fn package_file(package: &str) -> PathBuf {
-    let names = fs::read_dir(PACKAGES).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let names = fs::read_dir(PACKAGES)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().path());
     let is_it = |path: &PathBuf| {
-        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&format!("{package}_")))
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(&format!("{package}_")))
     };
     names.into_iter().find(is_it).unwrap_or_else(|| {
         panic!("no {package} in {PACKAGES}: `cargo xtask test netns` downloads it, or `apt-get download {package}` there")
@@ -98,12 +142,19 @@ fn unpack(package: &Path, root: &Path) {
         .stdin(archive.stdout.take().unwrap())
         .status()
         .unwrap();
-    assert!(tar.success() && archive.wait().unwrap().success(), "{} was not unpacked", package.display());
+    assert!(
+        tar.success() && archive.wait().unwrap().success(),
+        "{} was not unpacked",
+        package.display()
+    );
 }
 
 /// Runs a program that must succeed, and returns its output.
 pub(crate) fn run(program: &str, arguments: &str) -> String {
-    let output = Command::new(program).args(arguments.split(' ')).output().unwrap();
+    let output = Command::new(program)
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {arguments}: {errors}");
     String::from_utf8(output.stdout).unwrap()
@@ -111,7 +162,10 @@ pub(crate) fn run(program: &str, arguments: &str) -> String {
 
 /// The first IPv4 address that the C library finds for `name`.
 pub(crate) fn look_up(name: &str) -> Option<String> {
-    let output = Command::new("getent").args(["ahostsv4", name]).output().unwrap();
+    let output = Command::new("getent")
+        .args(["ahostsv4", name])
+        .output()
+        .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     text.split_ascii_whitespace().next().map(str::to_owned)
 }
@@ -132,7 +186,10 @@ pub(crate) fn link_resolv_conf(target: &str) {
 pub(crate) async fn join_mesh(netlink: &Netlink) -> Tun {
     let tun = Tun::create(INTERFACE, Queues::One).unwrap();
     let address = format!("{OURS}/16").parse().unwrap();
-    netlink.configure(INTERFACE, &[address], 1420).await.unwrap();
+    netlink
+        .configure(INTERFACE, &[address], 1420)
+        .await
+        .unwrap();
     tun
 }
 
@@ -140,6 +197,16 @@ pub(crate) async fn join_mesh(netlink: &Netlink) -> Tun {
 pub(crate) fn plan(index: u32, servers: &[&str]) -> ResolverPlan {
     let mut zones = vec![Zone::new("home.internal").unwrap()];
     zones.extend(Zone::reverse("10.77.0.0/16".parse().unwrap()));
-    let servers = servers.iter().map(|server| server.parse().unwrap()).collect();
-    ResolverPlan { interface: INTERFACE.into(), index, servers, zones, is_everything: false, search: None }
+    let servers = servers
+        .iter()
+        .map(|server| server.parse().unwrap())
+        .collect();
+    ResolverPlan {
+        interface: INTERFACE.into(),
+        index,
+        servers,
+        zones,
+        is_everything: false,
+        search: None,
+    }
 }

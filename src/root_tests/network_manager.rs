@@ -48,7 +48,12 @@ pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon
     // NetworkManager ignores connection files that other users can read.
     fs::set_permissions(CONNECTION, fs::Permissions::from_mode(0o600)).unwrap();
     let bus = start_bus();
-    let manager = start("/usr/sbin/NetworkManager", &["--no-daemon"], "org.freedesktop.NetworkManager").await;
+    let manager = start(
+        "/usr/sbin/NetworkManager",
+        &["--no-daemon"],
+        "org.freedesktop.NetworkManager",
+    )
+    .await;
     // The values are dropped in this order.
     (manager, Dnsmasq, bus)
 }
@@ -78,14 +83,25 @@ fn dnsmasq_sends_mesh_names_only_to_our_server() {
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(host.clone()).await;
         assert_eq!(*resolver.kind(), ResolverKind::NetworkManager);
-        resolver.apply(&plan(tun.index(), &[OURS]), &state).await.unwrap();
+        resolver
+            .apply(&plan(tun.index(), &[OURS]), &state)
+            .await
+            .unwrap();
         await_answer("a.home.internal", OUR_ANSWER);
         theirs.asked();
         assert_eq!(look_up("b.home.internal").as_deref(), Some(OUR_ANSWER));
-        assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
+        assert_eq!(
+            theirs.asked(),
+            [""; 0],
+            "mesh names must not reach other servers"
+        );
         ours.asked();
         assert_eq!(look_up("mail.example.org").as_deref(), Some(THEIR_ANSWER));
-        assert_eq!(ours.asked(), [""; 0], "other names must not reach our server");
+        assert_eq!(
+            ours.asked(),
+            [""; 0],
+            "other names must not reach our server"
+        );
 
         // Simulate the next start after a kill -9.
         drop(resolver);
@@ -109,7 +125,10 @@ fn dnsmasq_sends_all_names_to_our_server_while_an_exit_is_used() {
         drop(theirs);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(System::default()).await;
-        let all = ResolverPlan { is_everything: true, ..plan(tun.index(), &[OURS]) };
+        let all = ResolverPlan {
+            is_everything: true,
+            ..plan(tun.index(), &[OURS])
+        };
         resolver.apply(&all, &state).await.unwrap();
         await_answer("www.example.org", OUR_ANSWER);
         await_answer("a.home.internal", OUR_ANSWER);

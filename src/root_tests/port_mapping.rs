@@ -18,7 +18,9 @@ use netns_tests::{Process, wait_until};
 use platform::netlink::Netlink;
 use platform::underlay::Underlay;
 
-use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
+use house::{
+    ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S,
+};
 
 /// Tests the complete life of a mapping.
 fn assert_renewed_and_released(protocol: Protocol) {
@@ -91,14 +93,19 @@ fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
     let mut house = House::new();
     house.serve(&[ADDRESS, "enable_upnp=yes\nenable_natpmp=no\n", ALLOW]);
     // Find the gateway in the same way as the driver.
-    let found = house.runtime.block_on(async { Netlink::open().unwrap().default_gateway().await.unwrap() });
+    let found = house
+        .runtime
+        .block_on(async { Netlink::open().unwrap().default_gateway().await.unwrap() });
     let found = found.expect("home has a default route");
     assert_eq!((found.gateway, found.local), (GATEWAY, HOME));
     let mut actor = {
         let _runtime = house.runtime.enter();
         PortMapping::start(Params::new(PORT.try_into().expect("PORT is not zero")))
     };
-    actor.set_network(Some(GatewayLink { gateway: found.gateway, local: found.local }));
+    actor.set_network(Some(GatewayLink {
+        gateway: found.gateway,
+        local: found.local,
+    }));
     let report = house.result(&mut actor);
     let answers = [
         (Protocol::Pcp, RouterResponse::Silent),
@@ -118,10 +125,29 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
     let mut actor = house.actor(SHORT_S, protocols, HOME);
     let report = house.result(&mut actor);
     let said = report.to_string();
-    assert!(matches!(report.outcome, MappingOutcome::Failed { .. }), "{report:?}");
-    assert_eq!(report.answers.iter().map(|(protocol, _)| *protocol).collect::<Vec<_>>(), protocols);
-    let refused = report.answers.iter().all(|(_, answer)| matches!(answer, RouterResponse::Refused(_)));
-    let log = || house.daemon.as_ref().map(Process::stderr).unwrap_or_default();
+    assert!(
+        matches!(report.outcome, MappingOutcome::Failed { .. }),
+        "{report:?}"
+    );
+    assert_eq!(
+        report
+            .answers
+            .iter()
+            .map(|(protocol, _)| *protocol)
+            .collect::<Vec<_>>(),
+        protocols
+    );
+    let refused = report
+        .answers
+        .iter()
+        .all(|(_, answer)| matches!(answer, RouterResponse::Refused(_)));
+    let log = || {
+        house
+            .daemon
+            .as_ref()
+            .map(Process::stderr)
+            .unwrap_or_default()
+    };
     assert!(refused, "{said}\n{}", log());
     assert_eq!(house.mapped_ports(), 0);
     house.close(actor);
@@ -133,7 +159,10 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
 fn the_error_of_a_router_without_permission_is_reported() {
     // With the other protocols, miniupnpd first checks all 65,535 ports for one that is permitted.
     let said = refused(&[ADDRESS, ALL_PROTOCOLS, DENY], &[Protocol::Upnp]);
-    assert!(said.starts_with("192.168.1.1 did not map a port: UPnP: "), "{said}");
+    assert!(
+        said.starts_with("192.168.1.1 did not map a port: UPnP: "),
+        "{said}"
+    );
     assert!(said.contains("not authorized"), "{said}");
 }
 
@@ -142,7 +171,10 @@ fn the_error_of_a_router_without_permission_is_reported() {
 fn the_error_of_a_router_behind_another_nat_is_reported() {
     // Its only external address is a documentation address, which miniupnpd regards as private.
     let said = refused(&[ALL_PROTOCOLS, ALLOW], &Protocol::ALL);
-    assert!(said.contains(": PCP: ") && said.contains("; NAT-PMP: ") && said.contains("; UPnP: "), "{said}");
+    assert!(
+        said.contains(": PCP: ") && said.contains("; NAT-PMP: ") && said.contains("; UPnP: "),
+        "{said}"
+    );
 }
 
 #[test]
@@ -160,7 +192,11 @@ fn a_port_in_use_is_replaced_by_another() {
         assert_ne!(external.port(), PORT, "{protocol:?}");
         house.expect_open(external);
         house.close(actor);
-        assert_eq!(house.mapped_ports(), 1, "{protocol:?}: the neighbour must keep its mapping");
+        assert_eq!(
+            house.mapped_ports(),
+            1,
+            "{protocol:?}: the neighbour must keep its mapping"
+        );
         house.close(neighbour);
     }
 }
@@ -174,7 +210,10 @@ fn a_restarted_router_gets_a_new_request() {
         let mut actor = house.actor(SHORT_S, &[protocol], HOME);
         let _ = house.mapped(&mut actor);
         house.daemon = None;
-        let _gone = house.router.run(&["nft", "flush", "table", "inet", "mini"]).ok();
+        let _gone = house
+            .router
+            .run(&["nft", "flush", "table", "inet", "mini"])
+            .ok();
         assert_eq!(house.mapped_ports(), 0);
         house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
         // The task renews the mapping, or starts again if miniupnpd now listens on another port.

@@ -17,20 +17,34 @@ pub(crate) fn start_debian() {
     fs::create_dir_all("/run/resolvconf/interface").unwrap();
     fs::write("/run/resolvconf/enable-updates", "").unwrap();
     link_resolv_conf("/run/resolvconf/resolv.conf");
-    add("eth0.dhclient", &format!("nameserver {THEIRS}\nsearch lan\n"));
+    add(
+        "eth0.dhclient",
+        &format!("nameserver {THEIRS}\nsearch lan\n"),
+    );
 }
 
 /// Sets up openresolv as after a run of the DHCP client.
 pub(crate) fn start_openresolv() {
     put_resolv_conf("");
-    add("eth0.dhclient", &format!("nameserver {THEIRS}\nsearch lan\n"));
+    add(
+        "eth0.dhclient",
+        &format!("nameserver {THEIRS}\nsearch lan\n"),
+    );
 }
 
 /// Adds a record to resolvconf, like a DHCP client or a resolver.
 pub(crate) fn add(record: &str, text: &str) {
-    let mut child =
-        Command::new("/sbin/resolvconf").args(["-a", record]).stdin(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+    let mut child = Command::new("/sbin/resolvconf")
+        .args(["-a", record])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    child
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(text.as_bytes())
+        .unwrap();
     assert!(child.wait().unwrap().success());
 }
 
@@ -39,7 +53,10 @@ fn resolv_conf() -> String {
 }
 
 fn servers() -> Vec<String> {
-    resolv_conf().lines().filter_map(|line| Some(line.strip_prefix("nameserver ")?.to_owned())).collect()
+    resolv_conf()
+        .lines()
+        .filter_map(|line| Some(line.strip_prefix("nameserver ")?.to_owned()))
+        .collect()
 }
 
 async fn check_apply_and_revert() {
@@ -66,8 +83,16 @@ async fn check_apply_and_revert() {
 
     // With only our loopback address, resolvconf would remove the other servers.
     let mut resolver = Resolver::detect(host).await;
-    let error = resolver.apply(&plan(7, &[OURS_ON_LOOPBACK]), &state).await.unwrap_err();
-    assert!(error.to_string().contains("has no address that resolvconf can use"), "{error}");
+    let error = resolver
+        .apply(&plan(7, &[OURS_ON_LOOPBACK]), &state)
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("has no address that resolvconf can use"),
+        "{error}"
+    );
     assert_eq!(resolv_conf(), found);
 }
 
@@ -101,16 +126,26 @@ fn names_are_resolved_by_either_server() {
         let mut resolver = Resolver::detect(System::default()).await;
         resolver.apply(&plan(7, &[OURS]), &state).await.unwrap();
         assert_eq!(look_up("a.home.internal").as_deref(), Some(OUR_ANSWER));
-        assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
+        assert_eq!(
+            theirs.asked(),
+            [""; 0],
+            "mesh names must not reach other servers"
+        );
         assert_eq!(look_up("www.example.org").as_deref(), Some(THEIR_ANSWER));
-        assert!(ours.asked().contains(&"www.example.org".to_owned()), "our server must be queried first");
+        assert!(
+            ours.asked().contains(&"www.example.org".to_owned()),
+            "our server must be queried first"
+        );
     });
 }
 
 #[test]
 #[ignore = "needs root"]
 fn a_resolver_on_the_machine_keeps_its_place() {
-    for (package, start) in [("resolvconf", start_debian as fn()), ("openresolv", start_openresolv)] {
+    for (package, start) in [
+        ("resolvconf", start_debian as fn()),
+        ("openresolv", start_openresolv),
+    ] {
         alone(&[package], |_| async move {
             start();
             add("lo.dnsmasq", "nameserver 127.0.0.1\n");
@@ -118,7 +153,10 @@ fn a_resolver_on_the_machine_keeps_its_place() {
             let state = StateDirectory::open("/run/state".as_ref()).unwrap();
             let mut resolver = Resolver::detect(System::default()).await;
             let error = resolver.apply(&plan(7, &[OURS]), &state).await.unwrap_err();
-            assert!(error.to_string().contains("does not list our server first"), "{package}: {error}");
+            assert!(
+                error.to_string().contains("does not list our server first"),
+                "{package}: {error}"
+            );
             assert_eq!(resolv_conf(), found, "{package}");
             assert!(
                 !restore(&System::default(), &state).await.unwrap(),

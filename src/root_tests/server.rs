@@ -25,7 +25,12 @@ impl Server {
     /// Starts our server. It answers for the mesh and refuses all other names.
     pub(crate) fn ours(address: &str) -> Self {
         let zones = ["home.internal", "77.10.in-addr.arpa"];
-        Self::start(address, move |name| zones.iter().any(|zone| name.ends_with(zone)).then_some(OUR_ANSWER))
+        Self::start(address, move |name| {
+            zones
+                .iter()
+                .any(|zone| name.ends_with(zone))
+                .then_some(OUR_ANSWER)
+        })
     }
 
     /// Starts our server as it is while all queries go to it: it answers every name.
@@ -38,7 +43,10 @@ impl Server {
         Self::start(address, |_| Some(THEIR_ANSWER))
     }
 
-    fn start(address: &str, answer: impl Fn(&str) -> Option<&'static str> + Send + 'static) -> Self {
+    fn start(
+        address: &str,
+        answer: impl Fn(&str) -> Option<&'static str> + Send + 'static,
+    ) -> Self {
         let socket = UdpSocket::bind((address, 53)).unwrap();
         let asked = Arc::new(Mutex::new(Vec::new()));
         let ears = socket.try_clone().unwrap();
@@ -52,10 +60,15 @@ impl Server {
                 }
                 let name = question(&buffer[..length]);
                 memory.lock().unwrap().push(name.clone());
-                ears.send_to(&reply(&buffer[..length], answer(&name)), client).unwrap();
+                ears.send_to(&reply(&buffer[..length], answer(&name)), client)
+                    .unwrap();
             }
         };
-        Self { socket, asked, thread: Some(thread::spawn(serve)) }
+        Self {
+            socket,
+            asked,
+            thread: Some(thread::spawn(serve)),
+        }
     }
 
     /// Returns the names that were queried since the last call.
@@ -66,7 +79,9 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.socket.send_to(&[], self.socket.local_addr().unwrap()).unwrap();
+        self.socket
+            .send_to(&[], self.socket.local_addr().unwrap())
+            .unwrap();
         let _ = self.thread.take().unwrap().join();
     }
 }
@@ -88,15 +103,32 @@ fn reply(query: &[u8], answer: Option<&str>) -> Vec<u8> {
     let asked = &query[HEADER_LENGTH..HEADER_LENGTH + name_length + 4];
     let kind = u16::from_be_bytes([asked[name_length], asked[name_length + 1]]);
     let data = match (kind, answer) {
-        (TYPE_A, Some(address)) => address.parse::<std::net::Ipv4Addr>().unwrap().octets().to_vec(),
-        (TYPE_PTR, Some(address)) if address == OUR_ANSWER => b"\x01a\x04home\x08internal\0".to_vec(),
+        (TYPE_A, Some(address)) => address
+            .parse::<std::net::Ipv4Addr>()
+            .unwrap()
+            .octets()
+            .to_vec(),
+        (TYPE_PTR, Some(address)) if address == OUR_ANSWER => {
+            b"\x01a\x04home\x08internal\0".to_vec()
+        }
         (TYPE_PTR, Some(_)) => b"\x04host\x03lan\0".to_vec(),
         _ => vec![],
     };
     let code = if answer.is_some() { 0 } else { REFUSED };
     let mut reply = query[..2].to_vec();
     // The flags: an authoritative answer, recursion desired and available.
-    reply.extend([0x85, 0x80 | code, 0, 1, 0, u8::from(!data.is_empty()), 0, 0, 0, 0]);
+    reply.extend([
+        0x85,
+        0x80 | code,
+        0,
+        1,
+        0,
+        u8::from(!data.is_empty()),
+        0,
+        0,
+        0,
+        0,
+    ]);
     reply.extend(asked);
     if !data.is_empty() {
         reply.extend([0xc0, 0x0c]);

@@ -13,7 +13,9 @@ use platform::host::{ResolverPlan, Zone};
 use platform::resolver::{Resolver, System};
 
 use super::bus::{PATIENCE, start_bus, start_resolved};
-use super::machine::{OURS, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, put_resolv_conf, run};
+use super::machine::{
+    OURS, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, put_resolv_conf, run,
+};
 use super::network_manager::{PACKAGES, await_answer, start_network_manager};
 use super::resolvconf::{add, start_debian, start_openresolv};
 use super::resolved::STUB;
@@ -41,8 +43,14 @@ impl Lan {
             "--no-hosts",
             "--bind-interfaces",
         ]);
-        dnsmasq.args(["--local=/#/", "--server=/internal/192.0.2.77", &format!("--listen-address={THEIRS}")]);
-        dnsmasq.arg(format!("--host-record=printer.lan,desktop,www.example.org,{THEIR_ANSWER}"));
+        dnsmasq.args([
+            "--local=/#/",
+            "--server=/internal/192.0.2.77",
+            &format!("--listen-address={THEIRS}"),
+        ]);
+        dnsmasq.arg(format!(
+            "--host-record=printer.lan,desktop,www.example.org,{THEIR_ANSWER}"
+        ));
         let lan = Self(dnsmasq.spawn().unwrap());
         let deadline = Instant::now() + PATIENCE;
         while !run("ss", "-Hlun").contains(&format!("{THEIRS}:53")) {
@@ -83,20 +91,41 @@ impl Network {
 
     async fn start(zone: overlay::Zone, mut plan: ResolverPlan) -> Self {
         let (v4, v6) = world::RANGES;
-        let domain =
-            Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
+        let domain = Domain::new(
+            &zone.network,
+            "internal",
+            v4.parse().unwrap(),
+            v6.parse().unwrap(),
+        )
+        .unwrap();
         plan.zones = Vec::from_iter(Zone::new(&domain.name()));
         plan.search = Zone::new(&format!("short-names.{}", domain.name()));
         let state = StateDirectory::open(format!("/run/{}", plan.interface).as_ref()).unwrap();
         let forwarding = Forwarding::default();
         let zone = Arc::new(ArcSwap::from_pointee(zone));
-        let mut dns = Dns::start(zone, domain, tokio::sync::mpsc::channel(1).0, forwarding.clone()).unwrap();
-        dns.rebind(plan.servers.iter().map(|server| SocketAddr::new(*server, 53)), false);
+        let mut dns = Dns::start(
+            zone,
+            domain,
+            tokio::sync::mpsc::channel(1).0,
+            forwarding.clone(),
+        )
+        .unwrap();
+        dns.rebind(
+            plan.servers
+                .iter()
+                .map(|server| SocketAddr::new(*server, 53)),
+            false,
+        );
         assert!(dns.problems().is_empty(), "{:?}", dns.problems());
         let mut resolver = Resolver::detect(System::default()).await;
         resolver.apply(&plan, &state).await.unwrap();
         forwarding.serve_host(resolver.sends_all_queries());
-        Self { _dns: dns, resolver, plan, state }
+        Self {
+            _dns: dns,
+            resolver,
+            plan,
+            state,
+        }
     }
 
     async fn stop(mut self) {
@@ -105,7 +134,11 @@ impl Network {
 }
 
 fn build_programs() {
-    fs::write("/run/look-up.c", include_str!("../../netns-tests/look-up.c")).unwrap();
+    fs::write(
+        "/run/look-up.c",
+        include_str!("../../netns-tests/look-up.c"),
+    )
+    .unwrap();
     run("gcc", "-o /run/glibc /run/look-up.c");
     run("musl-gcc", "-static -o /run/musl /run/look-up.c");
 }
@@ -113,7 +146,12 @@ fn build_programs() {
 #[track_caller]
 fn assert_resolves(name: &str, address: &str) {
     for program in ["/run/glibc", "/run/musl"] {
-        assert_eq!(run(program, name), address, "{program} {name} with\n{}", resolv_conf());
+        assert_eq!(
+            run(program, name),
+            address,
+            "{program} {name} with\n{}",
+            resolv_conf()
+        );
     }
 }
 
@@ -136,7 +174,11 @@ async fn check(index: u32, lan: Lan) {
     let found = resolv_conf();
     let network = Network::home(index).await;
     await_answer("www.example.org", THEIR_ANSWER);
-    assert!(resolv_conf().contains(" short-names.home.internal\n"), "ours must be last: {}", resolv_conf());
+    assert!(
+        resolv_conf().contains(" short-names.home.internal\n"),
+        "ours must be last: {}",
+        resolv_conf()
+    );
     assert_short_names();
     assert_resolves("wpad", "");
     assert_resolves("nobody", "");
@@ -192,7 +234,10 @@ fn a_failure_of_the_local_server_is_hidden_only_for_addresses() {
 #[test]
 #[ignore = "needs root"]
 fn work_with_both_versions_of_resolvconf() {
-    for (package, start) in [("resolvconf", start_debian as fn()), ("openresolv", start_openresolv)] {
+    for (package, start) in [
+        ("resolvconf", start_debian as fn()),
+        ("openresolv", start_openresolv),
+    ] {
         alone(&[package], |netlink| async move {
             start();
             add("wlan0.dhclient", "search wifi.example\n");
@@ -216,7 +261,11 @@ fn work_with_network_manager() {
         assert!(!network.resolver.is_lost());
         put_resolv_conf(&generated);
         assert!(network.resolver.is_lost());
-        network.resolver.apply(&network.plan, &network.state).await.unwrap();
+        network
+            .resolver
+            .apply(&network.plan, &network.state)
+            .await
+            .unwrap();
         assert_eq!(look_up("nas").as_deref(), Some(NAS));
         network.stop().await;
 
@@ -237,9 +286,19 @@ fn work_with_network_manager_without_dnsmasq() {
         let mut network = Network::home(tun.index()).await;
         let manager = "org.freedesktop.NetworkManager";
         let reload = format!("/org/freedesktop/NetworkManager {manager}.Reload uint32:2");
-        run("dbus-send", &format!("--system --print-reply --dest={manager} {reload}"));
-        assert!(network.resolver.is_lost(), "NetworkManager must write the file again");
-        network.resolver.apply(&network.plan, &network.state).await.unwrap();
+        run(
+            "dbus-send",
+            &format!("--system --print-reply --dest={manager} {reload}"),
+        );
+        assert!(
+            network.resolver.is_lost(),
+            "NetworkManager must write the file again"
+        );
+        network
+            .resolver
+            .apply(&network.plan, &network.state)
+            .await
+            .unwrap();
         assert_eq!(look_up("nas").as_deref(), Some(NAS));
         network.stop().await;
 
@@ -264,17 +323,28 @@ fn work_with_systemd_resolved_in_any_order() {
         let tun = join_mesh(&netlink).await;
         let network = Network::home(tun.index()).await;
         assert_short_names();
-        for order in ["lan short-names.home.internal", "short-names.home.internal lan"] {
+        for order in [
+            "lan short-names.home.internal",
+            "short-names.home.internal lan",
+        ] {
             put_resolv_conf(&format!("nameserver 127.0.0.53\nsearch {order}\n"));
             assert_short_names();
         }
         // The NSS module makes this call, which searches all links at once.
-        let query = |name: &str| run("resolvectl", &format!("query -4 --cache=no --legend=no {name}"));
+        let query = |name: &str| {
+            run(
+                "resolvectl",
+                &format!("query -4 --cache=no --legend=no {name}"),
+            )
+        };
         assert!(query("printer").contains(THEIR_ANSWER) && query("nas").contains(NAS));
 
         link_resolv_conf(STUB);
-        fs::write("/etc/resolv.conf", "nameserver 127.0.0.53\nsearch lan short-names.home.internal\n")
-            .unwrap();
+        fs::write(
+            "/etc/resolv.conf",
+            "nameserver 127.0.0.53\nsearch lan short-names.home.internal\n",
+        )
+        .unwrap();
         network.resolver.order_search_domains(&network.state).await;
         let _silent = lan.silence();
         assert!(query("server").contains("10.77.0.2"));
@@ -296,8 +366,14 @@ fn two_networks_both_have_their_names() {
         let home = Network::home(tun.index()).await;
         let mut zone = overlay::Zone::empty("work".parse().unwrap(), wire::NodeId([1; 32]));
         world::add_node(&mut zone, "desk", 7);
-        let work =
-            Network::start(zone, ResolverPlan { interface: "hm1".into(), ..plan(8, &["127.77.0.2"]) }).await;
+        let work = Network::start(
+            zone,
+            ResolverPlan {
+                interface: "hm1".into(),
+                ..plan(8, &["127.77.0.2"])
+            },
+        )
+        .await;
         assert!(!home.resolver.is_lost() && !work.resolver.is_lost());
         assert_short_names();
         assert_resolves("desk", "10.77.0.7");

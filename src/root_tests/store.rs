@@ -16,7 +16,14 @@ const PEERS: StateFile = StateFile::rebuildable("peers");
 fn on_a_small_disk(body: impl FnOnce(&Path) + Send) {
     alone(|| {
         let parent = tempfile::tempdir().unwrap();
-        mount("tmpfs", parent.path(), "tmpfs", MountFlags::empty(), Some(c"size=64k,mode=700")).unwrap();
+        mount(
+            "tmpfs",
+            parent.path(),
+            "tmpfs",
+            MountFlags::empty(),
+            Some(c"size=64k,mode=700"),
+        )
+        .unwrap();
         body(parent.path());
         rustix::mount::unmount(parent.path(), rustix::mount::UnmountFlags::DETACH).unwrap();
     });
@@ -31,10 +38,20 @@ fn a_full_disk_keeps_the_old_content() {
         let error = directory.write(PEERS, &[2; 100_000]).unwrap_err();
         assert!(matches!(error, StoreError::Full(..)), "{error}");
         assert!(error.to_string().contains("no space is left"), "{error}");
-        assert_eq!(directory.read(PEERS).unwrap().unwrap().as_slice(), [1; 10_000]);
-        assert_eq!(fs::read_dir(path).unwrap().count(), 2, "no partial file may be left");
+        assert_eq!(
+            directory.read(PEERS).unwrap().unwrap().as_slice(),
+            [1; 10_000]
+        );
+        assert_eq!(
+            fs::read_dir(path).unwrap().count(),
+            2,
+            "no partial file may be left"
+        );
         directory.write(PEERS, &[3; 20_000]).unwrap();
-        assert_eq!(directory.read(PEERS).unwrap().unwrap().as_slice(), [3; 20_000]);
+        assert_eq!(
+            directory.read(PEERS).unwrap().unwrap().as_slice(),
+            [3; 20_000]
+        );
     });
 }
 
@@ -42,20 +59,33 @@ fn a_full_disk_keeps_the_old_content() {
 #[ignore = "needs root"]
 fn a_read_only_disk_is_read_and_locked_even_without_a_lock_file() {
     on_a_small_disk(|path| {
-        StateDirectory::open(path).unwrap().write(IDENTITY, b"key").unwrap();
+        StateDirectory::open(path)
+            .unwrap()
+            .write(IDENTITY, b"key")
+            .unwrap();
         fs::remove_file(path.join("lock")).unwrap();
         fs::write(path.join(".peers.state.tmp-1"), "interrupted").unwrap();
         mount_remount(path, MountFlags::RDONLY, c"").unwrap();
         let directory = StateDirectory::open(path).unwrap();
-        assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"key");
-        for error in
-            [directory.write(PEERS, b"").unwrap_err(), StateDirectory::open(&path.join("below")).unwrap_err()]
-        {
+        assert_eq!(
+            directory.read(IDENTITY).unwrap().unwrap().as_slice(),
+            b"key"
+        );
+        for error in [
+            directory.write(PEERS, b"").unwrap_err(),
+            StateDirectory::open(&path.join("below")).unwrap_err(),
+        ] {
             assert!(matches!(error, StoreError::Unwritable(..)), "{error}");
-            assert!(error.to_string().contains(&path.display().to_string()), "{error}");
+            assert!(
+                error.to_string().contains(&path.display().to_string()),
+                "{error}"
+            );
         }
         mount_remount(path, MountFlags::empty(), c"").unwrap();
-        assert!(matches!(StateDirectory::open(path), Err(StoreError::AlreadyRunning(_))));
+        assert!(matches!(
+            StateDirectory::open(path),
+            Err(StoreError::AlreadyRunning(_))
+        ));
     });
 }
 
@@ -63,7 +93,8 @@ fn a_read_only_disk_is_read_and_locked_even_without_a_lock_file() {
 #[ignore = "needs root"]
 fn a_deferred_write_is_read_and_saved_later_unless_the_file_was_replaced() {
     on_a_small_disk(|path| {
-        let read = |directory: &StateDirectory, file| directory.read(file).unwrap().unwrap().to_vec();
+        let read =
+            |directory: &StateDirectory, file| directory.read(file).unwrap().unwrap().to_vec();
         let directory = StateDirectory::open(path).unwrap();
         directory.write(IDENTITY, b"backup").unwrap();
         let backup = fs::read(path.join("identity.state")).unwrap();
@@ -93,12 +124,33 @@ fn state_owned_by_another_user_is_not_used() {
     let path = parent.path().join("state");
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
-    chown(path.join("identity.state"), Some(4242), None).expect("these tests need root: run them with sudo");
+    chown(path.join("identity.state"), Some(4242), None)
+        .expect("these tests need root: run them with sudo");
     let error = directory.read(IDENTITY).unwrap_err();
-    assert!(matches!(error, StoreError::WrongOwner { owner: 4242, us: 0, .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            StoreError::WrongOwner {
+                owner: 4242,
+                us: 0,
+                ..
+            }
+        ),
+        "{error}"
+    );
     drop(directory);
     chown(&path, Some(4242), None).unwrap();
     let error = StateDirectory::open(&path).unwrap_err();
-    assert!(matches!(error, StoreError::WrongOwner { owner: 4242, us: 0, .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            StoreError::WrongOwner {
+                owner: 4242,
+                us: 0,
+                ..
+            }
+        ),
+        "{error}"
+    );
     assert!(error.to_string().contains("user 4242"), "{error}");
 }

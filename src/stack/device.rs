@@ -67,22 +67,40 @@ impl Device for StackDevice {
         })
     }
 
-    fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
+    fn send<'a>(
+        &self,
+        offload: Offload,
+        parts: impl Iterator<Item = &'a [u8]>,
+    ) -> io::Result<usize> {
         let mut joined = self.joined.borrow_mut();
         joined.clear();
         parts.for_each(|part| joined.extend_from_slice(part));
-        let received = self.stack.change(|state| self.receive(state, offload, &mut joined, clock::now()));
-        received.map(|()| joined.len()).ok_or_else(|| ErrorKind::InvalidInput.into())
+        let received = self
+            .stack
+            .change(|state| self.receive(state, offload, &mut joined, clock::now()));
+        received
+            .map(|()| joined.len())
+            .ok_or_else(|| ErrorKind::InvalidInput.into())
     }
 }
 
 impl StackDevice {
     pub(super) fn new(stack: Stack, timers: Task) -> Self {
-        Self { stack, joined: RefCell::default(), _timers: timers }
+        Self {
+            stack,
+            joined: RefCell::default(),
+            _timers: timers,
+        }
     }
 
     /// Handles a packet for this node. `None` if it is malformed, or finds no room.
-    fn receive(&self, state: &mut State, offload: Offload, bytes: &mut [u8], now: Instant) -> Option<()> {
+    fn receive(
+        &self,
+        state: &mut State,
+        offload: Offload,
+        bytes: &mut [u8],
+        now: Instant,
+    ) -> Option<()> {
         let packet = Packet::parse(bytes).ok()?;
         if state.settings.binding(packet.destination, 0).is_none() || packet.forbidden().is_some() {
             // A broadcast, or a packet that was sent before our addresses changed.
@@ -90,14 +108,17 @@ impl StackDevice {
         }
         if packet.is_fragment {
             let whole = state.reassembly.add(&packet, bytes, now);
-            return whole.map_or(Some(()), |mut whole| self.receive(state, Offload::NONE, &mut whole, now));
+            return whole.map_or(Some(()), |mut whole| {
+                self.receive(state, Offload::NONE, &mut whole, now)
+            });
         }
         let Some(transport) = Transport::of(&packet, bytes) else {
             self.receive_icmp(state, &packet, bytes);
             return Some(());
         };
-        let word =
-            |at: usize| u16::from_be_bytes([bytes[transport.start + at], bytes[transport.start + at + 1]]);
+        let word = |at: usize| {
+            u16::from_be_bytes([bytes[transport.start + at], bytes[transport.start + at + 1]])
+        };
         // A member may have forwarded the packet from a network that has damaged it.
         let has_checksum =
             offload.checksum.is_none() && (transport.kind == TransportKind::Tcp || word(6) != 0);
@@ -105,13 +126,24 @@ impl StackDevice {
             return None;
         }
         let remote = SocketAddr::new(packet.source, word(0));
-        let ends = Ends { remote, local: SocketAddr::new(packet.destination, word(2)) };
-        let binding = state.settings.binding(packet.destination, ends.local.port())?;
+        let ends = Ends {
+            remote,
+            local: SocketAddr::new(packet.destination, word(2)),
+        };
+        let binding = state
+            .settings
+            .binding(packet.destination, ends.local.port())?;
         let answer = match (transport.kind, state.udp.0.get(&binding)) {
-            (TransportKind::Tcp, _) => state.tcp.receive(ends, binding, &mut bytes[..packet.length], now),
+            (TransportKind::Tcp, _) => {
+                state
+                    .tcp
+                    .receive(ends, binding, &mut bytes[..packet.length], now)
+            }
             (TransportKind::Udp, None) => icmp::port_unreachable(&packet, bytes),
             (TransportKind::Udp, Some(inbox)) => {
-                return inbox.deliver(ends, &bytes[transport.headers..packet.length]).then_some(());
+                return inbox
+                    .deliver(ends, &bytes[transport.headers..packet.length])
+                    .then_some(());
             }
         };
         self.stack.answer(state, answer);
@@ -126,10 +158,15 @@ impl StackDevice {
                     self.stack.answer(state, Some(fragment));
                 }
             }
-            Some(Message::Error { protocol: protocol::TCP, ends, error }) => {
-                state.tcp.handle_error(ends, error)
-            }
-            Some(Message::Error { error: icmp::Error::TooBig(mtu), .. }) => {
+            Some(Message::Error {
+                protocol: protocol::TCP,
+                ends,
+                error,
+            }) => state.tcp.handle_error(ends, error),
+            Some(Message::Error {
+                error: icmp::Error::TooBig(mtu),
+                ..
+            }) => {
                 state.settings.reported_mtu = Some(mtu.min(state.settings.mtu));
             }
             Some(Message::Echo | Message::Error { .. }) | None => {}

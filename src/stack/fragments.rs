@@ -25,14 +25,23 @@ impl Reassembly {
     /// Takes a fragment, and returns its packet if that is now complete.
     pub(super) fn add(&mut self, packet: &Packet, bytes: &[u8], now: Instant) -> Option<Vec<u8>> {
         let (header, place) = Header::of_fragment(packet, bytes)?;
-        self.0.retain(|partial| now < partial.started + REASSEMBLY_TIMEOUT);
+        self.0
+            .retain(|partial| now < partial.started + REASSEMBLY_TIMEOUT);
         let known = self.0.iter().position(|partial| partial.header == header);
         let position = known.unwrap_or_else(|| {
             if self.0.len() >= REASSEMBLIES_MAX {
-                let own = self.0.iter().position(|partial| partial.header.source == header.source);
+                let own = self
+                    .0
+                    .iter()
+                    .position(|partial| partial.header.source == header.source);
                 self.0.remove(own.unwrap_or(0));
             }
-            self.0.push_back(Partial { header, parts: BTreeMap::new(), length: None, started: now });
+            self.0.push_back(Partial {
+                header,
+                parts: BTreeMap::new(),
+                length: None,
+                started: now,
+            });
             self.0.len() - 1
         });
         let partial = &mut self.0[position];
@@ -53,7 +62,8 @@ impl Partial {
         let end = place.offset + part.len();
         let before = self.parts.range(..end).next_back();
         let overlaps = before.is_some_and(|(offset, other)| offset + other.len() > place.offset);
-        let is_too_long = self.header.length() + end > u16::MAX.into() || self.parts.len() >= FRAGMENTS_MAX;
+        let is_too_long =
+            self.header.length() + end > u16::MAX.into() || self.parts.len() >= FRAGMENTS_MAX;
         if overlaps || is_too_long || part.is_empty() {
             return false;
         }

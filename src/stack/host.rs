@@ -42,23 +42,38 @@ impl Settings {
     /// The longest prefix decides. Of equal ones, the greater [`Route`] wins. The kill switch comes after the routes,
     /// as a firewall does: they leave out the default gateway, whose address a DHCP server chooses.
     pub(super) fn route(&self, destination: IpAddr) -> Route {
-        let is_within = |prefixes: &[IpNet]| prefixes.iter().any(|prefix| prefix.contains(&destination));
+        let is_within =
+            |prefixes: &[IpNet]| prefixes.iter().any(|prefix| prefix.contains(&destination));
         if destination.is_loopback() || destination.is_unspecified() {
             return Route::Outside;
         }
         let mut table = vec![(&self.networks, Route::Mesh)];
         if let Some(Routing { table: routes, .. }) = &self.routing {
             table.extend([(&routes.mesh, Route::Mesh), (&routes.through, Route::Mesh)]);
-            table.extend([(&routes.blocked, Route::Blocked), (&routes.beside, Route::Outside)]);
+            table.extend([
+                (&routes.blocked, Route::Blocked),
+                (&routes.beside, Route::Outside),
+            ]);
         }
         let matches = table.into_iter().flat_map(|(prefixes, route)| {
-            let matching = prefixes.iter().filter(|prefix| prefix.contains(&destination));
+            let matching = prefixes
+                .iter()
+                .filter(|prefix| prefix.contains(&destination));
             matching.map(move |prefix| (prefix.prefix_len(), route))
         });
-        let is_confined = self.routing.as_ref().is_some_and(|routing| is_within(&routing.confined));
-        let is_cut_off =
-            self.kill_switch.as_ref().is_some_and(|it| !it.lan.as_deref().is_some_and(is_within));
-        let fallback = if is_confined { Route::Blocked } else { Route::Outside };
+        let is_confined = self
+            .routing
+            .as_ref()
+            .is_some_and(|routing| is_within(&routing.confined));
+        let is_cut_off = self
+            .kill_switch
+            .as_ref()
+            .is_some_and(|it| !it.lan.as_deref().is_some_and(is_within));
+        let fallback = if is_confined {
+            Route::Blocked
+        } else {
+            Route::Outside
+        };
         match matches.max().map_or(fallback, |(_, route)| route) {
             Route::Outside if is_cut_off => Route::Blocked,
             route @ (Route::Outside | Route::Blocked | Route::Mesh) => route,
@@ -71,24 +86,42 @@ impl Settings {
             return Some(Binding::Port(port));
         }
         let mut served = self.routing.iter().flat_map(|routing| &routing.served);
-        served.any(|route| route.prefix.contains(&ip)).then_some(Binding::Forwarded)
+        served
+            .any(|route| route.prefix.contains(&ip))
+            .then_some(Binding::Forwarded)
     }
 
     /// Our address for packets to `destination`.
     pub(super) fn source(&self, destination: IpAddr) -> io::Result<IpAddr> {
-        let own = self.addresses.iter().find(|own| own.is_ipv4() == destination.is_ipv4());
-        let missing = || format!("this node has no mesh address from which it can reach {destination}");
-        own.copied().ok_or_else(|| io::Error::new(ErrorKind::NetworkUnreachable, missing()))
+        let own = self
+            .addresses
+            .iter()
+            .find(|own| own.is_ipv4() == destination.is_ipv4());
+        let missing =
+            || format!("this node has no mesh address from which it can reach {destination}");
+        own.copied()
+            .ok_or_else(|| io::Error::new(ErrorKind::NetworkUnreachable, missing()))
     }
 }
 
 impl Stack {
     /// Makes a stack without a node receive the traffic for every address. Returns its routes. `mtu` is in bytes.
     pub(crate) fn serve_everything(&self, mtu: u16) -> Vec<AdvertisedRoute> {
-        let route = |prefix| AdvertisedRoute { prefix, behind: None, is_masqueraded: true };
+        let route = |prefix| AdvertisedRoute {
+            prefix,
+            behind: None,
+            is_masqueraded: true,
+        };
         let served: Vec<_> = everything().into_iter().map(route).collect();
-        let routing = Some(Routing { served: served.clone(), ..Routing::default() });
-        self.lock().settings = Settings { mtu, routing, ..Settings::default() };
+        let routing = Some(Routing {
+            served: served.clone(),
+            ..Routing::default()
+        });
+        self.lock().settings = Settings {
+            mtu,
+            routing,
+            ..Settings::default()
+        };
         served
     }
 }
@@ -118,7 +151,11 @@ impl Host for Stack {
     async fn repair(&mut self, _: &dyn Journal) {}
 
     fn status(&self) -> HostStatus {
-        HostStatus { mtu: self.lock().settings.mtu.into(), can_forward_ipv6: true, ..HostStatus::default() }
+        HostStatus {
+            mtu: self.lock().settings.mtu.into(),
+            can_forward_ipv6: true,
+            ..HostStatus::default()
+        }
     }
 
     async fn undo(&mut self, _: bool, _: &dyn Journal) {}
@@ -128,7 +165,10 @@ impl Host for Stack {
     }
 
     async fn close_kill_switch(&mut self, plan: &KillSwitch) -> Result<()> {
-        self.lock().settings.kill_switch.get_or_insert_with(|| plan.clone());
+        self.lock()
+            .settings
+            .kill_switch
+            .get_or_insert_with(|| plan.clone());
         Ok(())
     }
 

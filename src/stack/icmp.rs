@@ -21,7 +21,11 @@ pub(super) enum Message {
     /// A ping.
     Echo,
     /// An error about a packet of ours.
-    Error { protocol: u8, ends: Ends, error: Error },
+    Error {
+        protocol: u8,
+        ends: Ends,
+        error: Error,
+    },
 }
 
 /// What went wrong with a packet.
@@ -35,15 +39,22 @@ pub(super) enum Error {
 
 pub(super) fn parse(packet: &Packet, bytes: &[u8]) -> Option<Message> {
     let message = &bytes[packet.payload_offset..packet.length];
-    let (&[kind, code, .., mtu_high, mtu_low], quote) = message.split_first_chunk::<HEADER_LENGTH>()?;
+    let (&[kind, code, .., mtu_high, mtu_low], quote) =
+        message.split_first_chunk::<HEADER_LENGTH>()?;
     let error = match (packet.protocol, kind, code) {
         (protocol::ICMP, 8, 0) | (protocol::ICMPV6, 128, 0) => return Some(Message::Echo),
         (protocol::ICMP, 3, 4) | (protocol::ICMPV6, 2, _) => {
             Error::TooBig(u16::from_be_bytes([mtu_high, mtu_low]).max(MTU_MIN))
         }
-        (protocol::ICMP, 3, 3) | (protocol::ICMPV6, 1, 4) => Error::Unreachable(ErrorKind::ConnectionRefused),
-        (protocol::ICMP, 3, 13) | (protocol::ICMPV6, 1, 1) => Error::Unreachable(ErrorKind::PermissionDenied),
-        (protocol::ICMP, 3, _) | (protocol::ICMPV6, 1, _) => Error::Unreachable(ErrorKind::HostUnreachable),
+        (protocol::ICMP, 3, 3) | (protocol::ICMPV6, 1, 4) => {
+            Error::Unreachable(ErrorKind::ConnectionRefused)
+        }
+        (protocol::ICMP, 3, 13) | (protocol::ICMPV6, 1, 1) => {
+            Error::Unreachable(ErrorKind::PermissionDenied)
+        }
+        (protocol::ICMP, 3, _) | (protocol::ICMPV6, 1, _) => {
+            Error::Unreachable(ErrorKind::HostUnreachable)
+        }
         _ => return None,
     };
     let quoted = Packet::parse_quote(quote).filter(|quoted| quoted.source == packet.destination)?;
@@ -52,18 +63,31 @@ pub(super) fn parse(packet: &Packet, bytes: &[u8]) -> Option<Message> {
         local: SocketAddr::new(quoted.source, u16::from_be_bytes([a, b])),
         remote: SocketAddr::new(quoted.destination, u16::from_be_bytes([c, d])),
     };
-    Some(Message::Error { protocol: quoted.protocol, ends, error })
+    Some(Message::Error {
+        protocol: quoted.protocol,
+        ends,
+        error,
+    })
 }
 
 /// The reply to a [`Message::Echo`], in fragments for this MTU.
 pub(super) fn echo_reply(packet: &Packet, bytes: &[u8], mtu: u16) -> Vec<Vec<u8>> {
     let kind = if packet.source.is_ipv4() { 0 } else { 129 };
-    answer(packet, [kind, 0], &bytes[packet.payload_offset + 4..packet.length], mtu)
+    answer(
+        packet,
+        [kind, 0],
+        &bytes[packet.payload_offset + 4..packet.length],
+        mtu,
+    )
 }
 
 /// The error for a datagram that no socket receives.
 pub(super) fn port_unreachable(packet: &Packet, bytes: &[u8]) -> Option<Vec<u8>> {
-    let kind = if packet.source.is_ipv4() { [3, 3] } else { [1, 4] };
+    let kind = if packet.source.is_ipv4() {
+        [3, 3]
+    } else {
+        [1, 4]
+    };
     let body = [&[0; 4], &bytes[..packet.length.min(QUOTE_LENGTH_MAX)]].concat();
     answer(packet, kind, &body, MTU_MIN).pop()
 }
@@ -74,8 +98,12 @@ fn answer(packet: &Packet, kind_and_code: [u8; 2], body: &[u8], mtu: u16) -> Vec
     let (protocol, pseudo_header) = match packet.source.is_ipv4() {
         true => (protocol::ICMP, Sum::default()),
         false => {
-            let sum =
-                Sum::of_pseudo_header(packet.destination, packet.source, protocol::ICMPV6, message.len());
+            let sum = Sum::of_pseudo_header(
+                packet.destination,
+                packet.source,
+                protocol::ICMPV6,
+                message.len(),
+            );
             (protocol::ICMPV6, sum)
         }
     };

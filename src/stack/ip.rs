@@ -31,7 +31,10 @@ pub(super) struct Place {
 
 impl Place {
     /// That of a packet that is not fragmented.
-    pub(super) const WHOLE: Self = Self { offset: 0, is_last: true };
+    pub(super) const WHOLE: Self = Self {
+        offset: 0,
+        is_last: true,
+    };
 }
 
 impl Header {
@@ -39,7 +42,12 @@ impl Header {
     pub(super) fn new(source: IpAddr, destination: IpAddr, protocol: u8) -> Self {
         let mut random = [0; 4];
         platform::entropy::fill(&mut random);
-        Self { source, destination, protocol, identification: u32::from_ne_bytes(random) }
+        Self {
+            source,
+            destination,
+            protocol,
+            identification: u32::from_ne_bytes(random),
+        }
     }
 
     /// Bytes of the header of a whole packet.
@@ -66,8 +74,19 @@ impl Header {
             let is_whole = place == Place::WHOLE;
             bytes.extend([0x60, 0, 0, 0]);
             bytes.extend(word(payload.len() + if is_whole { 0 } else { 8 }));
-            bytes.extend([if is_whole { self.protocol } else { IPV6_FRAGMENT }, HOP_LIMIT]);
-            bytes.extend([self.source, self.destination].map(|ip| as_ipv6(ip).octets()).as_flattened());
+            bytes.extend([
+                if is_whole {
+                    self.protocol
+                } else {
+                    IPV6_FRAGMENT
+                },
+                HOP_LIMIT,
+            ]);
+            bytes.extend(
+                [self.source, self.destination]
+                    .map(|ip| as_ipv6(ip).octets())
+                    .as_flattened(),
+            );
             if !is_whole {
                 bytes.extend([self.protocol, 0]);
                 bytes.extend(word(place.offset | more));
@@ -86,19 +105,40 @@ impl Header {
         let size = (usize::from(mtu) - HEADER_LENGTH_MAX) / 8 * 8;
         let fragment = |(number, part): (usize, &[u8])| {
             let offset = number * size;
-            self.write(Place { offset, is_last: offset + part.len() == payload.len() }, part)
+            self.write(
+                Place {
+                    offset,
+                    is_last: offset + part.len() == payload.len(),
+                },
+                part,
+            )
         };
         payload.chunks(size).enumerate().map(fragment).collect()
     }
 
     /// The header and the place of a fragment. `None` if it has IPv6 extension headers
     /// other than that of the fragment.
-    pub(super) fn of_fragment(packet: &wire::packet::Packet, bytes: &[u8]) -> Option<(Self, Place)> {
+    pub(super) fn of_fragment(
+        packet: &wire::packet::Packet,
+        bytes: &[u8],
+    ) -> Option<(Self, Place)> {
         let word = |at: usize| usize::from(u16::from_be_bytes([bytes[at], bytes[at + 1]]));
         let (identification, place) = if packet.source.is_ipv4() {
-            (word(4), Place { offset: (word(6) & 0x1fff) * 8, is_last: word(6) & 0x2000 == 0 })
+            (
+                word(4),
+                Place {
+                    offset: (word(6) & 0x1fff) * 8,
+                    is_last: word(6) & 0x2000 == 0,
+                },
+            )
         } else if bytes[6] == IPV6_FRAGMENT && packet.payload_offset == HEADER_LENGTH_MAX {
-            ((word(44) << 16) | word(46), Place { offset: word(42) & !7, is_last: word(42) & 1 == 0 })
+            (
+                (word(44) << 16) | word(46),
+                Place {
+                    offset: word(42) & !7,
+                    is_last: word(42) & 1 == 0,
+                },
+            )
         } else {
             return None;
         };

@@ -161,7 +161,10 @@ impl Stack {
     /// # Errors
     /// Like [`Stack::listen`].
     pub fn forwarded(&self) -> io::Result<(TcpListener, UdpSocket)> {
-        Ok((TcpListener::bind(self, Binding::Forwarded)?, UdpSocket::bind(self, Binding::Forwarded)?))
+        Ok((
+            TcpListener::bind(self, Binding::Forwarded)?,
+            UdpSocket::bind(self, Binding::Forwarded)?,
+        ))
     }
 
     /// Waits until the device may have packets again, after it has had none.
@@ -205,7 +208,8 @@ impl Stack {
     /// Delivers the data that was written, and resets the connections that are still open, because no kernel does that
     /// after the node has gone. Takes at most [`CLOSE_TIMEOUT`] for each of the two.
     pub(crate) async fn close(&self) {
-        self.wait_until(|state| state.tcp.is_delivered() && state.queued.is_empty()).await;
+        self.wait_until(|state| state.tcp.is_delivered() && state.queued.is_empty())
+            .await;
         self.change(|state| state.tcp.reset_open());
         self.wait_until(|state| !state.is_woken).await;
     }
@@ -257,7 +261,12 @@ impl Stack {
     /// Queues the stack's own answer to a packet, unless the queue is full.
     fn answer(&self, state: &mut State, packet: Option<Vec<u8>>) {
         let Some(packet) = packet else { return };
-        if let Ok(room) = self.0.queue_room.clone().try_acquire_many_owned(limits::cost(&packet)) {
+        if let Ok(room) = self
+            .0
+            .queue_room
+            .clone()
+            .try_acquire_many_owned(limits::cost(&packet))
+        {
             state.queued.push_back((packet, room));
         }
     }
@@ -265,7 +274,11 @@ impl Stack {
 
 impl State {
     fn require_running(&self) -> io::Result<()> {
-        if self.is_stopped { Err(stopped()) } else { Ok(()) }
+        if self.is_stopped {
+            Err(stopped())
+        } else {
+            Ok(())
+        }
     }
 }
 

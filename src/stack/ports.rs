@@ -39,7 +39,9 @@ impl<T> Ports<T> {
     /// Binds a socket. Port 0 selects a free one.
     pub(super) fn bind(&mut self, mut binding: Binding, socket: T) -> io::Result<Binding> {
         if binding == Binding::Port(0) {
-            binding = Binding::Port(ephemeral(|port| !self.0.contains_key(&Binding::Port(port)))?);
+            binding = Binding::Port(ephemeral(|port| {
+                !self.0.contains_key(&Binding::Port(port))
+            })?);
         }
         if self.0.contains_key(&binding) {
             let message = format!("port {} of this node is in use", binding.port());
@@ -54,7 +56,8 @@ impl<T> Ports<T> {
 pub(super) fn ephemeral(is_free: impl Fn(u16) -> bool) -> io::Result<u16> {
     let mut random = [0; 2];
     platform::entropy::fill(&mut random);
-    let first = EPHEMERAL.start() + u16::from_le_bytes(random) % (EPHEMERAL.end() - EPHEMERAL.start());
+    let first =
+        EPHEMERAL.start() + u16::from_le_bytes(random) % (EPHEMERAL.end() - EPHEMERAL.start());
     let mut candidates = (first..=*EPHEMERAL.end()).chain(*EPHEMERAL.start()..first);
     let port = candidates.find(|port| is_free(*port));
     port.ok_or_else(|| io::Error::new(ErrorKind::AddrInUse, "all ports of this node are in use"))

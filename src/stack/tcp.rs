@@ -66,7 +66,8 @@ impl Table {
             return None;
         }
         let listener = self.listeners.0.get(&binding);
-        let Some(listener) = listener.filter(|_| is_opening(packet) && self.has_room_for(ends.remote.ip()))
+        let Some(listener) =
+            listener.filter(|_| is_opening(packet) && self.has_room_for(ends.remote.ip()))
         else {
             return refuse(packet);
         };
@@ -96,18 +97,31 @@ impl Table {
     }
 
     /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
-    pub(super) fn poll_segment(&mut self, buffer: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
+    pub(super) fn poll_segment(
+        &mut self,
+        buffer: &mut [u8],
+        now: Instant,
+    ) -> Option<(Offload, usize)> {
         loop {
             let ends = self.ready.pop_front()?;
-            let Some(entry) = self.connections.get_mut(&ends) else { continue };
+            let Some(entry) = self.connections.get_mut(&ends) else {
+                continue;
+            };
             if let Some(segment) = entry.connection.transmit(buffer, now) {
                 self.ready.push_back(ends);
                 return Some(segment);
             }
             entry.is_ready = false;
             let is_finished = entry.connection.is_finished();
-            let deadline = entry.connection.deadline().map(|deadline| deadline.max(now + POLL_INTERVAL_MIN));
-            let timer = if is_finished { None } else { deadline.into_iter().chain(entry.timer).min() };
+            let deadline = entry
+                .connection
+                .deadline()
+                .map(|deadline| deadline.max(now + POLL_INTERVAL_MIN));
+            let timer = if is_finished {
+                None
+            } else {
+                deadline.into_iter().chain(entry.timer).min()
+            };
             let before = std::mem::replace(&mut entry.timer, timer);
             if before != timer {
                 if let Some(before) = before {
@@ -132,7 +146,9 @@ impl Table {
             && deadline <= now
         {
             self.timers.pop_first();
-            self.connections.entry(ends).and_modify(|entry| entry.timer = None);
+            self.connections
+                .entry(ends)
+                .and_modify(|entry| entry.timer = None);
             self.touch(ends);
         }
     }
@@ -144,25 +160,40 @@ impl Table {
 
     /// Whether the peers have acknowledged everything that was written.
     pub(super) fn is_delivered(&mut self) -> bool {
-        self.connections.values_mut().all(|entry| entry.connection.is_delivered())
+        self.connections
+            .values_mut()
+            .all(|entry| entry.connection.is_delivered())
     }
 
     /// The bytes that were written to each connection so far.
     pub(super) fn written(&self) -> Vec<(Ends, u64)> {
-        self.connections.iter().map(|(ends, entry)| (*ends, entry.connection.usage.sent)).collect()
+        self.connections
+            .iter()
+            .map(|(ends, entry)| (*ends, entry.connection.usage.sent))
+            .collect()
     }
 
     /// How many bytes of an earlier [`Table::written`] the peers have yet to acknowledge.
     pub(super) fn unacknowledged(&mut self, written: &[(Ends, u64)]) -> u64 {
         let of_connection = |(ends, length): &(Ends, u64)| {
-            Some(self.connections.get_mut(ends)?.connection.unacknowledged(*length))
+            Some(
+                self.connections
+                    .get_mut(ends)?
+                    .connection
+                    .unacknowledged(*length),
+            )
         };
         written.iter().filter_map(of_connection).sum()
     }
 
     /// The bytes that failed connections have never sent, since the start.
     pub(super) fn lost(&self) -> u64 {
-        self.lost_by_removed + self.connections.values().map(|entry| entry.connection.lost).sum::<u64>()
+        self.lost_by_removed
+            + self
+                .connections
+                .values()
+                .map(|entry| entry.connection.lost)
+                .sum::<u64>()
     }
 
     /// Resets the connections whose end the peer has not seen.
@@ -178,7 +209,9 @@ impl Table {
 
     /// Wakes all tasks with an error.
     pub(super) fn stop(&mut self) {
-        self.connections.values_mut().for_each(|entry| entry.connection.fail(ErrorKind::NotConnected));
+        self.connections
+            .values_mut()
+            .for_each(|entry| entry.connection.fail(ErrorKind::NotConnected));
         self.listeners.0.clear();
     }
 }
@@ -195,16 +228,27 @@ impl Table {
     }
 
     /// Opens a connection from a free port of `source`. `mtu` is in bytes.
-    fn connect(&mut self, source: IpAddr, remote: SocketAddr, mtu: u16, now: Instant) -> io::Result<Ends> {
+    fn connect(
+        &mut self,
+        source: IpAddr,
+        remote: SocketAddr,
+        mtu: u16,
+        now: Instant,
+    ) -> io::Result<Ends> {
         if self.connections.len() >= CONNECTIONS_MAX {
             let message = format!("this node already has {CONNECTIONS_MAX} connections");
             return Err(io::Error::new(ErrorKind::QuotaExceeded, message));
         }
-        let from = |port| Ends { remote, local: SocketAddr::new(source, port) };
+        let from = |port| Ends {
+            remote,
+            local: SocketAddr::new(source, port),
+        };
         let port = ports::ephemeral(|port| {
-            let is_known =
-                self.connections.contains_key(&from(port)) || self.unanswered.contains_key(&from(port));
-            !is_known && !self.listeners.0.contains_key(&Binding::Port(port)) && from(port).local != remote
+            let is_known = self.connections.contains_key(&from(port))
+                || self.unanswered.contains_key(&from(port));
+            !is_known
+                && !self.listeners.0.contains_key(&Binding::Port(port))
+                && from(port).local != remote
         })?;
         let ends = from(port);
         self.add(ends, mtu, now)?.connect(ends)?;
@@ -213,7 +257,11 @@ impl Table {
 
     /// Answers a SYN with a connection.
     fn accept(&mut self, ends: Ends, mtu: u16, now: Instant) -> io::Result<()> {
-        let mut syn = self.unanswered.get(&ends).ok_or(ErrorKind::ConnectionAborted)?.clone();
+        let mut syn = self
+            .unanswered
+            .get(&ends)
+            .ok_or(ErrorKind::ConnectionAborted)?
+            .clone();
         self.add(ends, mtu, now)?.accept(ends, &mut syn, now);
         self.unanswered.remove(&ends);
         Ok(())
@@ -225,10 +273,23 @@ impl Table {
     }
 
     fn add(&mut self, ends: Ends, mtu: u16, now: Instant) -> io::Result<&mut Connection> {
-        let used = self.connections.values().map(|entry| entry.connection.usage.cost()).sum();
+        let used = self
+            .connections
+            .values()
+            .map(|entry| entry.connection.usage.cost())
+            .sum();
         let connection = Connection::new(buffers::Usage::for_new(used), mtu, now)?;
         self.ready.push_back(ends);
-        let entry = Entry { connection, is_ready: true, timer: None };
-        Ok(&mut self.connections.entry(ends).insert_entry(entry).into_mut().connection)
+        let entry = Entry {
+            connection,
+            is_ready: true,
+            timer: None,
+        };
+        Ok(&mut self
+            .connections
+            .entry(ends)
+            .insert_entry(entry)
+            .into_mut()
+            .connection)
     }
 }

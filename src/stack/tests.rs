@@ -43,10 +43,19 @@ async fn apply(stack: &Stack, desired: HostState) {
 fn host_state(number: u8, table: Table, served: Vec<AdvertisedRoute>) -> HostState {
     let addresses = [format!("10.7.0.{number}/16"), format!("fd07::{number}/48")];
     let addresses = Some(addresses.map(|text| text.parse().unwrap()).into());
-    let interface = Interface { name: String::new(), is_public_member: false, mtu: 1400, addresses };
+    let interface = Interface {
+        name: String::new(),
+        is_public_member: false,
+        mtu: 1400,
+        addresses,
+    };
     HostState {
         interface: Some(interface),
-        routing: Some(Routing { table, served, ..Routing::default() }),
+        routing: Some(Routing {
+            table,
+            served,
+            ..Routing::default()
+        }),
         ..HostState::default()
     }
 }
@@ -74,7 +83,11 @@ fn take(device: &StackDevice) -> Vec<Vec<u8>> {
 async fn pair_with(mut carry: impl FnMut(&mut Vec<u8>) -> bool + Send + 'static) -> Pair {
     let (first, a) = node(1).await;
     let (second, b) = node(2).await;
-    let pair = Pair { a, b, is_stopped: Arc::default() };
+    let pair = Pair {
+        a,
+        b,
+        is_stopped: Arc::default(),
+    };
     let is_stopped = pair.is_stopped.clone();
     std::thread::spawn(move || {
         while !is_stopped.load(Relaxed) {
@@ -137,7 +150,10 @@ async fn tcp_carries_data_to_a_peer_to_the_node_itself_and_to_a_forwarded_addres
         (&pair.a, &forwarded, "192.0.2.1:80"),
     ] {
         let (client, server) = connect(from, listener, to).await;
-        assert_eq!((server.local_addr(), server.peer_addr()), (address(to), client.local_addr()));
+        assert_eq!(
+            (server.local_addr(), server.peer_addr()),
+            (address(to), client.local_addr())
+        );
         echo((client, server), 1_500_000).await;
     }
     until(|| pair.a.lock().tcp.is_empty() && pair.b.lock().tcp.is_empty()).await;
@@ -177,7 +193,13 @@ async fn tcp_survives_random_loss_in_both_directions_at_once() {
 #[tokio::test]
 async fn a_closed_port_and_a_dropped_caller_are_refused() {
     let pair = pair().await;
-    let call = async || pair.a.connect(address("10.7.0.2:80")).await.unwrap_err().kind();
+    let call = async || {
+        pair.a
+            .connect(address("10.7.0.2:80"))
+            .await
+            .unwrap_err()
+            .kind()
+    };
     assert_eq!(call().await, ErrorKind::ConnectionRefused);
     let listener = pair.b.listen(80).unwrap();
     assert_eq!(pair.b.listen(80).unwrap_err().kind(), ErrorKind::AddrInUse);
@@ -194,12 +216,21 @@ async fn a_reset_and_a_stopped_node_do_not_look_like_the_end_of_the_data() {
     let socket = pair.b.bind(0).unwrap();
     let (mut client, server) = connect(&pair.a, &listener, "10.7.0.2:80").await;
     server.reset();
-    assert_eq!(client.read_u8().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert_eq!(
+        client.read_u8().await.unwrap_err().kind(),
+        ErrorKind::ConnectionReset
+    );
     let (mut client, _server) = connect(&pair.a, &listener, "10.7.0.2:80").await;
     let (read, ()) = tokio::join!(client.read_u8(), async { drop(pair) });
     assert_eq!(read.unwrap_err().kind(), ErrorKind::NotConnected);
-    assert_eq!(listener.next().await.unwrap_err().kind(), ErrorKind::NotConnected);
-    assert_eq!(socket.recv_from(&mut []).await.unwrap_err().kind(), ErrorKind::NotConnected);
+    assert_eq!(
+        listener.next().await.unwrap_err().kind(),
+        ErrorKind::NotConnected
+    );
+    assert_eq!(
+        socket.recv_from(&mut []).await.unwrap_err().kind(),
+        ErrorKind::NotConnected
+    );
 }
 
 #[tokio::test]
@@ -230,7 +261,10 @@ async fn a_closing_node_delivers_its_data_and_resets_open_connections() {
     client.write_all(b"last").await.unwrap();
     pair.a.close().await;
     let mut received = vec![];
-    assert_eq!(server.read_to_end(&mut received).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert_eq!(
+        server.read_to_end(&mut received).await.unwrap_err().kind(),
+        ErrorKind::ConnectionReset
+    );
     assert_eq!(received, b"last");
 }
 
@@ -252,7 +286,10 @@ async fn a_delivery_fails_if_the_receiver_resets_the_connection() {
     let pair = pair().await;
     let listener = pair.b.listen(80).unwrap();
     let (mut client, server) = connect(&pair.a, &listener, "10.7.0.2:80").await;
-    client.write_all(&vec![7; limits::BUFFER_LENGTH_MAX * 3 / 2]).await.unwrap();
+    client
+        .write_all(&vec![7; limits::BUFFER_LENGTH_MAX * 3 / 2])
+        .await
+        .unwrap();
     drop(client);
     let delivery = pair.a.deliver(Duration::from_secs(60));
     let (delivered, ()) = tokio::join!(biased; delivery, async { server.reset() });
@@ -267,9 +304,20 @@ async fn one_source_cannot_take_all_connections() {
     let is_refused = |source: &str, port: u16| {
         let segment = [port, 80, 0, 1, 0, 0, 0x5002, 1000, 0, 0].map(u16::to_be_bytes);
         let header = Header::new(source.parse().unwrap(), "10.7.0.2".parse().unwrap(), 6);
-        let partial = wire::offload::PartialChecksum { start: 20, offset: 16 };
-        let offload = Offload { checksum: Some(partial), segments: None };
-        device.send(offload, once(&header.write(Place::WHOLE, segment.as_flattened())[..])).unwrap();
+        let partial = wire::offload::PartialChecksum {
+            start: 20,
+            offset: 16,
+        };
+        let offload = Offload {
+            checksum: Some(partial),
+            segments: None,
+        };
+        device
+            .send(
+                offload,
+                once(&header.write(Place::WHOLE, segment.as_flattened())[..]),
+            )
+            .unwrap();
         !take(&device).is_empty()
     };
     assert!(!(1..=limits::INCOMING_MAX as u16 / 2).any(|port| is_refused("10.7.0.1", port)));
@@ -303,7 +351,10 @@ async fn udp_carries_empty_and_fragmented_datagrams() {
             let (length, from, at) = server.recv_between(&mut buffer).await.unwrap();
             assert!(buffer[..length] == sent && at == to && from.port() == client.port());
         }
-        assert_eq!(client.send_to(&buffer, to).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+        assert_eq!(
+            client.send_to(&buffer, to).await.unwrap_err().kind(),
+            ErrorKind::InvalidInput
+        );
     }
 }
 
@@ -317,7 +368,10 @@ fn overlapping_fragments_are_dropped() {
             reassembly.add(&Packet::parse(&bytes).unwrap(), &bytes, clock::now())
         })
     };
-    assert_eq!(reassemble(&[(16, true), (0, false)]), Some(header.write(Place::WHOLE, &[7; 32])));
+    assert_eq!(
+        reassemble(&[(16, true), (0, false)]),
+        Some(header.write(Place::WHOLE, &[7; 32]))
+    );
     assert_eq!(reassemble(&[(0, false), (8, false), (16, true)]), None);
     assert_eq!(reassemble(&[(32, false), (16, true)]), None);
 }
@@ -348,8 +402,17 @@ async fn damaged_headers_never_stop_the_stack() {
                 let mut damaged = packet.clone();
                 damaged[random.below(packet.len().min(64))] = random.draw() as u8;
                 // As if a peer had sent it with a valid checksum.
-                let checksum = Some(wire::offload::PartialChecksum { start: 0, offset: 0 });
-                let _dropped = to.send(Offload { checksum, segments: None }, once(&damaged[..]));
+                let checksum = Some(wire::offload::PartialChecksum {
+                    start: 0,
+                    offset: 0,
+                });
+                let _dropped = to.send(
+                    Offload {
+                        checksum,
+                        segments: None,
+                    },
+                    once(&damaged[..]),
+                );
                 let _dropped = to.send(Offload::NONE, once(&packet[..]));
             }
         }
@@ -361,16 +424,48 @@ async fn damaged_headers_never_stop_the_stack() {
 async fn the_longest_prefix_decides_and_a_kill_switch_blocks_the_rest() {
     let (_device, stack) = node(1).await;
     let prefixes = |text: &str| vec![text.parse().unwrap()];
-    let table =
-        Table { through: prefixes("192.168.0.0/16"), beside: prefixes("192.168.1.0/24"), ..Table::default() };
+    let table = Table {
+        through: prefixes("192.168.0.0/16"),
+        beside: prefixes("192.168.1.0/24"),
+        ..Table::default()
+    };
     let routes = || {
-        let all = ["10.7.9.9", "::ffff:192.168.2.1", "192.168.1.1", "192.0.2.1", "127.0.0.1"];
+        let all = [
+            "10.7.9.9",
+            "::ffff:192.168.2.1",
+            "192.168.1.1",
+            "192.0.2.1",
+            "127.0.0.1",
+        ];
         all.map(|ip| stack.route(ip.parse().unwrap()))
     };
     apply(&stack, host_state(1, table, vec![])).await;
-    assert_eq!(routes(), [Route::Mesh, Route::Mesh, Route::Outside, Route::Outside, Route::Outside]);
-    let closed = KillSwitch { name: String::new(), interface: None, lan: None, bridges: vec![] };
+    assert_eq!(
+        routes(),
+        [
+            Route::Mesh,
+            Route::Mesh,
+            Route::Outside,
+            Route::Outside,
+            Route::Outside
+        ]
+    );
+    let closed = KillSwitch {
+        name: String::new(),
+        interface: None,
+        lan: None,
+        bridges: vec![],
+    };
     stack.host().close_kill_switch(&closed).await.unwrap();
     apply(&stack, HostState::default()).await;
-    assert_eq!(routes(), [Route::Mesh, Route::Mesh, Route::Blocked, Route::Blocked, Route::Outside]);
+    assert_eq!(
+        routes(),
+        [
+            Route::Mesh,
+            Route::Mesh,
+            Route::Blocked,
+            Route::Blocked,
+            Route::Outside
+        ]
+    );
 }

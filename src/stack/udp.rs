@@ -33,8 +33,16 @@ struct Datagram {
 impl Inbox {
     /// Returns false if the socket is full.
     pub(super) fn deliver(&self, ends: Ends, payload: &[u8]) -> bool {
-        let Ok(room) = self.room.clone().try_acquire_many_owned(cost(payload)) else { return false };
-        self.datagrams.send(Datagram { payload: payload.to_vec(), ends, _room: room }).is_ok()
+        let Ok(room) = self.room.clone().try_acquire_many_owned(cost(payload)) else {
+            return false;
+        };
+        self.datagrams
+            .send(Datagram {
+                payload: payload.to_vec(),
+                ends,
+                _room: room,
+            })
+            .is_ok()
     }
 }
 
@@ -52,11 +60,18 @@ pub struct UdpSocket {
 impl UdpSocket {
     pub(super) fn bind(stack: &Stack, binding: Binding) -> io::Result<Self> {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let inbox = Inbox { datagrams: sender, room: Arc::new(Semaphore::new(INBOX_LENGTH_MAX)) };
+        let inbox = Inbox {
+            datagrams: sender,
+            room: Arc::new(Semaphore::new(INBOX_LENGTH_MAX)),
+        };
         let mut state = stack.lock();
         state.require_running()?;
         let binding = state.udp.bind(binding, inbox)?;
-        Ok(Self { stack: stack.clone(), binding, datagrams: Mutex::new(receiver) })
+        Ok(Self {
+            stack: stack.clone(),
+            binding,
+            datagrams: Mutex::new(receiver),
+        })
     }
 
     /// The port that it is bound to.
@@ -72,8 +87,17 @@ impl UdpSocket {
     }
 
     /// Like [`UdpSocket::recv_from`], and also returns the address to which the datagram was sent.
-    pub async fn recv_between(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr, SocketAddr)> {
-        let Datagram { payload, ends, .. } = self.datagrams.lock().await.recv().await.ok_or_else(stopped)?;
+    pub async fn recv_between(
+        &self,
+        buffer: &mut [u8],
+    ) -> io::Result<(usize, SocketAddr, SocketAddr)> {
+        let Datagram { payload, ends, .. } = self
+            .datagrams
+            .lock()
+            .await
+            .recv()
+            .await
+            .ok_or_else(stopped)?;
         let length = payload.len().min(buffer.len());
         buffer[..length].copy_from_slice(&payload[..length]);
         Ok((length, ends.remote, ends.local))
@@ -86,15 +110,24 @@ impl UdpSocket {
     pub async fn send_to(&self, payload: &[u8], to: SocketAddr) -> io::Result<usize> {
         let to = SocketAddr::new(to.ip().to_canonical(), to.port());
         let source = self.stack.lock().settings.source(to.ip())?;
-        self.send_between(payload, SocketAddr::new(source, self.port()), to).await
+        self.send_between(payload, SocketAddr::new(source, self.port()), to)
+            .await
     }
 
     /// Like [`UdpSocket::send_to`], from an address at which this socket receives.
-    pub async fn send_between(&self, payload: &[u8], from: SocketAddr, to: SocketAddr) -> io::Result<usize> {
+    pub async fn send_between(
+        &self,
+        payload: &[u8],
+        from: SocketAddr,
+        to: SocketAddr,
+    ) -> io::Result<usize> {
         let header = Header::new(from.ip(), to.ip(), protocol::UDP);
         let length = HEADER_LENGTH + payload.len();
         if header.length() + length > u16::MAX.into() {
-            return Err(io::Error::new(ErrorKind::InvalidInput, "the datagram is too long for UDP"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "the datagram is too long for UDP",
+            ));
         }
         if from.is_ipv4() != to.is_ipv4() {
             return Err(io::Error::new(
@@ -104,14 +137,25 @@ impl UdpSocket {
         }
         let fields = [from.port(), to.port(), length as u16, 0].map(u16::to_be_bytes);
         let mut datagram = [fields.as_flattened(), payload].concat();
-        let checksum =
-            Sum::of_pseudo_header(from.ip(), to.ip(), protocol::UDP, length).with(&datagram).checksum();
+        let checksum = Sum::of_pseudo_header(from.ip(), to.ip(), protocol::UDP, length)
+            .with(&datagram)
+            .checksum();
         // Zero means that there is no checksum.
-        datagram[6..8].copy_from_slice(&if checksum == [0; 2] { [0xff; 2] } else { checksum });
+        datagram[6..8].copy_from_slice(&if checksum == [0; 2] {
+            [0xff; 2]
+        } else {
+            checksum
+        });
 
         let packets = header.write_all(&datagram, self.mtu(to));
         let total = packets.iter().map(|packet| cost(packet)).sum();
-        let room = self.stack.0.queue_room.clone().acquire_many_owned(total).await;
+        let room = self
+            .stack
+            .0
+            .queue_room
+            .clone()
+            .acquire_many_owned(total)
+            .await;
         let mut room = room.map_err(|_| stopped())?;
         let with_room = packets.into_iter().filter_map(|packet| {
             let share = room.split(cost(&packet) as usize)?;
@@ -124,7 +168,10 @@ impl UdpSocket {
     /// Only the sender may fragment IPv6.
     fn mtu(&self, to: SocketAddr) -> u16 {
         let settings = &self.stack.lock().settings;
-        settings.reported_mtu.filter(|_| to.is_ipv6()).unwrap_or(settings.mtu)
+        settings
+            .reported_mtu
+            .filter(|_| to.is_ipv6())
+            .unwrap_or(settings.mtu)
     }
 }
 

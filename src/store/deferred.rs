@@ -21,7 +21,8 @@ impl StateDirectory {
     /// # Errors
     /// The disk's error, if the write cannot be deferred either.
     pub fn write_or_defer(&self, file: StateFile, content: &[u8]) -> Result<(), StoreError> {
-        self.write(file, content).or_else(|error| self.defer(file, content).map_err(|_| error))
+        self.write(file, content)
+            .or_else(|error| self.defer(file, content).map_err(|_| error))
     }
 
     /// Keeps content that the disk has rejected, until [`StateDirectory::catch_up`] saves it or the machine reboots.
@@ -32,7 +33,11 @@ impl StateDirectory {
     pub fn defer(&self, file: StateFile, content: &[u8]) -> Result<(), StoreError> {
         let framed = frame::seal(file, content);
         let deferred = spare::create(self.path()).and_then(|spare| {
-            durable::write(&spare.join(copy_name(self.path(), &file.file_name())), &framed, durable::PRIVATE)
+            durable::write(
+                &spare.join(copy_name(self.path(), &file.file_name())),
+                &framed,
+                durable::PRIVATE,
+            )
         });
         deferred.map_err(|error| StoreError::new(&file.path_in(self.path()), error))
     }
@@ -40,8 +45,13 @@ impl StateDirectory {
     /// The files whose writes are deferred, without their extension, in alphabetical order.
     #[must_use]
     pub fn deferred(&self) -> Vec<String> {
-        let names = self.copies().into_iter().filter_map(|copy| self.replaced_by(&copy));
-        names.map(|name| name.trim_end_matches(EXTENSION).to_owned()).collect()
+        let names = self
+            .copies()
+            .into_iter()
+            .filter_map(|copy| self.replaced_by(&copy));
+        names
+            .map(|name| name.trim_end_matches(EXTENSION).to_owned())
+            .collect()
     }
 
     /// Saves the deferred writes in alphabetical order, and removes the copies that no longer count.
@@ -53,7 +63,9 @@ impl StateDirectory {
             if let Some(name) = self.replaced_by(&copy) {
                 let path = self.path().join(name);
                 fs::read(&copy)
-                    .and_then(|framed| durable::write(&path, &Zeroizing::new(framed), durable::PRIVATE))
+                    .and_then(|framed| {
+                        durable::write(&path, &Zeroizing::new(framed), durable::PRIVATE)
+                    })
                     .map_err(|error| StoreError::new(&path, error))?;
             }
             fs::remove_file(&copy).map_err(|error| StoreError::new(&copy, error))?;
@@ -70,7 +82,11 @@ impl StateDirectory {
 
     /// All copies, sorted. Some of them may no longer count.
     pub(super) fn copies(&self) -> Vec<PathBuf> {
-        let entries = spare::find(self.path()).into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let entries = spare::find(self.path())
+            .into_iter()
+            .flat_map(fs::read_dir)
+            .flatten()
+            .flatten();
         let copies = entries.filter(|entry| entry.file_name().to_string_lossy().contains(REPLACES));
         let mut copies: Vec<PathBuf> = copies.map(|entry| entry.path()).collect();
         copies.sort();

@@ -45,7 +45,10 @@ impl StateDirectory {
     /// or if it does not exist and cannot be created.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         if path == Path::new(IN_MEMORY) {
-            return Ok(Self { path: path.to_owned(), place: Place::Memory(Memory::default()) });
+            return Ok(Self {
+                path: path.to_owned(),
+                place: Place::Memory(Memory::default()),
+            });
         }
         durable::create_directory(path, 0o700).map_err(|error| {
             // `path` is a file.
@@ -61,7 +64,10 @@ impl StateDirectory {
             restrict_to_owner(path, &metadata)?;
         }
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
-        let directory = Self { path: path.to_owned(), place: Place::Disk { _lock: lock } };
+        let directory = Self {
+            path: path.to_owned(),
+            place: Place::Disk { _lock: lock },
+        };
         for name in directory.names()?.iter().filter(|name| is_temporary(name)) {
             let _disk_may_be_read_only = erase(&path.join(name));
         }
@@ -74,7 +80,8 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError`] if a daemon has the directory open or the system denies the change.
     pub fn take_over(path: &Path) -> Result<(), StoreError> {
-        let is_others = |metadata: fs::Metadata| metadata.is_dir() && owner(path, &metadata) != ROOT;
+        let is_others =
+            |metadata: fs::Metadata| metadata.is_dir() && owner(path, &metadata) != ROOT;
         if effective_uid() != ROOT || !fs::symlink_metadata(path).is_ok_and(is_others) {
             return Ok(());
         }
@@ -100,9 +107,14 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError::Later`], or a system error if the directory cannot be listed.
     pub fn refuse_later(&self) -> Result<(), StoreError> {
-        for name in self.names()?.into_iter().filter(|name| name.ends_with(EXTENSION)) {
+        for name in self
+            .names()?
+            .into_iter()
+            .filter(|name| name.ends_with(EXTENSION))
+        {
             let path = self.path.join(name);
-            let beginning = File::open(&path).and_then(|file| read_up_to(file, frame::BEGINNING_SIZE));
+            let beginning =
+                File::open(&path).and_then(|file| read_up_to(file, frame::BEGINNING_SIZE));
             // Ignore unreadable files here. [`StateDirectory::read`] reports them when they are needed.
             if beginning.is_ok_and(|beginning| frame::is_later(&beginning)) {
                 return Err(StoreError::Later(path));
@@ -132,8 +144,11 @@ impl StateDirectory {
             return Err(too_open(&path, &metadata));
         }
         let bytes = read_frame(opened, &metadata).map_err(os)?;
-        let corrupt =
-            |damage| StoreError::Corrupt { path: path.clone(), damage, is_precious: file.is_precious };
+        let corrupt = |damage| StoreError::Corrupt {
+            path: path.clone(),
+            damage,
+            is_precious: file.is_precious,
+        };
         frame::open(file, &bytes).map(Some).map_err(corrupt)
     }
 
@@ -165,8 +180,10 @@ impl StateDirectory {
             return Err(StoreError::Precious(path));
         }
         let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
-        let aside =
-            (1..CORRUPT_MAX).map(numbered).find(|path| !path.exists()).unwrap_or(numbered(CORRUPT_MAX));
+        let aside = (1..CORRUPT_MAX)
+            .map(numbered)
+            .find(|path| !path.exists())
+            .unwrap_or(numbered(CORRUPT_MAX));
         durable::rename(&path, &aside).map_err(|error| StoreError::new(&path, error))?;
         Ok(aside)
     }
@@ -182,7 +199,9 @@ impl StateDirectory {
         }
         let path = self.path_of(file);
         // Rename it first: a power failure while it is overwritten must not leave a damaged file under its name.
-        let doomed = self.path.join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
+        let doomed = self
+            .path
+            .join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
         let copy = self.copy_of(file);
         let removed = match durable::rename(&path, &doomed).and_then(|()| erase(&doomed)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -235,7 +254,9 @@ impl StateDirectory {
             return Ok(vec![]);
         }
         let names: io::Result<Vec<_>> = fs::read_dir(&self.path).and_then(|entries| {
-            entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+            entries
+                .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+                .collect()
         });
         let mut names = names.map_err(|error| StoreError::new(&self.path, error))?;
         names.sort();
@@ -246,7 +267,9 @@ impl StateDirectory {
 /// Whether `name` is one of our files. The lock file and the reserve do not count.
 pub(super) fn is_ours(name: &str) -> bool {
     let is_set_aside = || {
-        let Some((file, number)) = name.rsplit_once(CORRUPT) else { return false };
+        let Some((file, number)) = name.rsplit_once(CORRUPT) else {
+            return false;
+        };
         file.ends_with(EXTENSION) && number.parse::<u32>().is_ok()
     };
     name.ends_with(EXTENSION) || is_set_aside() || is_temporary(name)
@@ -272,7 +295,15 @@ fn erase(path: &Path) -> io::Result<()> {
 fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     let owner = owner(path, metadata);
     let us = effective_uid();
-    if owner == us { Ok(()) } else { Err(StoreError::WrongOwner { path: path.to_owned(), owner, us }) }
+    if owner == us {
+        Ok(())
+    } else {
+        Err(StoreError::WrongOwner {
+            path: path.to_owned(),
+            owner,
+            us,
+        })
+    }
 }
 
 /// Restricts an empty directory to its owner. A directory with files may be in use by others, so it is rejected instead.
@@ -286,12 +317,22 @@ fn restrict_to_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreEr
 
 fn too_open(path: &Path, metadata: &fs::Metadata) -> StoreError {
     let wanted = if metadata.is_dir() { 0o700 } else { 0o600 };
-    StoreError::TooOpen { path: path.to_owned(), mode: mode(path, metadata) & 0o777, wanted }
+    StoreError::TooOpen {
+        path: path.to_owned(),
+        mode: mode(path, metadata) & 0o777,
+        wanted,
+    }
 }
 
 /// Reads a state file, up to the maximum size of a frame. One extra byte detects a file that grows while it is read.
 pub(super) fn read_frame(file: File, metadata: &fs::Metadata) -> io::Result<Zeroizing<Vec<u8>>> {
-    read_up_to(file, usize::try_from(metadata.len()).unwrap_or(usize::MAX).min(frame::FRAME_SIZE_MAX) + 1)
+    read_up_to(
+        file,
+        usize::try_from(metadata.len())
+            .unwrap_or(usize::MAX)
+            .min(frame::FRAME_SIZE_MAX)
+            + 1,
+    )
 }
 
 /// Reads until the file ends, or `size` bytes are read.

@@ -1,7 +1,9 @@
 //! Errors of the state directory. `error::remedy` has the solutions that need the command line.
 
 use std::io;
-use std::io::ErrorKind::{NotADirectory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+use std::io::ErrorKind::{
+    NotADirectory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
+};
 use std::path::{Path, PathBuf};
 
 use platform::advice::{SEE_KERNEL_LOG, restrict_access};
@@ -71,7 +73,11 @@ pub enum StoreError {
 }
 
 fn advice(is_precious: bool) -> &'static str {
-    if is_precious { "" } else { ": move it away, and hopmesh creates a new one" }
+    if is_precious {
+        ""
+    } else {
+        ": move it away, and hopmesh creates a new one"
+    }
 }
 
 fn unlock(source: &io::Error) -> &'static str {

@@ -66,11 +66,23 @@ pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, 
 /// Like [`open`], for a file name that was read from the disk.
 pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
     let length = u8::try_from(name.len()).map_err(|_| Damage::Name)?;
-    let rest = strip(frame, MAGIC, if is_later(frame) { Damage::Later } else { Damage::Magic })?;
+    let rest = strip(
+        frame,
+        MAGIC,
+        if is_later(frame) {
+            Damage::Later
+        } else {
+            Damage::Magic
+        },
+    )?;
     let rest = strip(rest, &[length], Damage::Name)?;
     let rest = strip(rest, name, Damage::Name)?;
-    let (length, rest) = rest.split_first_chunk::<LENGTH_SIZE>().ok_or(Damage::Truncated)?;
-    let (written, content) = rest.split_first_chunk::<DIGEST_SIZE>().ok_or(Damage::Truncated)?;
+    let (length, rest) = rest
+        .split_first_chunk::<LENGTH_SIZE>()
+        .ok_or(Damage::Truncated)?;
+    let (written, content) = rest
+        .split_first_chunk::<DIGEST_SIZE>()
+        .ok_or(Damage::Truncated)?;
     let length = u32::from_be_bytes(*length) as usize;
     if content.len() < length {
         return Err(Damage::Truncated);
@@ -86,8 +98,8 @@ pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>
 
 fn front(name: &[u8], content_length: usize) -> Vec<u8> {
     let length = u32::try_from(content_length).expect("CONTENT_SIZE_MAX fits 32 bits");
-    let name_length =
-        u8::try_from(name.len()).expect("a name has at most 32 bytes, and a longer one was refused");
+    let name_length = u8::try_from(name.len())
+        .expect("a name has at most 32 bytes, and a longer one was refused");
     [MAGIC, [name_length].as_slice(), name, &length.to_be_bytes()].concat()
 }
 
@@ -95,7 +107,11 @@ fn digest(front: &[u8], content: &[u8]) -> [u8; DIGEST_SIZE] {
     let mut context = Context::new(&SHA256);
     context.update(front);
     context.update(content);
-    context.finish().as_ref().try_into().expect("SHA-256 gives 32 bytes")
+    context
+        .finish()
+        .as_ref()
+        .try_into()
+        .expect("SHA-256 gives 32 bytes")
 }
 
 /// Whether a frame starts with the magic number of a later version.
@@ -135,7 +151,11 @@ mod tests {
     fn a_cut_anywhere_is_truncation() {
         let frame = framed(b"some content of a file");
         for length in 0..frame.len() {
-            assert_eq!(open(FILE, &frame[..length]), Err(Damage::Truncated), "cut to {length} bytes");
+            assert_eq!(
+                open(FILE, &frame[..length]),
+                Err(Damage::Truncated),
+                "cut to {length} bytes"
+            );
         }
     }
 

@@ -24,7 +24,8 @@ impl Journal for StateDirectory {
     }
 
     fn write(&self, name: &'static str, content: &[u8]) -> Result<(), JournalError> {
-        self.write_or_defer(StateFile::rebuildable(name), content).map_err(storage)
+        self.write_or_defer(StateFile::rebuildable(name), content)
+            .map_err(storage)
     }
 
     fn set_aside(&self, name: &'static str) -> Result<PathBuf, JournalError> {
@@ -57,9 +58,15 @@ mod tests {
             journal.write("resolver", b"change").unwrap();
             assert_eq!(journal.read("resolver").unwrap().unwrap(), b"change");
             std::fs::write(path.join("resolver.state"), damage).unwrap();
-            assert!(matches!(journal.read("resolver"), Err(JournalError::Corrupt)));
+            assert!(matches!(
+                journal.read("resolver"),
+                Err(JournalError::Corrupt)
+            ));
             let aside = journal.set_aside("resolver").unwrap();
-            assert!(aside.to_string_lossy().contains("resolver.state.corrupt-"), "{aside:?}");
+            assert!(
+                aside.to_string_lossy().contains("resolver.state.corrupt-"),
+                "{aside:?}"
+            );
             assert_eq!(journal.read("resolver").unwrap(), None);
         }
         journal.wipe().unwrap();

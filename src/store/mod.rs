@@ -59,11 +59,18 @@ impl StateFile {
 
     const fn new(name: &'static str, is_precious: bool) -> Self {
         let bytes = name.as_bytes();
-        assert!(!bytes.is_empty() && bytes.len() <= 32, "a name has 1 to 32 characters");
+        assert!(
+            !bytes.is_empty() && bytes.len() <= 32,
+            "a name has 1 to 32 characters"
+        );
         let mut i = 0;
         while i < bytes.len() {
-            let is_plain = bytes[i].is_ascii_lowercase() || bytes[i].is_ascii_digit() || bytes[i] == b'-';
-            assert!(is_plain, "a name has lower-case letters, digits and hyphens");
+            let is_plain =
+                bytes[i].is_ascii_lowercase() || bytes[i].is_ascii_digit() || bytes[i] == b'-';
+            assert!(
+                is_plain,
+                "a name has lower-case letters, digits and hyphens"
+            );
             i += 1;
         }
         Self { name, is_precious }
@@ -86,7 +93,9 @@ impl StateFile {
     #[must_use]
     pub fn peek(self, directory: &Path) -> Option<Zeroizing<Vec<u8>>> {
         let path = self.path_in(directory);
-        path.metadata().ok().filter(|file| file.is_file() && file.len() <= frame::FRAME_SIZE_MAX as u64)?;
+        path.metadata()
+            .ok()
+            .filter(|file| file.is_file() && file.len() <= frame::FRAME_SIZE_MAX as u64)?;
         frame::open(self, &Zeroizing::new(std::fs::read(path).ok()?)).ok()
     }
 

@@ -41,8 +41,11 @@ impl StateDirectory {
         if self.read_reserve(file).is_some_and(|kept| *kept == content) {
             return Ok(());
         }
-        let entry =
-            [copy_name(self.path(), &file.file_name()).as_bytes(), &frame::seal(file, content)].concat();
+        let entry = [
+            copy_name(self.path(), &file.file_name()).as_bytes(),
+            &frame::seal(file, content),
+        ]
+        .concat();
         let length = u32::try_from(entry.len()).map_err(io::Error::other)?;
         let mut reserve = self.open_reserve()?;
         reserve.write_all(&[&length.to_be_bytes()[..], &entry].concat())?;
@@ -66,7 +69,11 @@ impl StateDirectory {
         let length = u64::from(u32::from_be_bytes(length)).min(frame::FRAME_SIZE_MAX as u64);
         let mut entry = Vec::new();
         reserve.take(length).read_to_end(&mut entry).ok()?;
-        frame::open(file, entry.strip_prefix(copy_name(self.path(), &file.file_name()).as_bytes())?).ok()
+        frame::open(
+            file,
+            entry.strip_prefix(copy_name(self.path(), &file.file_name()).as_bytes())?,
+        )
+        .ok()
     }
 
     fn open_reserve(&self) -> io::Result<File> {

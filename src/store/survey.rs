@@ -40,7 +40,9 @@ pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path)?.take(ENTRIES_MAX) {
         let entry = entry?;
-        let Ok(name) = entry.file_name().into_string() else { continue };
+        let Ok(name) = entry.file_name().into_string() else {
+            continue;
+        };
         if !is_ours(&name) {
             continue;
         }
@@ -63,7 +65,9 @@ fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
         let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
         return Ok((age > WRITE_TIME_MAX).then_some(Found::Leftover));
     }
-    let Some(stem) = name.strip_suffix(EXTENSION) else { return Ok(Some(Found::SetAside)) };
+    let Some(stem) = name.strip_suffix(EXTENSION) else {
+        return Ok(Some(Found::SetAside));
+    };
     if is_open_to_others(path, &metadata) {
         return Ok(Some(Found::Exposed(mode(path, &metadata))));
     }
@@ -95,7 +99,10 @@ mod tests {
         let name = |text: &str| text.to_owned();
         let records = name("records.state");
         let contacts = name("contacts.state");
-        let whole = [(contacts.clone(), Found::Whole), (records.clone(), Found::Whole)];
+        let whole = [
+            (contacts.clone(), Found::Whole),
+            (records.clone(), Found::Whole),
+        ];
         fs::write(path.join("note.txt"), "not ours").unwrap();
         assert_eq!(survey(&path).unwrap(), whole);
 
@@ -104,7 +111,10 @@ mod tests {
         let cut = survey(&path).unwrap();
         assert_eq!(cut[1], (records.clone(), Found::Damaged(Damage::Truncated)));
         directory.set_aside(RECORDS).unwrap();
-        assert_eq!(survey(&path).unwrap()[1], (name("records.state.corrupt-1"), Found::SetAside));
+        assert_eq!(
+            survey(&path).unwrap()[1],
+            (name("records.state.corrupt-1"), Found::SetAside)
+        );
 
         fs::set_permissions(path.join(&contacts), fs::Permissions::from_mode(0o640)).unwrap();
         assert_eq!(survey(&path).unwrap()[0], (contacts, Found::Exposed(0o640)));

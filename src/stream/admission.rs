@@ -10,8 +10,8 @@ use wire::address::BlockSize;
 use wire::limiter::{Permit, Quota, Rate, TokenBucket};
 
 use super::limits::{
-    ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DIALLED_MAX, FORWARDED_INTERVAL, PREFIX_BURST, PREFIX_INTERVAL,
-    PREFIXES_MAX, TOTAL_BURST, TOTAL_INTERVAL,
+    ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DIALLED_MAX, FORWARDED_INTERVAL, PREFIX_BURST,
+    PREFIX_INTERVAL, PREFIXES_MAX, TOTAL_BURST, TOTAL_INTERVAL,
 };
 
 const PREFIX_RATE: Rate = Rate::every(PREFIX_INTERVAL, PREFIX_BURST);
@@ -144,8 +144,13 @@ mod tests {
         ] {
             let mut ledger = Ledger::default();
             let now = clock::now();
-            let mut permits: Vec<_> = (0..16).map(|_| ledger.accept(ip(one), now).unwrap()).collect();
-            assert_eq!(ledger.accept(ip(same), now).err(), Some(AdmissionError::PrefixFull));
+            let mut permits: Vec<_> = (0..16)
+                .map(|_| ledger.accept(ip(one), now).unwrap())
+                .collect();
+            assert_eq!(
+                ledger.accept(ip(same), now).err(),
+                Some(AdmissionError::PrefixFull)
+            );
             let _other = ledger.accept(ip(other), now).unwrap();
             permits.pop();
             let _same = ledger.accept(ip(same), now).unwrap();
@@ -157,11 +162,17 @@ mod tests {
     fn clients_of_a_reverse_proxy_do_not_share_its_limit() {
         let mut ledger = Ledger::default();
         let now = clock::now();
-        let mut forward = |port, client| ledger.accept_forwarded((ip("127.0.0.1"), port).into(), client, now);
+        let mut forward =
+            |port, client| ledger.accept_forwarded((ip("127.0.0.1"), port).into(), client, now);
         let _unnamed: Vec<_> = (0..40).map(|port| forward(port, None).unwrap()).collect();
         let attacker = Some(ip("192.0.2.1"));
-        let _attackers: Vec<_> = (40..56).map(|port| forward(port, attacker).unwrap()).collect();
-        assert_eq!(forward(56, attacker).err(), Some(AdmissionError::PrefixFull));
+        let _attackers: Vec<_> = (40..56)
+            .map(|port| forward(port, attacker).unwrap())
+            .collect();
+        assert_eq!(
+            forward(56, attacker).err(),
+            Some(AdmissionError::PrefixFull)
+        );
         forward(57, Some(ip("192.0.2.2"))).unwrap();
     }
 
@@ -175,7 +186,10 @@ mod tests {
             permits.push(ledger.accept(ip(&format!("192.0.2.{i}")), now).unwrap());
         }
         now += PAUSE;
-        assert_eq!(ledger.accept(ip("198.51.100.1"), now).err(), Some(AdmissionError::Full));
+        assert_eq!(
+            ledger.accept(ip("198.51.100.1"), now).err(),
+            Some(AdmissionError::Full)
+        );
         permits.pop();
         ledger.accept(ip("198.51.100.1"), now).unwrap();
     }
@@ -198,11 +212,17 @@ mod tests {
         for _ in 0..PREFIX_BURST {
             come_and_go("192.0.2.1", now).unwrap();
         }
-        assert_eq!(come_and_go("192.0.2.1", now), Err(AdmissionError::PrefixTooFast));
+        assert_eq!(
+            come_and_go("192.0.2.1", now),
+            Err(AdmissionError::PrefixTooFast)
+        );
         come_and_go("192.0.2.2", now).unwrap();
         now += PREFIX_INTERVAL;
         come_and_go("192.0.2.1", now).unwrap();
-        assert_eq!(come_and_go("192.0.2.1", now), Err(AdmissionError::PrefixTooFast));
+        assert_eq!(
+            come_and_go("192.0.2.1", now),
+            Err(AdmissionError::PrefixTooFast)
+        );
     }
 
     #[test]

@@ -62,10 +62,16 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
         Ok(Err(UpgradeError::Io(error))) => {
             return tracing::debug!(%remote, %error, "a TCP connection failed before the stream was open");
         }
-        Err(_late) => return tracing::debug!(%remote, "a TCP connection did not request a stream in time"),
+        Err(_late) => {
+            return tracing::debug!(%remote, "a TCP connection did not request a stream in time");
+        }
     };
     let registered = shared.outbound.register();
-    let opened = StreamEvent::Opened { number: registered.number, remote: remote.into(), dialled: false };
+    let opened = StreamEvent::Opened {
+        number: registered.number,
+        remote: remote.into(),
+        dialled: false,
+    };
     shared.emit(opened).await;
     let websocket = websocket(connection, rest, Role::Server).await;
     carry(&shared, permit, registered, websocket).await;
@@ -77,18 +83,29 @@ async fn answer(
     tls: &tls::Acceptor,
     accepted: Accepted,
 ) -> Result<(Connection, Vec<u8>, Permit), UpgradeError> {
-    let Accepted { stream, remote, mut permit, mut is_proxy } = accepted;
+    let Accepted {
+        stream,
+        remote,
+        mut permit,
+        mut is_proxy,
+    } = accepted;
     let refused = |refusal: AdmissionError| io::Error::other(format!("over a limit: {refusal:?}"));
     // A reverse proxy ends TLS. Whatever passes it on cannot have written the headers.
     if is_proxy && tls::is_offered(&stream).await? {
-        permit = lock(&shared.ledger).accept(remote.ip(), clock::now()).map_err(refused)?;
+        permit = lock(&shared.ledger)
+            .accept(remote.ip(), clock::now())
+            .map_err(refused)?;
         is_proxy = false;
     }
     let mut connection = tls.accept(stream).await?;
-    let Answered { rest, forwarded_for } = upgrade::answer(&mut connection).await?;
+    let Answered {
+        rest,
+        forwarded_for,
+    } = upgrade::answer(&mut connection).await?;
     if is_proxy {
-        permit =
-            lock(&shared.ledger).accept_forwarded(remote, forwarded_for, clock::now()).map_err(refused)?;
+        permit = lock(&shared.ledger)
+            .accept_forwarded(remote, forwarded_for, clock::now())
+            .map_err(refused)?;
     }
     Ok((connection, rest, permit))
 }
@@ -105,7 +122,13 @@ pub(super) async fn dial(shared: Arc<Shared>, permit: Permit, registered: Regist
     match opened {
         Ok((connection, rest)) => {
             *lock(&shared.dial_error) = None;
-            shared.emit(StreamEvent::Opened { number, remote: dial.to, dialled: true }).await;
+            shared
+                .emit(StreamEvent::Opened {
+                    number,
+                    remote: dial.to,
+                    dialled: true,
+                })
+                .await;
             let websocket = websocket(connection, rest, Role::Client).await;
             carry(&shared, permit, registered, websocket).await;
         }
@@ -163,7 +186,12 @@ async fn read(shared: &Shared, number: u32, source: &mut Source) -> CloseReason 
         match timeout(shared.timing.idle, source.next()).await {
             // Copy the datagram: it is part of a buffer that is much larger than most datagrams.
             Ok(Some(Ok(Message::Binary(bytes)))) => {
-                shared.emit(StreamEvent::Datagram { number, bytes: bytes.to_vec() }).await;
+                shared
+                    .emit(StreamEvent::Datagram {
+                        number,
+                        bytes: bytes.to_vec(),
+                    })
+                    .await;
             }
             // The library answers pings. Any message shows that the connection is alive.
             Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => {}
@@ -188,7 +216,11 @@ async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) ->
         // Write everything that is queued, in as few segments as possible.
         while let Some(message) = next {
             match timeout(timing.write, sink.feed(message)).await {
-                Ok(Ok(())) => next = registered.try_next().map(|bytes| Message::Binary(bytes.into())),
+                Ok(Ok(())) => {
+                    next = registered
+                        .try_next()
+                        .map(|bytes| Message::Binary(bytes.into()))
+                }
                 Ok(Err(error)) => return reason_of(&error),
                 Err(_stuck) => return CloseReason::Stuck,
             }

@@ -35,7 +35,10 @@ impl Dial {
     /// Tries the proxy, then a direct connection, because a laptop keeps its settings when it leaves the office. If both
     /// fail, returns the reason of the first.
     pub(super) async fn open(&self) -> Result<Opened, CloseReason> {
-        let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(&self.to.server()));
+        let proxy = self
+            .proxy
+            .as_ref()
+            .filter(|proxy| proxy.applies_to(&self.to.server()));
         match self.attempt(proxy).await {
             Err(reason) if proxy.is_some() => self.attempt(None).await.map_err(|_| reason),
             outcome => outcome,
@@ -43,7 +46,9 @@ impl Dial {
     }
 
     async fn attempt(&self, proxy: Option<&Proxy>) -> Result<Opened, CloseReason> {
-        timeout(self.timing.dial, self.upgrade(proxy)).await.unwrap_or(Err(CloseReason::NoAnswer))
+        timeout(self.timing.dial, self.upgrade(proxy))
+            .await
+            .unwrap_or(Err(CloseReason::NoAnswer))
     }
 
     async fn upgrade(&self, proxy: Option<&Proxy>) -> Result<Opened, CloseReason> {
@@ -72,7 +77,9 @@ impl Dial {
     }
 
     async fn connect(&self, proxy: Option<&Proxy>) -> Result<TcpStream, CloseReason> {
-        let Some(proxy) = proxy else { return connect_any(self.addresses().await).await };
+        let Some(proxy) = proxy else {
+            return connect_any(self.addresses().await).await;
+        };
         let to_proxy = async { connect_any(self.resolve(&proxy.url.server).await).await };
         let Ok(Ok(mut stream)) = timeout(PROXY_TIMEOUT, to_proxy).await else {
             return Err(CloseReason::NoProxy);
@@ -86,10 +93,20 @@ impl Dial {
             StreamAddress::Ip(address) => return vec![*address],
             StreamAddress::Url(url) => url.server(),
         };
-        let patience = if self.fallback.is_empty() { self.timing.dial } else { RESOLVE_PATIENCE };
-        let mut addresses = timeout(patience, self.resolve(server)).await.unwrap_or_default();
+        let patience = if self.fallback.is_empty() {
+            self.timing.dial
+        } else {
+            RESOLVE_PATIENCE
+        };
+        let mut addresses = timeout(patience, self.resolve(server))
+            .await
+            .unwrap_or_default();
         if addresses.is_empty() {
-            addresses.extend(self.fallback.iter().map(|ip| SocketAddr::new(*ip, server.port)));
+            addresses.extend(
+                self.fallback
+                    .iter()
+                    .map(|ip| SocketAddr::new(*ip, server.port)),
+            );
         }
         addresses.retain(|address| !self.is_from_member || is_remote(*address));
         addresses
@@ -97,7 +114,11 @@ impl Dial {
 
     async fn resolve(&self, server: &HostPort) -> Vec<SocketAddr> {
         let is_local = self.resolved_locally.contains(server);
-        let found = if is_local { lookup_locally(server).await } else { lookup(server).await };
+        let found = if is_local {
+            lookup_locally(server).await
+        } else {
+            lookup(server).await
+        };
         found.unwrap_or_default()
     }
 }
@@ -108,7 +129,8 @@ fn is_remote(address: SocketAddr) -> bool {
 
 /// Connects to the first address that answers. The attempts overlap and alternate between IPv6 and IPv4, as in RFC 8305.
 async fn connect_any(addresses: Vec<SocketAddr>) -> Result<TcpStream, CloseReason> {
-    let (v6, v4): (Vec<SocketAddr>, Vec<SocketAddr>) = addresses.into_iter().partition(SocketAddr::is_ipv6);
+    let (v6, v4): (Vec<SocketAddr>, Vec<SocketAddr>) =
+        addresses.into_iter().partition(SocketAddr::is_ipv6);
     let alternating = (0..CONNECTS_MAX).flat_map(|i| v6.get(i).into_iter().chain(v4.get(i)));
     let mut attempts = vec![];
     for (position, address) in (0..).zip(alternating.take(CONNECTS_MAX)) {
@@ -117,7 +139,9 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> Result<TcpStream, CloseReaso
     if attempts.is_empty() {
         return Err(CloseReason::NoAddress);
     }
-    let (stream, _slower) = select_ok(attempts).await.map_err(|error| CloseReason::Os(error.kind()))?;
+    let (stream, _slower) = select_ok(attempts)
+        .await
+        .map_err(|error| CloseReason::Os(error.kind()))?;
     prepare(&stream);
     Ok(stream)
 }
@@ -141,7 +165,8 @@ impl DialError {
     pub(super) fn note(kept: &mut Option<Self>, to: StreamAddress, reason: CloseReason) {
         use CloseReason::{NoProxy, ProxyForbids, ProxyPassword};
         let is_url = |to: &StreamAddress| matches!(to, StreamAddress::Url(_));
-        let concerns_proxy = to.is_web() && matches!(reason, NoProxy | ProxyForbids(_) | ProxyPassword(_));
+        let concerns_proxy =
+            to.is_web() && matches!(reason, NoProxy | ProxyForbids(_) | ProxyPassword(_));
         if is_url(&to) || (concerns_proxy && !kept.as_ref().is_some_and(|kept| is_url(&kept.to))) {
             *kept = Some(Self { to, reason });
         }

@@ -89,7 +89,9 @@ pub(crate) enum CloseReason {
     #[error("the name cannot be resolved; if this network needs a proxy, set `stream.proxy`")]
     NoAddress,
     /// Dialled, but the TLS handshake has failed.
-    #[error("the TLS handshake failed; a firewall may block this name, or the web server does not know it")]
+    #[error(
+        "the TLS handshake failed; a firewall may block this name, or the web server does not know it"
+    )]
     NoTls,
     /// The proxy cannot be reached, or does not speak HTTP.
     #[error("the proxy does not answer; check its address in `stream.proxy` or HTTPS_PROXY")]
@@ -100,7 +102,9 @@ pub(crate) enum CloseReason {
     )]
     ProxyPassword(u16),
     /// The proxy has refused the tunnel with this HTTP status.
-    #[error("the proxy forbids the connection (HTTP {0}); ask its operator to allow this host and port")]
+    #[error(
+        "the proxy forbids the connection (HTTP {0}); ask its operator to allow this host and port"
+    )]
     ProxyForbids(u16),
     /// The proxy has failed with this HTTP status.
     #[error("the proxy cannot reach the server (HTTP {0})")]
@@ -153,7 +157,13 @@ impl Streams {
             events: sender,
             timing,
         });
-        let mut streams = Self { shared, events, accepting: None, port: None, proxy: None };
+        let mut streams = Self {
+            shared,
+            events,
+            accepting: None,
+            port: None,
+            proxy: None,
+        };
         streams.listen(server);
         streams
     }
@@ -161,7 +171,8 @@ impl Streams {
     /// Accepts streams from `server` from now on. Open streams continue.
     pub(crate) fn listen(&mut self, server: Option<StreamServer>) {
         self.port = server.as_ref().map(StreamServer::port);
-        self.accepting = server.map(|server| Task(tokio::spawn(server.serve(Arc::clone(&self.shared)))));
+        self.accepting =
+            server.map(|server| Task(tokio::spawn(server.serve(Arc::clone(&self.shared)))));
     }
 
     /// Stops accepting streams, and waits until the port is free. Open streams continue.
@@ -180,7 +191,10 @@ impl Streams {
 
     /// Waits for the next event. Cancel-safe.
     pub(crate) async fn next_event(&mut self) -> StreamEvent {
-        self.events.recv().await.expect("`shared` holds a sender as long as this lives")
+        self.events
+            .recv()
+            .await
+            .expect("`shared` holds a sender as long as this lives")
     }
 
     /// Dials `to` and immediately returns the stream's number. Datagrams that are sent before the stream is open
@@ -200,8 +214,16 @@ impl Streams {
         needs_mesh: impl Fn(&str) -> bool,
     ) -> Option<u32> {
         let proxy = self.proxy.iter().map(|proxy| proxy.url.server.clone());
-        let resolved_locally = proxy.chain([to.server()]).filter(|server| needs_mesh(&server.host)).collect();
-        self.start(Dial { fallback, resolved_locally, is_from_member: true, ..self.request(to) })
+        let resolved_locally = proxy
+            .chain([to.server()])
+            .filter(|server| needs_mesh(&server.host))
+            .collect();
+        self.start(Dial {
+            fallback,
+            resolved_locally,
+            is_from_member: true,
+            ..self.request(to)
+        })
     }
 
     fn request(&self, to: StreamAddress) -> Dial {
@@ -219,7 +241,12 @@ impl Streams {
         let permit = lock(&self.shared.ledger).dial()?;
         let stream = self.shared.outbound.register();
         let number = stream.number;
-        tokio::spawn(connection::dial(Arc::clone(&self.shared), permit, stream, dial));
+        tokio::spawn(connection::dial(
+            Arc::clone(&self.shared),
+            permit,
+            stream,
+            dial,
+        ));
         Some(number)
     }
 

@@ -53,7 +53,10 @@ impl StreamSender {
     /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should keep the next ones.
     #[must_use]
     pub(crate) fn has_backlog(&self, number: u32) -> bool {
-        self.table.load().get(&number).is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
+        self.table
+            .load()
+            .get(&number)
+            .is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
     }
 
     /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.
@@ -66,7 +69,11 @@ impl StreamSender {
     /// Registers a new stream with an unused number.
     pub(super) fn register(self: &Arc<Self>) -> Registered {
         let (to_datagrams, datagrams) = mpsc::channel(QUEUE_LENGTH_MAX);
-        let queue = Queue { datagrams: to_datagrams, bytes: Arc::default(), stop: Arc::default() };
+        let queue = Queue {
+            datagrams: to_datagrams,
+            bytes: Arc::default(),
+            stop: Arc::default(),
+        };
         let number = loop {
             let number = self.last_number.fetch_add(1, Relaxed).wrapping_add(1);
             if number != 0 && !self.table.load().contains_key(&number) {
@@ -79,7 +86,13 @@ impl StreamSender {
             table
         });
         let Queue { bytes, stop, .. } = queue;
-        Registered { number, datagrams, bytes, stop, outbound: Arc::clone(self) }
+        Registered {
+            number,
+            datagrams,
+            bytes,
+            stop,
+            outbound: Arc::clone(self),
+        }
     }
 
     /// Signals the task of a stream to end.
@@ -106,8 +119,11 @@ impl Queue {
         }
         // Add the length first, so that concurrent senders cannot exceed the limit together.
         let fits = self.bytes.fetch_add(length, Relaxed) + length <= QUEUE_BYTES_MAX;
-        let pushed =
-            if fits { self.datagrams.try_send(bytes).map_err(refusal) } else { Err(SendError::Full) };
+        let pushed = if fits {
+            self.datagrams.try_send(bytes).map_err(refusal)
+        } else {
+            Err(SendError::Full)
+        };
         if pushed.is_err() {
             self.bytes.fetch_sub(length, Relaxed);
         }
@@ -134,13 +150,20 @@ pub(super) struct Registered {
 impl Registered {
     /// Waits for the next datagram. Cancel-safe.
     pub(super) async fn next(&mut self) -> Vec<u8> {
-        let bytes = self.datagrams.recv().await.expect("the table holds a sender until this is dropped");
+        let bytes = self
+            .datagrams
+            .recv()
+            .await
+            .expect("the table holds a sender until this is dropped");
         self.taken(bytes)
     }
 
     /// Returns the next datagram, if there is one.
     pub(super) fn try_next(&mut self) -> Option<Vec<u8>> {
-        self.datagrams.try_recv().ok().map(|bytes| self.taken(bytes))
+        self.datagrams
+            .try_recv()
+            .ok()
+            .map(|bytes| self.taken(bytes))
     }
 
     fn taken(&self, bytes: Vec<u8>) -> Vec<u8> {
@@ -176,12 +199,19 @@ mod tests {
     #[test]
     fn a_queue_is_limited_in_bytes() {
         let (sender, mut stream) = stream();
-        let sent = (0..QUEUE_BYTES_MAX / 1024).map(|_| sender.try_send(stream.number, vec![0; 1024]));
+        let sent =
+            (0..QUEUE_BYTES_MAX / 1024).map(|_| sender.try_send(stream.number, vec![0; 1024]));
         assert!(sent.collect::<Result<(), _>>().is_ok());
-        assert_eq!(sender.try_send(stream.number, vec![0; 1]), Err(SendError::Full));
+        assert_eq!(
+            sender.try_send(stream.number, vec![0; 1]),
+            Err(SendError::Full)
+        );
         assert_eq!(sender.dropped(), 1);
         assert_eq!(stream.try_next().map(|bytes| bytes.len()), Some(1024));
-        assert_eq!(sender.try_send(stream.number, vec![0; 1025]), Err(SendError::Full));
+        assert_eq!(
+            sender.try_send(stream.number, vec![0; 1025]),
+            Err(SendError::Full)
+        );
         assert_eq!(sender.try_send(stream.number, vec![0; 1024]), Ok(()));
         assert_eq!(sender.dropped(), 2);
     }
@@ -191,7 +221,10 @@ mod tests {
         let (sender, mut stream) = stream();
         let sent = (0..QUEUE_LENGTH_MAX).map(|_| sender.try_send(stream.number, vec![]));
         assert!(sent.collect::<Result<(), _>>().is_ok());
-        assert_eq!(sender.try_send(stream.number, vec![1; 9]), Err(SendError::Full));
+        assert_eq!(
+            sender.try_send(stream.number, vec![1; 9]),
+            Err(SendError::Full)
+        );
         assert_eq!(stream.try_next(), Some(vec![]));
         assert_eq!(sender.try_send(stream.number, vec![1; 9]), Ok(()));
     }
@@ -199,9 +232,15 @@ mod tests {
     #[test]
     fn datagrams_that_are_too_long_or_have_no_stream_are_rejected_and_counted() {
         let (sender, stream) = stream();
-        assert_eq!(sender.try_send(stream.number, vec![0; 65_536]), Err(SendError::TooLong));
+        assert_eq!(
+            sender.try_send(stream.number, vec![0; 65_536]),
+            Err(SendError::TooLong)
+        );
         assert_eq!(sender.try_send(stream.number, vec![0; 65_535]), Ok(()));
-        assert_eq!(sender.try_send(stream.number + 1, vec![]), Err(SendError::NoStream));
+        assert_eq!(
+            sender.try_send(stream.number + 1, vec![]),
+            Err(SendError::NoStream)
+        );
         let number = stream.number;
         drop(stream);
         assert_eq!(sender.try_send(number, vec![]), Err(SendError::NoStream));

@@ -27,18 +27,34 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Whether connections to `server` use the proxy. Those to this machine never do.
     pub(super) fn applies_to(&self, server: &HostPort) -> bool {
-        let is_loopback = server.address().is_some_and(|address| address.is_loopback());
-        !is_loopback && !self.exceptions.split([',', ' ']).any(|exception| covers(exception, server))
+        let is_loopback = server
+            .address()
+            .is_some_and(|address| address.is_loopback());
+        !is_loopback
+            && !self
+                .exceptions
+                .split([',', ' '])
+                .any(|exception| covers(exception, server))
     }
 
     /// Asks the proxy at the other end of `stream` for a tunnel to `server`.
-    pub(super) async fn tunnel<S>(&self, stream: &mut S, server: &HostPort) -> Result<(), CloseReason>
+    pub(super) async fn tunnel<S>(
+        &self,
+        stream: &mut S,
+        server: &HostPort,
+    ) -> Result<(), CloseReason>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        stream.write_all(self.request(server).as_bytes()).await.map_err(|_| CloseReason::NoProxy)?;
+        stream
+            .write_all(self.request(server).as_bytes())
+            .await
+            .map_err(|_| CloseReason::NoProxy)?;
         let head = read_head(stream, b"HTTP/1.").await.ok().flatten();
-        match head.and_then(|(head, _)| status(&head)).ok_or(CloseReason::NoProxy)? {
+        match head
+            .and_then(|(head, _)| status(&head))
+            .ok_or(CloseReason::NoProxy)?
+        {
             200..300 => Ok(()),
             // tinyproxy answers a wrong password with 401.
             status @ (401 | 407) => Err(CloseReason::ProxyPassword(status)),
@@ -52,14 +68,21 @@ impl Proxy {
         if let Some(credentials) = &self.url.credentials {
             // RFC 7617.
             let credentials: Vec<u8> = percent_decode_str(credentials).collect();
-            request += &format!("Proxy-Authorization: Basic {}\r\n", BASE64.encode(&credentials));
+            request += &format!(
+                "Proxy-Authorization: Basic {}\r\n",
+                BASE64.encode(&credentials)
+            );
         }
         request + "\r\n"
     }
 }
 
 fn status(head: &[u8]) -> Option<u16> {
-    String::from_utf8_lossy(head).split_ascii_whitespace().nth(1)?.parse().ok()
+    String::from_utf8_lossy(head)
+        .split_ascii_whitespace()
+        .nth(1)?
+        .parse()
+        .ok()
 }
 
 /// Whether an entry of `NO_PROXY` covers a server. A domain also covers the names below it.
@@ -67,10 +90,15 @@ fn covers(exception: &str, server: &HostPort) -> bool {
     if exception == "*" {
         return true;
     }
-    let exception = exception.strip_suffix(&format!(":{}", server.port)).unwrap_or(exception);
+    let exception = exception
+        .strip_suffix(&format!(":{}", server.port))
+        .unwrap_or(exception);
     if let Some(address) = server.address() {
         let is_same = exception.trim_matches(['[', ']']).parse::<IpAddr>() == Ok(address);
-        return is_same || exception.parse::<IpNet>().is_ok_and(|prefix| prefix.contains(&address));
+        return is_same
+            || exception
+                .parse::<IpNet>()
+                .is_ok_and(|prefix| prefix.contains(&address));
     }
     let domain = exception.trim_matches(['*', '.']).to_ascii_lowercase();
     let host = server.host.trim_end_matches('.');
@@ -82,12 +110,18 @@ mod tests {
     use super::*;
 
     fn proxy(url: &str, exceptions: &str) -> Proxy {
-        Proxy { url: url.parse().unwrap(), exceptions: exceptions.to_owned() }
+        Proxy {
+            url: url.parse().unwrap(),
+            exceptions: exceptions.to_owned(),
+        }
     }
 
     #[test]
     fn exceptions_cover_domains_addresses_and_prefixes() {
-        let some = proxy("proxy", ".Corp.example, a.example:8443,,10.0.0.0/8,192.0.2.1,[2001:db8::1]");
+        let some = proxy(
+            "proxy",
+            ".Corp.example, a.example:8443,,10.0.0.0/8,192.0.2.1,[2001:db8::1]",
+        );
         for (server, applies) in [
             ("corp.example:443", false),
             ("mesh.corp.example.:443", false),
@@ -108,8 +142,8 @@ mod tests {
 
     #[test]
     fn the_request_has_the_name_and_the_decoded_password() {
-        let request =
-            proxy("http://Aladdin:open%20sesame@proxy", "").request(&"a.example:443".parse().unwrap());
+        let request = proxy("http://Aladdin:open%20sesame@proxy", "")
+            .request(&"a.example:443".parse().unwrap());
         let expected = "CONNECT a.example:443 HTTP/1.1\r\nHost: a.example:443\r\n\
             Proxy-Authorization: Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==\r\n\r\n";
         assert_eq!(request, expected);
@@ -119,16 +153,26 @@ mod tests {
     async fn the_status_of_the_response_gives_the_reason() {
         for (response, outcome) in [
             ("HTTP/1.0 200 Connection established\r\n\r\n", Ok(())),
-            ("HTTP/1.1 407 Who?\r\nA: b\r\n\r\n<html>", Err(CloseReason::ProxyPassword(407))),
+            (
+                "HTTP/1.1 407 Who?\r\nA: b\r\n\r\n<html>",
+                Err(CloseReason::ProxyPassword(407)),
+            ),
             ("HTTP/1.1 403\r\n\r\n", Err(CloseReason::ProxyForbids(403))),
-            ("HTTP/1.1 503 Unavailable\r\n\r\n", Err(CloseReason::ProxyFails(503))),
+            (
+                "HTTP/1.1 503 Unavailable\r\n\r\n",
+                Err(CloseReason::ProxyFails(503)),
+            ),
             ("HTTP/1.1 x\r\n\r\n", Err(CloseReason::NoProxy)),
             ("SSH-2.0-x\r\n", Err(CloseReason::NoProxy)),
         ] {
             let (mut ours, mut theirs) = tokio::io::duplex(1024);
             theirs.write_all(response.as_bytes()).await.unwrap();
             let server = "a.example:443".parse().unwrap();
-            assert_eq!(proxy("proxy", "").tunnel(&mut ours, &server).await, outcome, "{response}");
+            assert_eq!(
+                proxy("proxy", "").tunnel(&mut ours, &server).await,
+                outcome,
+                "{response}"
+            );
         }
     }
 }

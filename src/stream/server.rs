@@ -26,16 +26,31 @@ impl StreamServer {
     /// Listens as the configuration says, or else on the number of the UDP port. Also returns the problem
     /// if the URL cannot work.
     #[must_use]
-    pub(crate) fn configured(settings: &config::Stream, udp_port: u16) -> (Option<Self>, Option<Problem>) {
+    pub(crate) fn configured(
+        settings: &config::Stream,
+        udp_port: u16,
+    ) -> (Option<Self>, Option<Problem>) {
         let Some(url) = settings.served_url() else {
-            return (Self::on_port(settings.listen.unwrap_or(udp_port), udp_port), None);
+            return (
+                Self::on_port(settings.listen.unwrap_or(udp_port), udp_port),
+                None,
+            );
         };
         let port = settings.listen.unwrap_or(url.server().port);
         let (server, problem) = match Self::on_every_address(port) {
             Ok(server) => (Some(server), None),
-            Err(error) => (Self::on_port(udp_port, udp_port), Some(problem(url, port, udp_port, &error))),
+            Err(error) => (
+                Self::on_port(udp_port, udp_port),
+                Some(problem(url, port, udp_port, &error)),
+            ),
         };
-        (server.map(|server| Self { url: Some(url.clone()), ..server }), problem)
+        (
+            server.map(|server| Self {
+                url: Some(url.clone()),
+                ..server
+            }),
+            problem,
+        )
     }
 
     /// Listens on `local`. On `[::]`, accepts IPv4 too. Must be called in a tokio runtime.
@@ -45,7 +60,11 @@ impl StreamServer {
     pub(crate) fn bind(local: SocketAddr) -> io::Result<Self> {
         let listener = platform::stream::listen(local, BACKLOG)?;
         let port = listener.local_addr()?.port();
-        Ok(Self { listener, port, url: None })
+        Ok(Self {
+            listener,
+            port,
+            url: None,
+        })
     }
 
     /// Listens on every address, on `port` or otherwise on `other_port`. If `port` is 0, does not listen at all. It
@@ -61,7 +80,9 @@ impl StreamServer {
                     tracing::info!(port, "accepting streams over TCP");
                     return Some(server);
                 }
-                Err(error) => tracing::info!(port, %error, "cannot accept streams over TCP on this port"),
+                Err(error) => {
+                    tracing::info!(port, %error, "cannot accept streams over TCP on this port")
+                }
             }
         }
         None
@@ -85,9 +106,15 @@ impl StreamServer {
 
     /// Accepts connections forever. Each has its own task.
     pub(super) async fn serve(self, shared: Arc<Shared>) {
-        let host = self.url.as_ref().map_or("localhost", |url| &url.server().host);
+        let host = self
+            .url
+            .as_ref()
+            .map_or("localhost", |url| &url.server().host);
         let tls = Arc::new(tls::Acceptor::new(host));
-        let is_forwarded = self.url.as_ref().is_some_and(|url| url.server().port != self.port);
+        let is_forwarded = self
+            .url
+            .as_ref()
+            .is_some_and(|url| url.server().port != self.port);
         loop {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
@@ -99,8 +126,17 @@ impl StreamServer {
                     };
                     match admitted {
                         Ok(permit) => {
-                            let accepted = Accepted { stream, remote, permit, is_proxy };
-                            tokio::spawn(connection::accept(Arc::clone(&shared), Arc::clone(&tls), accepted));
+                            let accepted = Accepted {
+                                stream,
+                                remote,
+                                permit,
+                                is_proxy,
+                            };
+                            tokio::spawn(connection::accept(
+                                Arc::clone(&shared),
+                                Arc::clone(&tls),
+                                accepted,
+                            ));
                         }
                         Err(refusal) => tracing::debug!(%remote, ?refusal, "a stream was refused"),
                     }
@@ -123,8 +159,17 @@ fn is_nearby(remote: SocketAddr, local: Option<SocketAddr>) -> bool {
 fn problem(url: &StreamUrl, port: u16, free_port: u16, error: &io::Error) -> Problem {
     let has_web_server = error.kind() == io::ErrorKind::AddrInUse && port == url.server().port;
     if has_web_server {
-        Problem::StreamPortInUse { url: url.to_string(), path: url.path().to_owned(), port, free_port }
+        Problem::StreamPortInUse {
+            url: url.to_string(),
+            path: url.path().to_owned(),
+            port,
+            free_port,
+        }
     } else {
-        Problem::StreamPortUnavailable { url: url.to_string(), port, reason: error.to_string() }
+        Problem::StreamPortUnavailable {
+            url: url.to_string(),
+            port,
+            reason: error.to_string(),
+        }
     }
 }

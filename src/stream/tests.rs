@@ -17,7 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(100);
 
 async fn next(streams: &mut Streams) -> StreamEvent {
-    timeout(PATIENCE, streams.next_event()).await.expect("an event must arrive in time")
+    timeout(PATIENCE, streams.next_event())
+        .await
+        .expect("an event must arrive in time")
 }
 
 fn server(timing: Timing) -> (Streams, SocketAddr) {
@@ -33,9 +35,18 @@ async fn pair() -> ((Streams, u32), (Streams, u32)) {
     let ours = here.dial(address).unwrap();
     assert_eq!(
         next(&mut here).await,
-        StreamEvent::Opened { number: ours, remote: address.into(), dialled: true }
+        StreamEvent::Opened {
+            number: ours,
+            remote: address.into(),
+            dialled: true
+        }
     );
-    let StreamEvent::Opened { number: theirs, remote, dialled: false } = next(&mut there).await else {
+    let StreamEvent::Opened {
+        number: theirs,
+        remote,
+        dialled: false,
+    } = next(&mut there).await
+    else {
         panic!("not opened");
     };
     assert_eq!(remote.server().host, "127.0.0.1");
@@ -45,8 +56,18 @@ async fn pair() -> ((Streams, u32), (Streams, u32)) {
 /// An upgraded client under the test's control.
 async fn stranger(streams: &mut Streams, address: SocketAddr) -> (TcpStream, u32) {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    assert!(upgrade::ask(&mut stream, &address.into()).await.unwrap().is_empty());
-    let StreamEvent::Opened { number, dialled: false, .. } = next(streams).await else {
+    assert!(
+        upgrade::ask(&mut stream, &address.into())
+            .await
+            .unwrap()
+            .is_empty()
+    );
+    let StreamEvent::Opened {
+        number,
+        dialled: false,
+        ..
+    } = next(streams).await
+    else {
         panic!("not opened");
     };
     (stream, number)
@@ -74,7 +95,9 @@ fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
 /// Reads until the connection ends, possibly with a reset.
 async fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = vec![];
-    let _reset = timeout(PATIENCE, stream.read_to_end(&mut bytes)).await.expect("the connection ends");
+    let _reset = timeout(PATIENCE, stream.read_to_end(&mut bytes))
+        .await
+        .expect("the connection ends");
     bytes
 }
 
@@ -85,7 +108,9 @@ async fn until_empty(streams: &Streams) {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, empty).await.expect("all places are given back");
+    timeout(PATIENCE, empty)
+        .await
+        .expect("all places are given back");
 }
 
 #[tokio::test]
@@ -94,16 +119,31 @@ async fn datagrams_of_every_length_go_both_ways() {
     for length in [0, 1, 125, 126, 1420, 65_507, 65_535] {
         let bytes: Vec<u8> = (0..length).map(|i| (i % 251) as u8).collect();
         here.sender().try_send(ours, bytes.clone()).unwrap();
-        assert_eq!(next(&mut there).await, StreamEvent::Datagram { number: theirs, bytes: bytes.clone() });
+        assert_eq!(
+            next(&mut there).await,
+            StreamEvent::Datagram {
+                number: theirs,
+                bytes: bytes.clone()
+            }
+        );
         there.sender().try_send(theirs, bytes.clone()).unwrap();
-        assert_eq!(next(&mut here).await, StreamEvent::Datagram { number: ours, bytes });
+        assert_eq!(
+            next(&mut here).await,
+            StreamEvent::Datagram {
+                number: ours,
+                bytes
+            }
+        );
     }
     assert_eq!((there.counts(), here.counts()), ((1, 0), (0, 1)));
 }
 
 /// The settings of a node whose URL is on this port of the loopback address.
 fn settings(port: u16) -> config::Stream {
-    config::Stream { url: format!("wss://127.0.0.1:{port}/a").parse().ok(), ..config::Stream::default() }
+    config::Stream {
+        url: format!("wss://127.0.0.1:{port}/a").parse().ok(),
+        ..config::Stream::default()
+    }
 }
 
 #[tokio::test]
@@ -112,13 +152,34 @@ async fn a_url_is_dialled_with_tls_on_the_port_that_also_accepts_plain_streams()
     let mut here = Streams::new(None);
     let url = StreamAddress::Url(settings(address.port()).url.unwrap());
     let ours = here.dial(url.clone()).unwrap();
-    assert_eq!(next(&mut here).await, StreamEvent::Opened { number: ours, remote: url, dialled: true });
-    let StreamEvent::Opened { number, .. } = next(&mut there).await else { panic!("not opened") };
+    assert_eq!(
+        next(&mut here).await,
+        StreamEvent::Opened {
+            number: ours,
+            remote: url,
+            dialled: true
+        }
+    );
+    let StreamEvent::Opened { number, .. } = next(&mut there).await else {
+        panic!("not opened")
+    };
     let bytes = vec![7; DATAGRAM_LENGTH_MAX];
     here.sender().try_send(ours, bytes.clone()).unwrap();
-    assert_eq!(next(&mut there).await, StreamEvent::Datagram { number, bytes: bytes.clone() });
+    assert_eq!(
+        next(&mut there).await,
+        StreamEvent::Datagram {
+            number,
+            bytes: bytes.clone()
+        }
+    );
     there.sender().try_send(number, bytes.clone()).unwrap();
-    assert_eq!(next(&mut here).await, StreamEvent::Datagram { number: ours, bytes });
+    assert_eq!(
+        next(&mut here).await,
+        StreamEvent::Datagram {
+            number: ours,
+            bytes
+        }
+    );
     let _plain = stranger(&mut there, address).await;
 }
 
@@ -126,7 +187,10 @@ async fn a_url_is_dialled_with_tls_on_the_port_that_also_accepts_plain_streams()
 fn behind_web_server(listener: TcpListener) -> config::Stream {
     let port = listener.local_addr().unwrap().port();
     drop(listener);
-    config::Stream { listen: Some(port), ..settings(443) }
+    config::Stream {
+        listen: Some(port),
+        ..settings(443)
+    }
 }
 
 #[tokio::test]
@@ -147,7 +211,10 @@ async fn a_nearby_client_that_is_no_reverse_proxy_keeps_its_limit() {
         }
         let mut late = Streams::new(None);
         let _number = late.dial(to).unwrap();
-        assert!(matches!(next(&mut late).await, StreamEvent::Closed { .. }), "TLS: {uses_tls}");
+        assert!(
+            matches!(next(&mut late).await, StreamEvent::Closed { .. }),
+            "TLS: {uses_tls}"
+        );
     }
 }
 
@@ -158,7 +225,13 @@ async fn the_url_of_a_member_does_not_lead_to_this_machines_loopback() {
     for host in ["127.0.0.1", "localhost"] {
         let url = StreamAddress::Url(format!("wss://{host}:{}", address.port()).parse().unwrap());
         let number = here.dial_member(url, vec![], |_| false).unwrap();
-        assert_eq!(next(&mut here).await, StreamEvent::Closed { number, reason: CloseReason::NoAddress });
+        assert_eq!(
+            next(&mut here).await,
+            StreamEvent::Closed {
+                number,
+                reason: CloseReason::NoAddress
+            }
+        );
     }
 }
 
@@ -167,7 +240,12 @@ async fn a_taken_port_of_the_url_is_explained_and_a_reverse_proxy_may_open_many_
     let web_server = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap();
     let settings = settings(web_server.local_addr().unwrap().port());
     let (_, problem) = StreamServer::configured(&settings, 0);
-    assert!(problem.unwrap().to_string().contains("`reverse_proxy /a 127.0.0.1:0`"));
+    assert!(
+        problem
+            .unwrap()
+            .to_string()
+            .contains("`reverse_proxy /a 127.0.0.1:0`")
+    );
     let settings = behind_web_server(web_server);
     let (server, problem) = StreamServer::configured(&settings, 0);
     assert_eq!(problem, None);
@@ -201,7 +279,13 @@ async fn another_thread_sends_and_a_slow_receiver_loses_nothing_that_was_queued(
     });
     for i in 0..COUNT {
         let bytes = i.to_be_bytes().repeat(256);
-        assert_eq!(next(&mut there).await, StreamEvent::Datagram { number: theirs, bytes });
+        assert_eq!(
+            next(&mut there).await,
+            StreamEvent::Datagram {
+                number: theirs,
+                bytes
+            }
+        );
     }
     let (full, dropped) = thread.join().unwrap();
     assert_eq!(full, dropped);
@@ -213,8 +297,13 @@ async fn a_full_queue_drops_and_counts() {
     let here = Streams::new(None);
     let number = here.dial(silent.local_addr().unwrap()).unwrap();
     let sender = here.sender();
-    let queued = (0..).take_while(|_| sender.try_send(number, vec![0; 1000]).is_ok()).count();
-    assert_eq!((queued, sender.dropped()), (limits::QUEUE_BYTES_MAX / 1000, 1));
+    let queued = (0..)
+        .take_while(|_| sender.try_send(number, vec![0; 1000]).is_ok())
+        .count();
+    assert_eq!(
+        (queued, sender.dropped()),
+        (limits::QUEUE_BYTES_MAX / 1000, 1)
+    );
     assert_eq!(sender.try_send(number, vec![0; 1000]), Err(SendError::Full));
     assert_eq!(sender.dropped(), 2);
 }
@@ -226,12 +315,17 @@ async fn datagrams_sent_before_the_stream_opens_arrive() {
     let number = here.dial(address).unwrap();
     here.sender().try_send(number, b"early".to_vec()).unwrap();
     assert!(matches!(next(&mut there).await, StreamEvent::Opened { .. }));
-    assert!(matches!(next(&mut there).await, StreamEvent::Datagram { bytes, .. } if bytes == b"early"));
+    assert!(
+        matches!(next(&mut there).await, StreamEvent::Datagram { bytes, .. } if bytes == b"early")
+    );
 }
 
 #[tokio::test]
 async fn a_slow_request_is_disconnected() {
-    let (there, address) = server(Timing { handshake: SHORT, ..Timing::default() });
+    let (there, address) = server(Timing {
+        handshake: SHORT,
+        ..Timing::default()
+    });
     for said in [&b""[..], b"GET /hopmesh HTTP/1.1\r\nHost: x\r\n"] {
         let mut slow = TcpStream::connect(address).await.unwrap();
         slow.write_all(said).await.unwrap();
@@ -243,12 +337,20 @@ async fn a_slow_request_is_disconnected() {
 #[tokio::test]
 async fn garbage_is_refused_without_an_event() {
     let (mut there, address) = server(Timing::default());
-    for garbage in [vec![0xff; 3000], vec![b'\n'; 10_000], b"GET /other HTTP/1.1\r\n\r\n".to_vec()] {
+    for garbage in [
+        vec![0xff; 3000],
+        vec![b'\n'; 10_000],
+        b"GET /other HTTP/1.1\r\n\r\n".to_vec(),
+    ] {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let _cut_off = stream.write_all(&garbage).await;
         let _end = stream.shutdown().await;
         let said = read_to_end(&mut stream).await;
-        assert!(said.starts_with(b"HTTP/1.1 404 "), "{}", String::from_utf8_lossy(&said));
+        assert!(
+            said.starts_with(b"HTTP/1.1 404 "),
+            "{}",
+            String::from_utf8_lossy(&said)
+        );
     }
     until_empty(&there).await;
     let _good = stranger(&mut there, address).await;
@@ -267,7 +369,13 @@ async fn accepts_sixteen_streams_per_address_and_dials_at_most_sixteen() {
     let mut one_more = TcpStream::connect(address).await.unwrap();
     assert!(upgrade::ask(&mut one_more, &address.into()).await.is_err());
     here.close(numbers[3]);
-    assert!(matches!(next(&mut there).await, StreamEvent::Closed { reason: CloseReason::Ended, .. }));
+    assert!(matches!(
+        next(&mut there).await,
+        StreamEvent::Closed {
+            reason: CloseReason::Ended,
+            ..
+        }
+    ));
     let _again = stranger(&mut there, address).await;
 }
 
@@ -277,11 +385,19 @@ async fn an_invalid_datagram_ends_the_stream() {
     let too_long = frame(0x82, &[0; 65_536]);
     let too_long_in_parts = [frame(0x02, &[0; 40_000]), frame(0x80, &[0; 40_000])].concat();
     let unmasked = vec![0x82, 1, 7];
-    for bytes in [frame(0x81, b"text"), frame(0xf2, b"reserved bits"), too_long, too_long_in_parts, unmasked]
-    {
+    for bytes in [
+        frame(0x81, b"text"),
+        frame(0xf2, b"reserved bits"),
+        too_long,
+        too_long_in_parts,
+        unmasked,
+    ] {
         let (mut stream, number) = stranger(&mut there, address).await;
         let _cut_off = stream.write_all(&bytes).await;
-        let closed = StreamEvent::Closed { number, reason: CloseReason::NoDatagrams };
+        let closed = StreamEvent::Closed {
+            number,
+            reason: CloseReason::NoDatagrams,
+        };
         assert_eq!(next(&mut there).await, closed);
         read_to_end(&mut stream).await;
     }
@@ -292,44 +408,81 @@ async fn an_invalid_datagram_ends_the_stream() {
 async fn a_datagram_may_come_in_parts_and_pings_are_answered_between_them() {
     let (mut there, address) = server(Timing::default());
     let (mut stream, number) = stranger(&mut there, address).await;
-    for part in [frame(0x02, b"one "), frame(0x89, b"there?"), frame(0x80, b"datagram")] {
+    for part in [
+        frame(0x02, b"one "),
+        frame(0x89, b"there?"),
+        frame(0x80, b"datagram"),
+    ] {
         stream.write_all(&part).await.unwrap();
     }
     let bytes = b"one datagram".to_vec();
-    assert_eq!(next(&mut there).await, StreamEvent::Datagram { number, bytes });
+    assert_eq!(
+        next(&mut there).await,
+        StreamEvent::Datagram { number, bytes }
+    );
     let mut pong = [0; 8];
-    timeout(PATIENCE, stream.read_exact(&mut pong)).await.unwrap().unwrap();
+    timeout(PATIENCE, stream.read_exact(&mut pong))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(&pong, b"\x8a\x06there?");
 }
 
 #[tokio::test]
 async fn both_ends_send_keepalive_pings() {
-    let (mut there, address) = server(Timing { ping: SHORT, ..Timing::default() });
+    let (mut there, address) = server(Timing {
+        ping: SHORT,
+        ..Timing::default()
+    });
     let (mut stream, _) = stranger(&mut there, address).await;
     let mut ping = [1; 2];
-    timeout(PATIENCE, stream.read_exact(&mut ping)).await.unwrap().unwrap();
+    timeout(PATIENCE, stream.read_exact(&mut ping))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(ping, [0x89, 0]);
 
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let here = Streams::with_timing(None, Timing { ping: SHORT, ..Timing::default() });
+    let here = Streams::with_timing(
+        None,
+        Timing {
+            ping: SHORT,
+            ..Timing::default()
+        },
+    );
     let _number = here.dial(listener.local_addr().unwrap()).unwrap();
     let (mut stream, _) = listener.accept().await.unwrap();
     upgrade::answer(&mut stream).await.unwrap();
-    timeout(PATIENCE, stream.read_exact(&mut ping)).await.unwrap().unwrap();
+    timeout(PATIENCE, stream.read_exact(&mut ping))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(ping, [0x89, 0x80], "a client's pings must be masked");
 }
 
 #[tokio::test]
 async fn a_silent_stream_is_closed() {
-    let (mut there, address) = server(Timing { idle: SHORT, ..Timing::default() });
+    let (mut there, address) = server(Timing {
+        idle: SHORT,
+        ..Timing::default()
+    });
     let (mut stream, number) = stranger(&mut there, address).await;
-    assert_eq!(next(&mut there).await, StreamEvent::Closed { number, reason: CloseReason::Idle });
+    assert_eq!(
+        next(&mut there).await,
+        StreamEvent::Closed {
+            number,
+            reason: CloseReason::Idle
+        }
+    );
     assert_eq!(read_to_end(&mut stream).await, b"");
 }
 
 #[tokio::test]
 async fn a_stream_that_is_not_read_is_closed() {
-    let (mut there, address) = server(Timing { write: SHORT, ..Timing::default() });
+    let (mut there, address) = server(Timing {
+        write: SHORT,
+        ..Timing::default()
+    });
     let (_deaf, number) = stranger(&mut there, address).await;
     let sender = there.sender();
     let flood = async {
@@ -342,7 +495,13 @@ async fn a_stream_that_is_not_read_is_closed() {
         closed = next(&mut there) => closed,
         () = flood => unreachable!("it never ends"),
     };
-    assert_eq!(closed, StreamEvent::Closed { number, reason: CloseReason::Stuck });
+    assert_eq!(
+        closed,
+        StreamEvent::Closed {
+            number,
+            reason: CloseReason::Stuck
+        }
+    );
     assert_eq!(sender.try_send(number, vec![]), Err(SendError::NoStream));
 }
 
@@ -351,12 +510,21 @@ async fn closing_raises_an_event_only_at_the_other_end() {
     let ((mut there, theirs), (mut here, ours)) = pair().await;
     here.close(ours);
     here.close(ours);
-    assert_eq!(next(&mut there).await, StreamEvent::Closed { number: theirs, reason: CloseReason::Ended });
+    assert_eq!(
+        next(&mut there).await,
+        StreamEvent::Closed {
+            number: theirs,
+            reason: CloseReason::Ended
+        }
+    );
     until_empty(&here).await;
     until_empty(&there).await;
     here.close(ours);
     assert!(timeout(Duration::ZERO, here.next_event()).await.is_err());
-    assert_eq!(here.sender().try_send(ours, vec![]), Err(SendError::NoStream));
+    assert_eq!(
+        here.sender().try_send(ours, vec![]),
+        Err(SendError::NoStream)
+    );
 }
 
 #[tokio::test]
@@ -368,19 +536,37 @@ async fn dropping_the_owner_closes_all_streams_and_the_port() {
         tokio::task::yield_now().await;
     }
     drop(there);
-    assert_eq!(next(&mut here).await, StreamEvent::Closed { number: ours, reason: CloseReason::Ended });
+    assert_eq!(
+        next(&mut here).await,
+        StreamEvent::Closed {
+            number: ours,
+            reason: CloseReason::Ended
+        }
+    );
     assert_eq!(read_to_end(&mut half_way).await, b"");
     StreamServer::bind(address).unwrap();
 }
 
 #[tokio::test]
 async fn a_failed_dial_reports_its_reason() {
-    let mut here = Streams::with_timing(None, Timing { dial: SHORT, ..Timing::default() });
+    let mut here = Streams::with_timing(
+        None,
+        Timing {
+            dial: SHORT,
+            ..Timing::default()
+        },
+    );
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
 
     let number = here.dial(address).unwrap();
-    assert_eq!(next(&mut here).await, StreamEvent::Closed { number, reason: CloseReason::NoAnswer });
+    assert_eq!(
+        next(&mut here).await,
+        StreamEvent::Closed {
+            number,
+            reason: CloseReason::NoAnswer
+        }
+    );
     let (_the_first, _) = listener.accept().await.unwrap();
 
     let mut here = Streams::new(None);
@@ -389,13 +575,22 @@ async fn a_failed_dial_reports_its_reason() {
         let (mut web_server, _) = listener.accept().await.unwrap();
         web_server.write_all(answer.as_bytes()).await.unwrap();
         web_server.shutdown().await.unwrap();
-        assert_eq!(next(&mut here).await, StreamEvent::Closed { number, reason: CloseReason::NoNode });
+        assert_eq!(
+            next(&mut here).await,
+            StreamEvent::Closed {
+                number,
+                reason: CloseReason::NoNode
+            }
+        );
     }
 
     drop(listener);
     let number = here.dial(address).unwrap();
     let reason = CloseReason::Os(io::ErrorKind::ConnectionRefused);
-    assert_eq!(next(&mut here).await, StreamEvent::Closed { number, reason });
+    assert_eq!(
+        next(&mut here).await,
+        StreamEvent::Closed { number, reason }
+    );
     until_empty(&here).await;
 }
 
@@ -421,7 +616,9 @@ async fn a_port_in_use_falls_back_to_another_and_port_0_disables_listening() {
     for address in [address, (Ipv6Addr::LOCALHOST, address.port()).into()] {
         let here = Streams::new(None);
         let _number = here.dial(address).unwrap();
-        let StreamEvent::Opened { remote, .. } = next(&mut there).await else { panic!("not opened") };
+        let StreamEvent::Opened { remote, .. } = next(&mut there).await else {
+            panic!("not opened")
+        };
         assert_eq!(remote.server().address(), Some(address.ip()));
         drop(here);
         assert!(matches!(next(&mut there).await, StreamEvent::Closed { .. }));

@@ -10,11 +10,15 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
-use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
+use tokio_rustls::rustls::{
+    ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
+};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::connection::Connection;
@@ -52,7 +56,10 @@ pub(super) struct Acceptor {
 impl Acceptor {
     /// The certificate will be for `host`, a name or an IP address.
     pub(super) fn new(host: &str) -> Self {
-        Self { host: host.trim_end_matches('.').to_owned(), acceptor: OnceLock::new() }
+        Self {
+            host: host.trim_end_matches('.').to_owned(),
+            acceptor: OnceLock::new(),
+        }
     }
 
     /// Starts TLS if the client does. Older nodes and reverse proxies send plain HTTP to the same port.
@@ -60,7 +67,9 @@ impl Acceptor {
         if !is_offered(&stream).await? {
             return Ok(Box::new(stream));
         }
-        let acceptor = self.acceptor.get_or_init(|| self_signed(&self.host).map_err(|e| e.to_string()));
+        let acceptor = self
+            .acceptor
+            .get_or_init(|| self_signed(&self.host).map_err(|e| e.to_string()));
         let acceptor = acceptor.clone().map_err(io::Error::other)?;
         Ok(Box::new(acceptor.accept(stream).await?))
     }
@@ -87,7 +96,10 @@ fn self_signed(host: &str) -> anyhow::Result<TlsAcceptor> {
     Ok(Arc::new(settings).into())
 }
 
-#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but nothing relies on this encryption")]
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but nothing relies on this encryption"
+)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
@@ -126,6 +138,8 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
+        provider()
+            .signature_verification_algorithms
+            .supported_schemes()
     }
 }

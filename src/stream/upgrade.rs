@@ -16,8 +16,8 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::handshake::machine::TryParse;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, create_response};
 use tokio_tungstenite::tungstenite::http::header::{
-    CONNECTION, HeaderMap, HeaderName, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
-    UPGRADE,
+    CONNECTION, HeaderMap, HeaderName, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
+    SEC_WEBSOCKET_PROTOCOL, UPGRADE,
 };
 use wire::endpoint::STREAM_PATH;
 
@@ -67,13 +67,16 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let head = read_head(stream, b"GET /").await?;
-    let verdict = head.as_ref().map_or(Verdict::NotFound, |(head, _)| judge(head));
+    let verdict = head
+        .as_ref()
+        .map_or(Verdict::NotFound, |(head, _)| judge(head));
     stream.write_all(response(&verdict).as_bytes()).await?;
     stream.flush().await?;
     match (verdict, head) {
-        (Verdict::Switch(_), Some((head, rest))) => {
-            Ok(Answered { rest, forwarded_for: forwarded_for(&head) })
-        }
+        (Verdict::Switch(_), Some((head, rest))) => Ok(Answered {
+            rest,
+            forwarded_for: forwarded_for(&head),
+        }),
         (Verdict::Switch(_) | Verdict::UpgradeRequired | Verdict::NotFound, _) => {
             stream.shutdown().await?;
             Err(UpgradeError::Refused)
@@ -97,7 +100,10 @@ where
 
 /// Reads up to the empty line that ends a head. Returns the head and the bytes that followed it, or `None` if the
 /// head does not start with `beginning` or is too long.
-pub(super) async fn read_head<S>(stream: &mut S, beginning: &[u8]) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>
+pub(super) async fn read_head<S>(
+    stream: &mut S,
+    beginning: &[u8],
+) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>
 where
     S: AsyncRead + Unpin,
 {
@@ -117,7 +123,10 @@ where
             return Ok(None);
         }
         let again = searched.saturating_sub(3);
-        if let Some(at) = head[again..].windows(4).position(|bytes| bytes == b"\r\n\r\n") {
+        if let Some(at) = head[again..]
+            .windows(4)
+            .position(|bytes| bytes == b"\r\n\r\n")
+        {
             let rest = head.split_off(again + at + 4);
             return Ok(Some((head, rest)));
         }
@@ -153,14 +162,19 @@ fn response(verdict: &Verdict) -> String {
 /// Decides how to answer a complete request head. An upgrade may have any path, because a reverse proxy can change it.
 fn judge(head: &[u8]) -> Verdict {
     let is_usual_path = head.split(|byte| *byte == b' ').nth(1) == Some(STREAM_PATH.as_bytes());
-    let refusal = if is_usual_path { Verdict::UpgradeRequired } else { Verdict::NotFound };
+    let refusal = if is_usual_path {
+        Verdict::UpgradeRequired
+    } else {
+        Verdict::NotFound
+    };
     let request = match Request::try_parse(head) {
         Ok(Some((_, request))) if request.headers().len() <= HEADERS_MAX => request,
         Err(Error::Protocol(WrongHttpMethod | WrongHttpVersion)) => return refusal,
         Ok(_) | Err(_) => return Verdict::NotFound,
     };
     let headers = request.headers();
-    let is_upgrade = create_response(&request).is_ok() && lists(headers, SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
+    let is_upgrade =
+        create_response(&request).is_ok() && lists(headers, SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
     match only(headers, SEC_WEBSOCKET_KEY) {
         Some(key) if is_upgrade => Verdict::Switch(derive_accept_key(key.as_bytes())),
         Some(_) | None => refusal,
@@ -170,13 +184,19 @@ fn judge(head: &[u8]) -> Verdict {
 /// The last address in `X-Forwarded-For`. The nearest proxy has added it; the client may have made up the others.
 fn forwarded_for(head: &[u8]) -> Option<IpAddr> {
     let (_, request) = Request::try_parse(head).ok()??;
-    let line = request.headers().get_all("x-forwarded-for").iter().next_back()?;
+    let line = request
+        .headers()
+        .get_all("x-forwarded-for")
+        .iter()
+        .next_back()?;
     line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
 }
 
 /// Whether a response accepts the upgrade that was requested with this key.
 fn is_our_answer(head: &[u8], key: &str) -> bool {
-    let Ok(Some((_, response))) = Response::try_parse(head) else { return false };
+    let Ok(Some((_, response))) = Response::try_parse(head) else {
+        return false;
+    };
     let headers = response.headers();
     response.status() == 101
         && lists(headers, UPGRADE, "websocket")
@@ -188,13 +208,22 @@ fn is_our_answer(head: &[u8], key: &str) -> bool {
 /// The value of a header, if it occurs exactly once.
 fn only(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     let mut values = headers.get_all(name).iter();
-    values.next().filter(|_| values.next().is_none())?.to_str().ok()
+    values
+        .next()
+        .filter(|_| values.next().is_none())?
+        .to_str()
+        .ok()
 }
 
 /// Whether a header's comma-separated list, which may span several lines, contains `word`.
 fn lists(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
-    let lines = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-    lines.flat_map(|line| line.split(',')).any(|one| one.trim().eq_ignore_ascii_case(word))
+    let lines = headers
+        .get_all(name)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
+    lines
+        .flat_map(|line| line.split(','))
+        .any(|one| one.trim().eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

@@ -32,15 +32,26 @@ impl Forwarded {
 }
 
 impl<D: Device> Worker<D> {
-    pub(super) fn drain_udp(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
+    pub(super) fn drain_udp(
+        &self,
+        tables: &Tables,
+        socket: SocketId,
+        family: Family,
+        buffers: &mut Buffers,
+    ) {
         for _ in 0..READS_MAX / SEGMENT_BATCHES_MAX {
             let received = match &self.lane {
-                Lane::First(_) => self.shared.udp.receive_batch(socket, family, &mut buffers.received),
+                Lane::First(_) => {
+                    self.shared
+                        .udp
+                        .receive_batch(socket, family, &mut buffers.received)
+                }
                 Lane::Further { lane, .. } => lane.receive_batch(family, &mut buffers.received),
             };
             // An error is an ICMP report about a datagram that we sent. The socket still works.
             let count = received.unwrap_or(0);
-            (0..count).for_each(|position| self.take_segment_batch(tables, socket, position, buffers));
+            (0..count)
+                .for_each(|position| self.take_segment_batch(tables, socket, position, buffers));
             self.write_merged(&mut buffers.coalescer, buffers.received.bytes());
             if count < SEGMENT_BATCHES_MAX || buffers.load.received_bytes >= READ_BYTES_MAX {
                 return;
@@ -49,9 +60,18 @@ impl<D: Device> Worker<D> {
         buffers.load.has_backlog = true;
     }
 
-    fn take_segment_batch(&self, tables: &Tables, socket: SocketId, position: usize, buffers: &mut Buffers) {
+    fn take_segment_batch(
+        &self,
+        tables: &Tables,
+        socket: SocketId,
+        position: usize,
+        buffers: &mut Buffers,
+    ) {
         let segment_batch = buffers.received.segment_batch(position);
-        let remote = Remote::Udp { socket, address: segment_batch.remote };
+        let remote = Remote::Udp {
+            socket,
+            address: segment_batch.remote,
+        };
         buffers.load.received_bytes += segment_batch.range.len();
         let mut forwarded: Option<Forwarded> = None;
         for datagram in segment_batch.datagrams() {
@@ -63,7 +83,11 @@ impl<D: Device> Worker<D> {
                 continue;
             }
             self.forward(forwarded.take(), buffers);
-            forwarded = to.map(|to| Forwarded { to, segment: datagram.len(), range: datagram });
+            forwarded = to.map(|to| Forwarded {
+                to,
+                segment: datagram.len(),
+                range: datagram,
+            });
         }
         self.forward(forwarded, buffers);
     }
@@ -88,9 +112,17 @@ impl<D: Device> Worker<D> {
         if let Inbound::Drop(DropReason::NoSession) = verdict {
             verdict = inbound(&self.shared.tables.load(), datagram, remote);
         }
-        buffers.load.other_datagrams +=
-            u32::from(!matches!(verdict, Inbound::Packet(..) | Inbound::Shaped(..) | Inbound::Forward(..)));
-        let Buffers { received, coalescer, sending, shaping, .. } = buffers;
+        buffers.load.other_datagrams += u32::from(!matches!(
+            verdict,
+            Inbound::Packet(..) | Inbound::Shaped(..) | Inbound::Forward(..)
+        ));
+        let Buffers {
+            received,
+            coalescer,
+            sending,
+            shaping,
+            ..
+        } = buffers;
         let notify = |(input, remote)| self.notify_node(ToNode::Slow(input, remote));
         match verdict {
             Inbound::Packet(mut opened, notice) => {
@@ -113,7 +145,9 @@ impl<D: Device> Worker<D> {
             }
             Inbound::Slow(input, remote) => notify((input, remote)),
             Inbound::Forward(to, notice) => {
-                notice.into_iter().for_each(|notice| notify((notice, remote)));
+                notice
+                    .into_iter()
+                    .for_each(|notice| notify((notice, remote)));
                 return Some(to);
             }
             Inbound::Answer(bytes) => self.shared.send(remote, &bytes),
@@ -124,7 +158,9 @@ impl<D: Device> Worker<D> {
     }
 
     fn forward(&self, forwarded: Option<Forwarded>, buffers: &mut Buffers) {
-        let Some(Forwarded { to, range, segment }) = forwarded else { return };
+        let Some(Forwarded { to, range, segment }) = forwarded else {
+            return;
+        };
         let bytes = &buffers.received.bytes()[range];
         if is_measure(bytes, segment) {
             // An MTU probe must not be fragmented. Otherwise it would arrive, and the sender would overestimate the
@@ -139,7 +175,12 @@ impl<D: Device> Worker<D> {
     /// clock read and a lock.
     fn take_stun(&self, datagram: &[u8], remote: Remote) {
         let Some(from) = remote.address() else { return };
-        let answer = stun::answer(datagram, from, &mut lock(&self.shared.stun_budget), clock::now());
+        let answer = stun::answer(
+            datagram,
+            from,
+            &mut lock(&self.shared.stun_budget),
+            clock::now(),
+        );
         if let Some(answer) = answer {
             self.shared.send(remote, &answer);
         } else if self.shared.asks_stun && stun::response_transaction(datagram).is_some() {
@@ -168,7 +209,8 @@ impl<D: Device> Worker<D> {
         let written = if offload != Offload::NONE && self.device.offloads() == Offloads::None {
             let mut packet = parts.flatten().copied().collect::<Vec<u8>>();
             overlay::fastpath::complete(offload, &mut packet);
-            self.device.send(Offload::NONE, std::iter::once(&packet[..]))
+            self.device
+                .send(Offload::NONE, std::iter::once(&packet[..]))
         } else {
             self.device.send(offload, parts)
         };

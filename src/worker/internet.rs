@@ -28,8 +28,9 @@ impl<D: Device> Worker<D> {
     ) {
         let from = Port::Guest(guest);
         let is_own = |parsed: &Packet| tables.port(parsed.source) == Some(from);
-        let outward =
-            Packet::parse(packet).ok().filter(|it| tables.is_internet(it.destination) && is_own(it));
+        let outward = Packet::parse(packet)
+            .ok()
+            .filter(|it| tables.is_internet(it.destination) && is_own(it));
         match (access, outward) {
             (InternetAccess::Direct, Some(parsed)) if !tables.uses_exit(parsed.destination) => {
                 self.send_directly(tables, &parsed, offload, packet, sending);
@@ -50,7 +51,12 @@ impl<D: Device> Worker<D> {
         sending: &mut Sending,
     ) {
         let send = |offload, packet: &[u8]| {
-            if self.shared.internet.get().is_none_or(|gateway| gateway.send(offload, packet).is_err()) {
+            if self
+                .shared
+                .internet
+                .get()
+                .is_none_or(|gateway| gateway.send(offload, packet).is_err())
+            {
                 self.shared.drops.count(DropReason::SendError);
             }
         };
@@ -76,11 +82,14 @@ impl Shared {
             return;
         }
         let shared = Arc::downgrade(self);
-        let deliver =
-            move |offload, packet: &[u8]| deliver_reply(&shared, offload, packet).unwrap_or_default();
+        let deliver = move |offload, packet: &[u8]| {
+            deliver_reply(&shared, offload, packet).unwrap_or_default()
+        };
         match InternetGateway::start(mesh_index, zone, deliver) {
             Ok(gateway) => drop(self.internet.set(gateway)),
-            Err(error) => tracing::error!(%error, "guests cannot reach the internet: restart the node"),
+            Err(error) => {
+                tracing::error!(%error, "guests cannot reach the internet: restart the node")
+            }
         }
     }
 
@@ -95,9 +104,15 @@ impl Shared {
 /// Writes a packet from the internet to its guest's device. `None` if the guest is gone or has lost its access.
 fn deliver_reply(shared: &Weak<Shared>, offload: Offload, packet: &[u8]) -> Option<()> {
     let shared = shared.upgrade()?;
-    let port = shared.tables.load().port(Packet::parse(packet).ok()?.destination)?;
+    let port = shared
+        .tables
+        .load()
+        .port(Packet::parse(packet).ok()?.destination)?;
     shared.devices.with(port, |to| {
         (to.internet() == InternetAccess::Direct).then_some(())?;
-        to.device.send(offload, once(packet)).ok().map(|_| to.counters.rx.count(packet.len()))
+        to.device
+            .send(offload, once(packet))
+            .ok()
+            .map(|_| to.counters.rx.count(packet.len()))
     })?
 }

@@ -151,7 +151,9 @@ impl Shared {
             is_realtime: settings.interface.realtime,
             stun_budget: Mutex::new(stun::budget()),
             report_budget: Mutex::new(stun::budget()),
-            wakes: (0..workers).map(|_| Wake::new()).collect::<io::Result<_>>()?,
+            wakes: (0..workers)
+                .map(|_| Wake::new())
+                .collect::<io::Result<_>>()?,
             stop: AtomicBool::new(false),
         })
     }
@@ -186,19 +188,24 @@ impl Shared {
             self.send(remote, bytes);
             return true;
         };
-        self.udp.send_whole(socket, address, bytes).unwrap_or_else(|_| {
-            self.drops.count(DropReason::SendError);
-            true
-        })
+        self.udp
+            .send_whole(socket, address, bytes)
+            .unwrap_or_else(|_| {
+                self.drops.count(DropReason::SendError);
+                true
+            })
     }
 
     /// Like [`Shared::send`], with an optional TTL.
     pub(crate) fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
         let sent = match remote {
-            Remote::Udp { socket, address } => self.udp.send_from(socket, address, bytes, ttl).is_ok(),
-            Remote::Stream(number) => {
-                self.streams.as_ref().is_some_and(|streams| streams.try_send(number, bytes.to_vec()).is_ok())
+            Remote::Udp { socket, address } => {
+                self.udp.send_from(socket, address, bytes, ttl).is_ok()
             }
+            Remote::Stream(number) => self
+                .streams
+                .as_ref()
+                .is_some_and(|streams| streams.try_send(number, bytes.to_vec()).is_ok()),
             // Circuits are resolved earlier: their datagrams are sent to the first hop.
             Remote::Circuit(_) => false,
         };
@@ -261,7 +268,10 @@ impl Buffers {
             packet: vec![0; OFFLOAD_LENGTH + PACKET_LENGTH_MAX].into_boxed_slice(),
             received: ReceiveBuffers::new(),
             coalescer: Coalescer::with_room_for(BATCH_CAPACITY, joins),
-            sending: Sending { batches: SegmentBatches::new(), guest: Scratch::default() },
+            sending: Sending {
+                batches: SegmentBatches::new(),
+                guest: Scratch::default(),
+            },
             shaping: Shaping::new(shards),
             load: Load::default(),
         }
@@ -308,7 +318,9 @@ impl<D: Device> Worker<D> {
                 self.send_packet(tables, Port::Host, offload, packet, sending);
             };
             self.drain(buffers, |buffer| self.device.recv(buffer), send)
-                .map_err(|error| anyhow!("the interface {} is gone: {error}", self.device.name()))?;
+                .map_err(|error| {
+                    anyhow!("the interface {} is gone: {error}", self.device.name())
+                })?;
         }
         if ready.vwires {
             self.drain_vwires(buffers);
@@ -319,14 +331,22 @@ impl<D: Device> Worker<D> {
     }
 
     fn take_from_node(&self, tables: &Tables, buffers: &mut Buffers) {
-        let Lane::First(from_node) = &self.lane else { return };
+        let Lane::First(from_node) = &self.lane else {
+            return;
+        };
         while let Ok(message) = from_node.try_recv() {
             match message {
-                ToWorker::Released(mut packet) => self.send_own(tables, &mut packet, &mut buffers.sending),
-                ToWorker::Broadcast(packet, peers) => self.send_copies(&packet, &peers, &mut buffers.sending),
+                ToWorker::Released(mut packet) => {
+                    self.send_own(tables, &mut packet, &mut buffers.sending)
+                }
+                ToWorker::Broadcast(packet, peers) => {
+                    self.send_copies(&packet, &peers, &mut buffers.sending)
+                }
                 ToWorker::Received(opened, mut bytes) => {
                     buffers.load.received_bytes += bytes.len();
-                    let Buffers { coalescer, sending, .. } = &mut *buffers;
+                    let Buffers {
+                        coalescer, sending, ..
+                    } = &mut *buffers;
                     self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
                     self.write_merged(coalescer, &mut bytes);
                 }

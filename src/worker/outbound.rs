@@ -17,12 +17,13 @@ impl Shared {
     pub(super) fn send_segments(&self, to: Remote, bytes: &[u8], segment: usize) -> SendMode {
         let datagrams = || bytes.chunks(segment.max(1));
         match to {
-            Remote::Udp { socket, address } => {
-                self.udp.send_segments(socket, address, bytes, segment).unwrap_or_else(|_| {
+            Remote::Udp { socket, address } => self
+                .udp
+                .send_segments(socket, address, bytes, segment)
+                .unwrap_or_else(|_| {
                     datagrams().for_each(|_| self.drops.count(DropReason::SendError));
                     SendMode::Whole
-                })
-            }
+                }),
             Remote::Stream(_) | Remote::Circuit(_) => {
                 datagrams().for_each(|datagram| self.send(to, datagram));
                 SendMode::Whole
@@ -35,7 +36,12 @@ impl<D: Device> Worker<D> {
     /// Passes the packets of a device to `send`. Fails if the device is gone.
     pub(super) fn drain(
         &self,
-        Buffers { packet, sending, load, .. }: &mut Buffers,
+        Buffers {
+            packet,
+            sending,
+            load,
+            ..
+        }: &mut Buffers,
         read: impl Fn(&mut [u8]) -> io::Result<(Offload, usize)>,
         send: impl Fn(Offload, &mut [u8], &mut Sending),
     ) -> io::Result<()> {
@@ -65,7 +71,9 @@ impl<D: Device> Worker<D> {
 
     /// Sends all batches.
     pub(super) fn flush(&self, sending: &mut Sending) {
-        sending.batches.flush(&mut |batch| self.send_segment_batch(batch));
+        sending
+            .batches
+            .flush(&mut |batch| self.send_segment_batch(batch));
     }
 
     /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the Node has handled
@@ -76,8 +84,15 @@ impl<D: Device> Worker<D> {
             && batch.in_fragments()
             && address.is_ipv4()
         {
-            if self.shared.udp.send_in_fragments(socket, address, bytes, segment).is_err() {
-                batch.datagrams().for_each(|_| self.shared.drops.count(DropReason::SendError));
+            if self
+                .shared
+                .udp
+                .send_in_fragments(socket, address, bytes, segment)
+                .is_err()
+            {
+                batch
+                    .datagrams()
+                    .for_each(|_| self.shared.drops.count(DropReason::SendError));
             }
         } else if self.shared.send_segments(batch.remote(), bytes, segment) == SendMode::InFragments
             && !self.shared.too_long_reported.swap(true, Relaxed)

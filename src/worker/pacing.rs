@@ -43,8 +43,16 @@ impl Load {
         let is_saturated = self.is_saturated();
         let is_answered = self.received_bytes > 0;
         let is_burst = self.unanswered >= STREAM_PACKETS;
-        let unanswered = if is_burst || is_answered { 0 } else { self.unanswered };
-        *self = Self { unanswered, is_busy: is_burst || is_saturated, ..Self::default() };
+        let unanswered = if is_burst || is_answered {
+            0
+        } else {
+            self.unanswered
+        };
+        *self = Self {
+            unanswered,
+            is_busy: is_burst || is_saturated,
+            ..Self::default()
+        };
         is_burst && !is_answered && !is_saturated
     }
 
@@ -75,7 +83,14 @@ impl Priority {
         }
         let since = clock::now();
         let cpu_before = clock::thread_cpu();
-        Self { is_realtime, since, cpu_before, rounds: 0, saturated_rounds: 0, other_datagrams: 0 }
+        Self {
+            is_realtime,
+            since,
+            cpu_before,
+            rounds: 0,
+            saturated_rounds: 0,
+            other_datagrams: 0,
+        }
     }
 
     pub(super) fn finish_round(&mut self, load: &Load) {
@@ -83,8 +98,13 @@ impl Priority {
         self.saturated_rounds += u32::from(load.is_saturated());
         self.other_datagrams += load.other_datagrams;
         if self.rounds.is_multiple_of(REVIEW_ROUNDS) && clock::now() >= self.since + REVIEW_TIME {
-            let share = (clock::thread_cpu() - self.cpu_before).div_duration_f64(clock::now() - self.since);
-            let limit = if self.other_datagrams > self.rounds / 2 { STRANGER_SHARE_MAX } else { SHARE_MAX };
+            let share =
+                (clock::thread_cpu() - self.cpu_before).div_duration_f64(clock::now() - self.since);
+            let limit = if self.other_datagrams > self.rounds / 2 {
+                STRANGER_SHARE_MAX
+            } else {
+                SHARE_MAX
+            };
             // The workers of several networks can fill a core together, each with a small share.
             let is_overloaded = self.is_realtime && self.saturated_rounds > self.rounds / 2;
             *self = Self::set(share <= limit && !is_overloaded);
@@ -109,13 +129,31 @@ mod tests {
 
     #[test]
     fn replies_cause_no_pause() {
-        let mut load = Load { unanswered: 64, received_bytes: 100, ..Load::default() };
+        let mut load = Load {
+            unanswered: 64,
+            received_bytes: 100,
+            ..Load::default()
+        };
         assert!(!load.finish_round() && !load.finish_round());
     }
 
     #[test]
     fn a_saturated_worker_never_pauses() {
-        assert!(!Load { unanswered: 64, has_backlog: true, ..Load::default() }.finish_round());
-        assert!(!Load { unanswered: 64, read_bytes: BULK_BYTES, ..Load::default() }.finish_round());
+        assert!(
+            !Load {
+                unanswered: 64,
+                has_backlog: true,
+                ..Load::default()
+            }
+            .finish_round()
+        );
+        assert!(
+            !Load {
+                unanswered: 64,
+                read_bytes: BULK_BYTES,
+                ..Load::default()
+            }
+            .finish_round()
+        );
     }
 }

@@ -17,7 +17,9 @@ const DEFAULT_WORKERS_MAX: usize = 4;
 /// The number of workers to start.
 pub(crate) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
     let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
-    configured.or_else(|| NonZeroUsize::new(cores().min(DEFAULT_WORKERS_MAX))).unwrap_or(NonZeroUsize::MIN)
+    configured
+        .or_else(|| NonZeroUsize::new(cores().min(DEFAULT_WORKERS_MAX)))
+        .unwrap_or(NonZeroUsize::MIN)
 }
 
 /// All workers.
@@ -39,7 +41,11 @@ impl WorkerPool {
         from_node: mpsc::Receiver<ToWorker>,
     ) -> Result<Self> {
         let mut workers = vec![];
-        let count = if D::IS_MULTI_QUEUE { shared.wakes.len() } else { 1 };
+        let count = if D::IS_MULTI_QUEUE {
+            shared.wakes.len()
+        } else {
+            1
+        };
         for number in 1..count {
             match further(&device, shared) {
                 Ok((device, lane)) => workers.push((device, Lane::Further { number, lane })),
@@ -50,9 +56,17 @@ impl WorkerPool {
             }
         }
         workers.push((device, Lane::First(from_node)));
-        let mut worker_pool = Self { shared: shared.clone(), threads: vec![] };
+        let mut worker_pool = Self {
+            shared: shared.clone(),
+            threads: vec![],
+        };
         for (device, lane) in workers {
-            let worker = Worker { device, lane, shared: shared.clone(), to_node: to_node.clone() };
+            let worker = Worker {
+                device,
+                lane,
+                shared: shared.clone(),
+                to_node: to_node.clone(),
+            };
             worker_pool.add(worker).inspect_err(|_| shared.stop())?;
         }
         Ok(worker_pool)
@@ -66,7 +80,12 @@ impl WorkerPool {
             let _last = StopAll(worker.shared.clone());
             worker.run()
         };
-        self.threads.push(Builder::new().name(name).spawn(run).context("cannot start a worker")?);
+        self.threads.push(
+            Builder::new()
+                .name(name)
+                .spawn(run)
+                .context("cannot start a worker")?,
+        );
         Ok(())
     }
 
@@ -77,7 +96,9 @@ impl WorkerPool {
     pub(crate) fn stop(self) -> Result<()> {
         self.shared.stop();
         let join = |thread: JoinHandle<Result<()>>| {
-            thread.join().unwrap_or_else(|_| Err(anyhow!("a worker thread failed")))
+            thread
+                .join()
+                .unwrap_or_else(|_| Err(anyhow!("a worker thread failed")))
         };
         let ended: Vec<Result<()>> = self.threads.into_iter().map(join).collect();
         ended.into_iter().collect()

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 use overlay::fastpath::{
-    Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, outbound_copy, sum, whole_packets,
+    Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, outbound_copy, sum,
+    whole_packets,
 };
 use overlay::{DropReason, Port, Remote, Tables};
 use wire::icmp::{self, Unreachable};
@@ -28,13 +29,22 @@ impl<D: Device> Worker<D> {
         sending: &mut Sending,
     ) {
         let mut send = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
-        let outcome = outbound(tables, from, offload, packet, &mut sending.batches, &mut send);
+        let outcome = outbound(
+            tables,
+            from,
+            offload,
+            packet,
+            &mut sending.batches,
+            &mut send,
+        );
         self.finish_outbound(tables, outcome, offload, packet, sending);
     }
 
     /// Sends a packet from the port behind which its source is.
     pub(super) fn send_own(&self, tables: &Tables, packet: &mut [u8], sending: &mut Sending) {
-        let Ok(Packet { source, .. }) = Packet::parse(packet) else { return };
+        let Ok(Packet { source, .. }) = Packet::parse(packet) else {
+            return;
+        };
         let from = tables.port(source).unwrap_or(Port::Host);
         self.send_packet(tables, from, Offload::NONE, packet, sending);
     }
@@ -45,7 +55,9 @@ impl<D: Device> Worker<D> {
         let tables = self.shared.tables.load();
         let mut send = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
         for position in peers {
-            if let Err(reason) = outbound_copy(&tables, *position, packet, &mut sending.batches, &mut send) {
+            if let Err(reason) =
+                outbound_copy(&tables, *position, packet, &mut sending.batches, &mut send)
+            {
                 self.shared.drops.count(reason);
             }
         }
@@ -84,7 +96,9 @@ impl<D: Device> Worker<D> {
 
     /// Reports the path MTU to the source of a packet.
     fn report_mtu(&self, tables: &Tables, packet: &[u8], mtu: u16, sending: &mut Sending) {
-        let report = Packet::parse(packet).ok().and_then(|p| icmp::too_big(packet, p.destination, mtu));
+        let report = Packet::parse(packet)
+            .ok()
+            .and_then(|p| icmp::too_big(packet, p.destination, mtu));
         self.report(tables, report, sending);
     }
 
@@ -103,7 +117,10 @@ impl<D: Device> Worker<D> {
         let Some(guest) = self.tunnel_of(port) else {
             return self.write_vwire(port, offload, std::iter::once(&*packet));
         };
-        let Sending { batches, guest: scratch } = sending;
+        let Sending {
+            batches,
+            guest: scratch,
+        } = sending;
         let mut send = |remote: Remote, bytes: &[u8]| {
             batches.carry(remote, bytes, &mut |batch| self.send_segment_batch(batch));
         };
@@ -138,8 +155,14 @@ impl<D: Device> Worker<D> {
     /// The position of the `WireGuard` guest behind a port; `None` if the port is a device.
     #[inline]
     fn tunnel_of(&self, port: Port) -> Option<u32> {
-        let Port::Guest(guest) = port else { return None };
-        self.shared.devices.with(port, |_| ()).is_none().then_some(guest)
+        let Port::Guest(guest) = port else {
+            return None;
+        };
+        self.shared
+            .devices
+            .with(port, |_| ())
+            .is_none()
+            .then_some(guest)
     }
 
     /// Handles a `WireGuard` message at this range of the received batch.
@@ -150,18 +173,36 @@ impl<D: Device> Worker<D> {
         remote: Remote,
         buffers: &mut Buffers,
     ) {
-        let Buffers { received, coalescer, sending, .. } = buffers;
-        let Sending { batches, guest: scratch } = sending;
+        let Buffers {
+            received,
+            coalescer,
+            sending,
+            ..
+        } = buffers;
+        let Sending {
+            batches,
+            guest: scratch,
+        } = sending;
         let bytes = received.bytes();
         let mut send_batch = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
         let mut send = |remote: Remote, bytes: &[u8]| batches.carry(remote, bytes, &mut send_batch);
-        let taken = self.shared.guests.take(&bytes[range.clone()], remote, scratch, &mut send);
+        let taken = self
+            .shared
+            .guests
+            .take(&bytes[range.clone()], remote, scratch, &mut send);
         let Some((guest, length)) = taken else { return };
         // The packet is shorter than its datagram, and takes its place in the batch.
         let range = range.start..range.start + length;
         let packet = &mut bytes[range.clone()];
         packet.copy_from_slice(scratch.opened(length));
-        let outcome = outbound(tables, Port::Guest(guest), Offload::NONE, packet, batches, &mut send_batch);
+        let outcome = outbound(
+            tables,
+            Port::Guest(guest),
+            Offload::NONE,
+            packet,
+            batches,
+            &mut send_batch,
+        );
         if outcome != Outbound::Deliver(Port::Host) {
             self.finish_outbound(tables, outcome, Offload::NONE, packet, sending);
         } else if let Some(opened) = Opened::at(range, bytes, Port::Host) {
@@ -172,22 +213,44 @@ impl<D: Device> Worker<D> {
     /// Reports to the sender of a packet that it cannot be delivered. The report has the packet's destination as its
     /// source: Linux ignores an ICMP error that arrives from outside with one of the machine's own addresses as its
     /// source.
-    pub(super) fn refuse(&self, tables: &Tables, packet: &[u8], reason: Unreachable, sending: &mut Sending) {
-        let Ok(Packet { source, destination, .. }) = Packet::parse(packet) else { return };
+    pub(super) fn refuse(
+        &self,
+        tables: &Tables,
+        packet: &[u8],
+        reason: Unreachable,
+        sending: &mut Sending,
+    ) {
+        let Ok(Packet {
+            source,
+            destination,
+            ..
+        }) = Packet::parse(packet)
+        else {
+            return;
+        };
         let is_rejected = reason == Unreachable::AdminProhibited;
         // The fast path has already limited the rejections of peers.
-        if is_rejected && matches!(tables.port(source), Some(Port::Guest(_))) && !self.may_report(source) {
+        if is_rejected
+            && matches!(tables.port(source), Some(Port::Guest(_)))
+            && !self.may_report(source)
+        {
             return;
         }
         let reset = is_rejected.then(|| tcp_reset(packet)).flatten();
-        self.report(tables, reset.or_else(|| icmp::unreachable(packet, destination, reason)), sending);
+        self.report(
+            tables,
+            reset.or_else(|| icmp::unreachable(packet, destination, reason)),
+            sending,
+        );
     }
 
     /// Sends an ICMP report to a sender behind one of our ports, or to another member. There are no reports about
     /// reports, so this does not repeat.
     fn report(&self, tables: &Tables, report: Option<Vec<u8>>, sending: &mut Sending) {
         let Some(mut report) = report else { return };
-        let Ok(Packet { destination, .. }) = Packet::parse(&report) else { return };
+        let Ok(Packet { destination, .. }) = Packet::parse(&report) else {
+            return;
+        };
         let port = tables.port(destination);
         if port == Some(Port::Host)
             && !tables.own_addresses().contains(&destination)

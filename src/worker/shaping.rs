@@ -26,7 +26,14 @@ pub(super) fn shards(workers: usize, drops: &Arc<Drops>) -> Box<[Mutex<Shard>]> 
     // The start of a minute, so that machines with correct clocks drain the queue of a shared link at the same time.
     let epoch = clock::now().checked_sub(Duration::from_millis(clock::unix_ms() % 60_000));
     let shapers = Shaper::several(workers, drops, epoch.unwrap_or_else(clock::now));
-    shapers.map(|shaper| Mutex::new(Shard { shaper, timekeeper: 0 })).collect()
+    shapers
+        .map(|shaper| {
+            Mutex::new(Shard {
+                shaper,
+                timekeeper: 0,
+            })
+        })
+        .collect()
 }
 
 /// One worker's inputs for the shapers, and its timers.
@@ -53,7 +60,8 @@ impl Shaping {
 
     /// How long the worker may sleep.
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.deadline.map(|at| at.saturating_duration_since(clock::now()))
+        self.deadline
+            .map(|at| at.saturating_duration_since(clock::now()))
     }
 }
 
@@ -61,7 +69,9 @@ impl<D: Device> Worker<D> {
     /// Passes the inputs to the shapers, sends what is due, and delivers the packets that are ready.
     #[inline]
     pub(super) fn shape(&self, buffers: &mut Buffers) {
-        let Shaping { arrivals, deadline, .. } = &buffers.shaping;
+        let Shaping {
+            arrivals, deadline, ..
+        } = &buffers.shaping;
         if deadline.is_some() || !arrivals.is_empty() || buffers.sending.batches.has_queued() {
             self.run_shapers(buffers);
         }
@@ -72,10 +82,18 @@ impl<D: Device> Worker<D> {
         let count = self.shared.shards.len();
         // A delivery to a guest can cause a reply, which is queued in turn.
         loop {
-            buffers.shaping.queued.extend(buffers.sending.batches.take_queued());
+            buffers
+                .shaping
+                .queued
+                .extend(buffers.sending.batches.take_queued());
             let now = clock::now();
             for number in 0..count {
-                let Shaping { arrivals, queued, deadlines, .. } = &buffers.shaping;
+                let Shaping {
+                    arrivals,
+                    queued,
+                    deadlines,
+                    ..
+                } = &buffers.shaping;
                 let mut peers = arrivals
                     .iter()
                     .map(|arrival| arrival.peer)
@@ -94,8 +112,18 @@ impl<D: Device> Worker<D> {
 
     /// Returns the shaper's deadline, if we keep its timer. Packets leave under its lock, so that they stay in order.
     fn run_shaper(&self, number: usize, has_input: bool, buffers: &mut Buffers) -> Option<Instant> {
-        let Buffers { shaping: Shaping { arrivals, queued, deliveries, .. }, coalescer, sending, .. } =
-            buffers;
+        let Buffers {
+            shaping:
+                Shaping {
+                    arrivals,
+                    queued,
+                    deliveries,
+                    ..
+                },
+            coalescer,
+            sending,
+            ..
+        } = buffers;
         let mut shard = lock(&self.shared.shards[number]);
         if has_input {
             shard.timekeeper = self.lane.number();
@@ -112,9 +140,20 @@ impl<D: Device> Worker<D> {
             shard.shaper.handle_packet(&tables, packet, now);
         }
         let mut send = |batch: &_| self.send_segment_batch(batch);
-        let has_backlog =
-            |number| self.shared.streams.as_ref().is_some_and(|streams| streams.has_backlog(number));
-        shard.shaper.run(&tables, deliveries, &mut sending.batches, &mut send, &has_backlog, now);
+        let has_backlog = |number| {
+            self.shared
+                .streams
+                .as_ref()
+                .is_some_and(|streams| streams.has_backlog(number))
+        };
+        shard.shaper.run(
+            &tables,
+            deliveries,
+            &mut sending.batches,
+            &mut send,
+            &has_backlog,
+            now,
+        );
         self.flush(sending);
         for opened in deliveries.packets.drain(..) {
             self.deliver_opened(&tables, &opened, &mut deliveries.bytes, coalescer, sending);

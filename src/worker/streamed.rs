@@ -8,7 +8,11 @@ use super::{Shared, ToWorker};
 
 impl Shared {
     /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is one.
-    pub(crate) fn receive_streamed(&self, remote: Remote, mut bytes: Vec<u8>) -> Option<(SlowInput, Remote)> {
+    pub(crate) fn receive_streamed(
+        &self,
+        remote: Remote,
+        mut bytes: Vec<u8>,
+    ) -> Option<(SlowInput, Remote)> {
         let received = |(opened, bytes)| ToWorker::Received(opened, bytes);
         let (message, notice) = match inbound(&self.tables.load_full(), &mut bytes, remote) {
             Inbound::Packet(opened, notice) => (Some(received((opened, bytes))), notice),

@@ -133,8 +133,14 @@ impl Devices {
     /// # Errors
     /// If the process has run out of file descriptors.
     pub fn new(workers: usize) -> io::Result<Self> {
-        let sets = (0..workers).map(|_| DeviceSet::new()).collect::<io::Result<_>>()?;
-        Ok(Self { slots: OnceLock::new(), sets, workers: AtomicUsize::new(1) })
+        let sets = (0..workers)
+            .map(|_| DeviceSet::new())
+            .collect::<io::Result<_>>()?;
+        Ok(Self {
+            slots: OnceLock::new(),
+            sets,
+            workers: AtomicUsize::new(1),
+        })
     }
 
     /// Notes that a worker runs, and returns the set that it must wait for.
@@ -153,10 +159,16 @@ impl Devices {
         let slots = self.slots.get()?;
         match port {
             Port::Host => None,
-            Port::Guest(guest) => slots.get(ENDS_MAX + guest as usize)?.load().as_deref().map(work),
-            Port::Vwire(port) => {
-                slots[slot_of(port)].load().as_deref().filter(|it| it.port == port).map(work)
-            }
+            Port::Guest(guest) => slots
+                .get(ENDS_MAX + guest as usize)?
+                .load()
+                .as_deref()
+                .map(work),
+            Port::Vwire(port) => slots[slot_of(port)]
+                .load()
+                .as_deref()
+                .filter(|it| it.port == port)
+                .map(work),
         }
     }
 
@@ -183,14 +195,30 @@ impl Devices {
         let device = Arc::new(device);
         let reading = Mutex::new(Reading::Paused);
         let internet = ArcSwap::default();
-        let attached = Arc::new(Attached { port, target, device, counters, internet, worker, reading });
+        let attached = Arc::new(Attached {
+            port,
+            target,
+            device,
+            counters,
+            internet,
+            worker,
+            reading,
+        });
         self.store(&attached, Some(&attached));
         attached
     }
 
     /// Starts or pauses reading a device.
     pub fn set_ready(&self, attached: &Attached, is_ready: bool) {
-        self.change(attached, None, Some(if is_ready { Reading::Active } else { Reading::Paused }));
+        self.change(
+            attached,
+            None,
+            Some(if is_ready {
+                Reading::Active
+            } else {
+                Reading::Paused
+            }),
+        );
     }
 
     /// Takes a device from the workers.
@@ -200,8 +228,11 @@ impl Devices {
     }
 
     fn store(&self, at: &Attached, value: Option<&Arc<Attached>>) {
-        let slots =
-            self.slots.get_or_init(|| (0..ENDS_MAX + GUESTS_MAX).map(|_| ArcSwapOption::empty()).collect());
+        let slots = self.slots.get_or_init(|| {
+            (0..ENDS_MAX + GUESTS_MAX)
+                .map(|_| ArcSwapOption::empty())
+                .collect()
+        });
         slots[slot_of(at.port)].store(value.cloned());
         if let Target::Guest(guest) = at.target {
             slots[ENDS_MAX + guest as usize].store(value.cloned());

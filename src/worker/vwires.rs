@@ -18,7 +18,9 @@ impl<D: Device> Worker<D> {
         let tables = self.shared.tables.load();
         buffers.load.read_bytes = 0;
         for port in ready {
-            self.shared.devices.with(Port::Vwire(port), |from| self.drain_vwire(&tables, from, buffers));
+            self.shared.devices.with(Port::Vwire(port), |from| {
+                self.drain_vwire(&tables, from, buffers)
+            });
         }
     }
 
@@ -34,7 +36,10 @@ impl<D: Device> Worker<D> {
                 }
             }
         };
-        if self.drain(buffers, |buffer| from.device.recv(buffer), send).is_err() {
+        if self
+            .drain(buffers, |buffer| from.device.recv(buffer), send)
+            .is_err()
+        {
             self.report_deleted(from);
         }
         // Replies from this machine do not arrive as datagrams, so a request-response exchange would look like a
@@ -46,7 +51,9 @@ impl<D: Device> Worker<D> {
 
     /// If the queue to the Node is full, the device stays ready, and the next round tries again.
     fn report_deleted(&self, device: &Attached) {
-        let Ok(place) = self.to_node.try_reserve() else { return std::thread::sleep(PAUSE) };
+        let Ok(place) = self.to_node.try_reserve() else {
+            return std::thread::sleep(PAUSE);
+        };
         self.shared.devices.stop_reading(device);
         place.send(ToNode::DeviceGone(device.port));
     }
@@ -71,7 +78,9 @@ impl<D: Device> Worker<D> {
             }
             Outbound::Broadcast => self.shared.drops.count(DropReason::Multicast),
             Outbound::Stage(_) => self.shared.drops.count(DropReason::PeerOffline),
-            Outbound::Unreachable(_, reason) | Outbound::Drop(reason) => self.shared.drops.count(reason),
+            Outbound::Unreachable(_, reason) | Outbound::Drop(reason) => {
+                self.shared.drops.count(reason)
+            }
         }
     }
 

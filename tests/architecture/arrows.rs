@@ -24,11 +24,21 @@ pub(crate) struct Crate {
 }
 
 const fn below(name: &'static str, folder: &'static str, may: &'static [&'static str]) -> Crate {
-    Crate { name, folder, side: Side::Below, may }
+    Crate {
+        name,
+        folder,
+        side: Side::Below,
+        may,
+    }
 }
 
 const fn above(name: &'static str, folder: &'static str, may: &'static [&'static str]) -> Crate {
-    Crate { name, folder, side: Side::Above, may }
+    Crate {
+        name,
+        folder,
+        side: Side::Above,
+        may,
+    }
 }
 
 /// All crates of the workspace. Add new crates here first.
@@ -39,7 +49,11 @@ pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
-    below("hopmesh-policy", "policy", &["hopmesh-routing", "hopmesh-wire"]),
+    below(
+        "hopmesh-policy",
+        "policy",
+        &["hopmesh-routing", "hopmesh-wire"],
+    ),
     below("hopmesh-shaper", "shaper", &["hopmesh-wire"]),
     below(
         "hopmesh-overlay",
@@ -55,7 +69,11 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     below("hopmesh-config", "config", &["hopmesh-wire"]),
-    below("hopmesh-sim", "tests/sim", &["hopmesh-overlay", "hopmesh-registry", "hopmesh-wire"]),
+    below(
+        "hopmesh-sim",
+        "tests/sim",
+        &["hopmesh-overlay", "hopmesh-registry", "hopmesh-wire"],
+    ),
     above(
         "hopmesh-fuzz-bodies",
         "tests/fuzz/bodies",
@@ -79,20 +97,46 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-work-runtime",
         ],
     ),
-    above("hopmesh-api", "api", &["hopmesh-platform", "hopmesh-problem"]),
-    above("hopmesh-sdk", "api/sdk", &["hopmesh-api", "hopmesh-platform", "hopmesh-wire"]),
+    above(
+        "hopmesh-api",
+        "api",
+        &["hopmesh-platform", "hopmesh-problem"],
+    ),
+    above(
+        "hopmesh-sdk",
+        "api/sdk",
+        &["hopmesh-api", "hopmesh-platform", "hopmesh-wire"],
+    ),
     below("hopmesh-hub-engine", "addons/hub/engine", &[]),
-    below("hopmesh-hub-broker", "addons/hub/broker", &["hopmesh-hub-engine"]),
-    below("hopmesh-hub-switch", "addons/hub/switch", &["hopmesh-hub-engine"]),
+    below(
+        "hopmesh-hub-broker",
+        "addons/hub/broker",
+        &["hopmesh-hub-engine"],
+    ),
+    below(
+        "hopmesh-hub-switch",
+        "addons/hub/switch",
+        &["hopmesh-hub-engine"],
+    ),
     below(
         "hopmesh-hub-sim",
         "addons/hub/sim",
-        &["hopmesh-hub-broker", "hopmesh-hub-engine", "hopmesh-hub-switch"],
+        &[
+            "hopmesh-hub-broker",
+            "hopmesh-hub-engine",
+            "hopmesh-hub-switch",
+        ],
     ),
     above(
         "hopmesh-hub",
         "addons/hub",
-        &["hopmesh-api", "hopmesh-hub-broker", "hopmesh-hub-engine", "hopmesh-hub-switch", "hopmesh-sdk"],
+        &[
+            "hopmesh-api",
+            "hopmesh-hub-broker",
+            "hopmesh-hub-engine",
+            "hopmesh-hub-switch",
+            "hopmesh-sdk",
+        ],
     ),
     above(
         "hopmesh",
@@ -108,11 +152,21 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     above("hopmesh-python", "python", &["hopmesh"]),
-    above("hopmesh-platform", "platform", &["hopmesh-wire", "hopmesh-problem"]),
+    above(
+        "hopmesh-platform",
+        "platform",
+        &["hopmesh-wire", "hopmesh-problem"],
+    ),
     above(
         "hopmesh-cmdline",
         "api/cmdline",
-        &["hopmesh-api", "hopmesh-config", "hopmesh-platform", "hopmesh-sdk", "hopmesh-wire"],
+        &[
+            "hopmesh-api",
+            "hopmesh-config",
+            "hopmesh-platform",
+            "hopmesh-sdk",
+            "hopmesh-wire",
+        ],
     ),
     above(
         "hopmesh-daemon",
@@ -146,7 +200,13 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-programs",
         "programs",
-        &["hopmesh-cli", "hopmesh-daemon", "hopmesh-dht", "hopmesh-sdk", "hopmesh-wire"],
+        &[
+            "hopmesh-cli",
+            "hopmesh-daemon",
+            "hopmesh-dht",
+            "hopmesh-sdk",
+            "hopmesh-wire",
+        ],
     ),
     above(
         "hopmesh-netns-tests",
@@ -163,21 +223,55 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-work-netns-tests",
         ],
     ),
-    above("hopmesh-hub-netns-tests", "addons/hub/netns-tests", &["hopmesh-netns-tests"]),
-    above("hopmesh-nsm-netns-tests", "addons/nsm/netns-tests", &["hopmesh-netns-tests"]),
-    above("hopmesh-share-netns-tests", "addons/share/netns-tests", &["hopmesh-netns-tests"]),
-    above("hopmesh-work-netns-tests", "addons/work/netns-tests", &["hopmesh-netns-tests"]),
-    above("hopmesh-nsm-protocol", "addons/nsm/protocol", &["hopmesh-api", "hopmesh-sdk"]),
-    above("hopmesh-nsm-helper", "addons/nsm/helper", &["hopmesh-api", "hopmesh-sdk"]),
+    above(
+        "hopmesh-hub-netns-tests",
+        "addons/hub/netns-tests",
+        &["hopmesh-netns-tests"],
+    ),
+    above(
+        "hopmesh-nsm-netns-tests",
+        "addons/nsm/netns-tests",
+        &["hopmesh-netns-tests"],
+    ),
+    above(
+        "hopmesh-share-netns-tests",
+        "addons/share/netns-tests",
+        &["hopmesh-netns-tests"],
+    ),
+    above(
+        "hopmesh-work-netns-tests",
+        "addons/work/netns-tests",
+        &["hopmesh-netns-tests"],
+    ),
+    above(
+        "hopmesh-nsm-protocol",
+        "addons/nsm/protocol",
+        &["hopmesh-api", "hopmesh-sdk"],
+    ),
+    above(
+        "hopmesh-nsm-helper",
+        "addons/nsm/helper",
+        &["hopmesh-api", "hopmesh-sdk"],
+    ),
     above(
         "hopmesh-nsm-vwire",
         "addons/nsm/vwire",
-        &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-platform", "hopmesh-sdk"],
+        &[
+            "hopmesh-api",
+            "hopmesh-nsm-protocol",
+            "hopmesh-platform",
+            "hopmesh-sdk",
+        ],
     ),
     above(
         "hopmesh-nsm",
         "addons/nsm",
-        &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-sdk", "hopmesh-nsm-helper"],
+        &[
+            "hopmesh-api",
+            "hopmesh-nsm-protocol",
+            "hopmesh-sdk",
+            "hopmesh-nsm-helper",
+        ],
     ),
     above(
         "hopmesh-work",
@@ -197,12 +291,24 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-work-consensus",
         "addons/work/consensus",
-        &["hopmesh-sdk", "hopmesh-work-model", "hopmesh-work-placement"],
+        &[
+            "hopmesh-sdk",
+            "hopmesh-work-model",
+            "hopmesh-work-placement",
+        ],
     ),
-    above("hopmesh-work-compose", "addons/work/compose", &["hopmesh-work-model"]),
+    above(
+        "hopmesh-work-compose",
+        "addons/work/compose",
+        &["hopmesh-work-model"],
+    ),
     above("hopmesh-work-model", "addons/work/model", &[]),
     below("hopmesh-work-placement", "addons/work/placement", &[]),
-    above("hopmesh-work-kube", "addons/work/kube", &["hopmesh-sdk", "hopmesh-work-model"]),
+    above(
+        "hopmesh-work-kube",
+        "addons/work/kube",
+        &["hopmesh-sdk", "hopmesh-work-model"],
+    ),
     above(
         "hopmesh-work-runtime",
         "addons/work/runtime",
@@ -211,22 +317,56 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-work-runner",
         "addons/work/runner",
-        &["hopmesh-api", "hopmesh-sdk", "hopmesh-nsm-helper", "hopmesh-work-model", "hopmesh-work-runtime"],
+        &[
+            "hopmesh-api",
+            "hopmesh-sdk",
+            "hopmesh-nsm-helper",
+            "hopmesh-work-model",
+            "hopmesh-work-runtime",
+        ],
     ),
-    below("hopmesh-work-sim", "addons/work/sim", &["hopmesh-work-placement"]),
-    above("hopmesh-share-https", "addons/share/https", &["hopmesh-sdk"]),
+    below(
+        "hopmesh-work-sim",
+        "addons/work/sim",
+        &["hopmesh-work-placement"],
+    ),
+    above(
+        "hopmesh-share-https",
+        "addons/share/https",
+        &["hopmesh-sdk"],
+    ),
     above(
         "hopmesh-share",
         "addons/share",
-        &["hopmesh-api", "hopmesh-dht", "hopmesh-nat", "hopmesh-sdk", "hopmesh-share-https", "hopmesh-wire"],
+        &[
+            "hopmesh-api",
+            "hopmesh-dht",
+            "hopmesh-nat",
+            "hopmesh-sdk",
+            "hopmesh-share-https",
+            "hopmesh-wire",
+        ],
     ),
-    above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
+    above(
+        "hopmesh-hostile",
+        "netns-tests/hostile",
+        &["hopmesh-overlay", "hopmesh-wire"],
+    ),
     above(
         "hopmesh-root-tests",
         "tests/root",
-        &["hopmesh", "hopmesh-overlay", "hopmesh-platform", "hopmesh-wire"],
+        &[
+            "hopmesh",
+            "hopmesh-overlay",
+            "hopmesh-platform",
+            "hopmesh-wire",
+        ],
     ),
-    above("hopmesh-architecture", "tests/architecture", &["hopmesh-routing"]),
+    above(
+        "hopmesh-architecture",
+        "tests/architecture",
+        &["hopmesh-routing"],
+    ),
     above("xtask", "xtask", &[]),
 ];
 
@@ -256,26 +396,49 @@ const IMPURE: [&str; 17] = [
 const ENTROPY: [&str; 4] = ["fastrand", "getrandom", "rand", "rand_os"];
 
 /// The packages of the command line and of the gRPC server. A program that embeds a node must not have to build them.
-const PROGRAMS_ONLY: [&str; 9] =
-    ["axum", "clap", "crossterm", "prost", "qrcode", "ratatui", "regorus", "tonic", "tracing-subscriber"];
+const PROGRAMS_ONLY: [&str; 9] = [
+    "axum",
+    "clap",
+    "crossterm",
+    "prost",
+    "qrcode",
+    "ratatui",
+    "regorus",
+    "tonic",
+    "tracing-subscriber",
+];
 
 fn wrong_arrows(graph: &Graph) -> Vec<String> {
     let mut wrong = Vec::new();
     for (_, package) in graph.members() {
         let Some(known) = CRATES.iter().find(|known| known.name == package.name) else {
-            wrong.push(format!("{} is not in the table of tests/architecture/arrows.rs", package.name));
+            wrong.push(format!(
+                "{} is not in the table of tests/architecture/arrows.rs",
+                package.name
+            ));
             continue;
         };
         for to in package.dependencies.union(&package.dev_dependencies) {
             let to = graph.name(to);
-            if graph.0.values().any(|other| other.member && other.name == to) && !known.may.contains(&to) {
+            if graph
+                .0
+                .values()
+                .any(|other| other.member && other.name == to)
+                && !known.may.contains(&to)
+            {
                 wrong.push(format!("{} must not depend on {to}", package.name));
             }
         }
     }
     for known in CRATES {
-        if !graph.members().any(|(_, package)| package.name == known.name) {
-            wrong.push(format!("{} is in the table but not in the workspace", known.name));
+        if !graph
+            .members()
+            .any(|(_, package)| package.name == known.name)
+        {
+            wrong.push(format!(
+                "{} is in the table but not in the workspace",
+                known.name
+            ));
         }
     }
     wrong
@@ -284,7 +447,9 @@ fn wrong_arrows(graph: &Graph) -> Vec<String> {
 fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
     let mut wrong = Vec::new();
     for (id, package) in graph.members() {
-        let pure = CRATES.iter().any(|known| known.name == package.name && known.side == Side::Below);
+        let pure = CRATES
+            .iter()
+            .any(|known| known.name == package.name && known.side == Side::Below);
         if !pure {
             continue;
         }
@@ -297,12 +462,24 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
             }
         }
         // Development dependencies, such as divan, may access the machine indirectly. The tests themselves must not.
-        for to in package.dev_dependencies.iter().map(|to| graph.name(to)).filter(|to| impure(to)) {
+        for to in package
+            .dev_dependencies
+            .iter()
+            .map(|to| graph.name(to))
+            .filter(|to| impure(to))
+        {
             wrong.push(format!("{} tests with {to}", package.name));
         }
-        for to in package.dependencies.union(&package.dev_dependencies).map(|to| graph.name(to)) {
+        for to in package
+            .dependencies
+            .union(&package.dev_dependencies)
+            .map(|to| graph.name(to))
+        {
             if ENTROPY.contains(&to) {
-                wrong.push(format!("{} names {to}: randomness comes in as a seed", package.name));
+                wrong.push(format!(
+                    "{} names {to}: randomness comes in as a seed",
+                    package.name
+                ));
             }
         }
     }
@@ -310,18 +487,29 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
 }
 
 fn ballast_of_the_library(graph: &Graph) -> Vec<String> {
-    let (id, _) =
-        graph.members().find(|(_, package)| package.name == "hopmesh").expect("the crate is in the table");
-    let reached = graph.reached_from(id).into_iter().map(|(to, by)| (graph.name(to), graph.name(by)));
+    let (id, _) = graph
+        .members()
+        .find(|(_, package)| package.name == "hopmesh")
+        .expect("the crate is in the table");
+    let reached = graph
+        .reached_from(id)
+        .into_iter()
+        .map(|(to, by)| (graph.name(to), graph.name(by)));
     let ballast = reached.filter(|(to, _)| PROGRAMS_ONLY.contains(to));
-    ballast.map(|(to, by)| format!("the library reaches {to} through {by}")).collect()
+    ballast
+        .map(|(to, by)| format!("the library reaches {to} through {by}"))
+        .collect()
 }
 
 fn dependencies_of_the_task_runner(graph: &Graph) -> Vec<String> {
-    let (_, package) =
-        graph.members().find(|(_, package)| package.name == "xtask").expect("the crate is in the table");
+    let (_, package) = graph
+        .members()
+        .find(|(_, package)| package.name == "xtask")
+        .expect("the crate is in the table");
     let named = package.dependencies.union(&package.dev_dependencies);
-    named.map(|to| format!("xtask needs nothing but cargo, not {}", graph.name(to))).collect()
+    named
+        .map(|to| format!("xtask needs nothing but cargo, not {}", graph.name(to)))
+        .collect()
 }
 
 #[test]
@@ -372,15 +560,24 @@ fn a_forbidden_dependency_is_noticed() {
 #[test]
 fn an_indirect_system_dependency_is_noticed() {
     let graph = Graph::of_this_workspace();
-    for (from, to) in [("hopmesh-wire", "tokio"), ("snow", "socket2"), ("toml", "rustix")] {
+    for (from, to) in [
+        ("hopmesh-wire", "tokio"),
+        ("snow", "socket2"),
+        ("toml", "rustix"),
+    ] {
         let wrong = crossings_of_the_line(&graph.clone().with_arrow(from, to));
         assert!(
-            wrong.iter().any(|line| line.ends_with(&format!(" reaches {to} through {from}"))),
+            wrong
+                .iter()
+                .any(|line| line.ends_with(&format!(" reaches {to} through {from}"))),
             "{wrong:?}"
         );
     }
     let wrong = crossings_of_the_line(&graph.clone().with_arrow("hopmesh-sim", "getrandom"));
-    assert_eq!(wrong, ["hopmesh-sim names getrandom: randomness comes in as a seed"]);
+    assert_eq!(
+        wrong,
+        ["hopmesh-sim names getrandom: randomness comes in as a seed"]
+    );
     let tokio = graph
         .0
         .iter()
@@ -388,7 +585,12 @@ fn an_indirect_system_dependency_is_noticed() {
         .expect("hopmesh depends on tokio")
         .0
         .clone();
-    let tests = graph.clone().altered("hopmesh-nat", |package| package.dev_dependencies.extend([tokio]));
-    assert_eq!(crossings_of_the_line(&tests), ["hopmesh-nat tests with tokio"]);
+    let tests = graph.clone().altered("hopmesh-nat", |package| {
+        package.dev_dependencies.extend([tokio])
+    });
+    assert_eq!(
+        crossings_of_the_line(&tests),
+        ["hopmesh-nat tests with tokio"]
+    );
     assert!(!dependencies_of_the_task_runner(&graph.with_arrow("xtask", "libc")).is_empty());
 }

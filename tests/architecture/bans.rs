@@ -32,19 +32,33 @@ const BANNED: [&str; 16] = [
 ];
 
 /// Folders in which code other than tests may disable the bans, with the maximum number of places and the reason.
-const LIFTED: [(&str, usize, &str); 1] =
-    [("tests/sim/src", 1, "virtual time counts from an instant that does not matter")];
+const LIFTED: [(&str, usize, &str); 1] = [(
+    "tests/sim/src",
+    1,
+    "virtual time counts from an instant that does not matter",
+)];
 
 fn wrong_bans(bans: &toml::Table) -> Vec<String> {
     let mut wrong = Vec::new();
-    let list = bans.get("disallowed-methods").and_then(toml::Value::as_array).cloned().unwrap_or_default();
-    let field = |ban: &toml::Value, name: &str| ban.get(name).and_then(|v| v.as_str().map(str::to_owned));
+    let list = bans
+        .get("disallowed-methods")
+        .and_then(toml::Value::as_array)
+        .cloned()
+        .unwrap_or_default();
+    let field =
+        |ban: &toml::Value, name: &str| ban.get(name).and_then(|v| v.as_str().map(str::to_owned));
     for path in BANNED {
-        if !list.iter().any(|ban| field(ban, "path").as_deref() == Some(path)) {
+        if !list
+            .iter()
+            .any(|ban| field(ban, "path").as_deref() == Some(path))
+        {
             wrong.push(format!("{PURE} does not ban {path}"));
         }
     }
-    for ban in list.iter().filter(|ban| field(ban, "reason").is_none_or(|reason| reason.is_empty())) {
+    for ban in list
+        .iter()
+        .filter(|ban| field(ban, "reason").is_none_or(|reason| reason.is_empty()))
+    {
         wrong.push(format!("{PURE} bans without a reason: {ban:?}"));
     }
     wrong
@@ -61,7 +75,11 @@ fn differing_settings(above: &toml::Table, below: &toml::Table) -> Vec<String> {
     };
     let above = others(above);
     let below = others(below);
-    if above == below { vec![] } else { vec![format!("clippy.toml has {above:?}, but {PURE} {below:?}")] }
+    if above == below {
+        vec![]
+    } else {
+        vec![format!("clippy.toml has {above:?}, but {PURE} {below:?}")]
+    }
 }
 
 /// Checks which configuration clippy uses for a crate. It takes the nearest file.
@@ -74,21 +92,31 @@ fn wrong_files(known: &Crate, checkout: &Path) -> Vec<String> {
     let own = std::fs::read_to_string(folder.join("clippy.toml")).ok();
     match known.side {
         Side::Below if own.as_deref() != Some(text(&checkout.join(PURE)).as_str()) => {
-            wrong.push(format!("{}/clippy.toml is no link to ../{PURE}", known.folder));
+            wrong.push(format!(
+                "{}/clippy.toml is no link to ../{PURE}",
+                known.folder
+            ));
         }
-        Side::Above if own.is_some() => wrong.push(format!("{}/clippy.toml hides the root's", known.folder)),
+        Side::Above if own.is_some() => {
+            wrong.push(format!("{}/clippy.toml hides the root's", known.folder))
+        }
         Side::Below | Side::Above => {}
     }
     wrong
 }
 
 fn wrong_lints(known: &Crate, manifest: &toml::Table) -> Vec<String> {
-    let inherits =
-        manifest.get("lints").and_then(|lints| lints.get("workspace")).and_then(toml::Value::as_bool);
+    let inherits = manifest
+        .get("lints")
+        .and_then(|lints| lints.get("workspace"))
+        .and_then(toml::Value::as_bool);
     if inherits == Some(true) {
         return vec![];
     }
-    vec![format!("{} does not say `[lints] workspace = true`", known.name)]
+    vec![format!(
+        "{} does not say `[lints] workspace = true`",
+        known.name
+    )]
 }
 
 /// The numbers of the lines in which code other than tests disables clippy's bans.
@@ -99,9 +127,13 @@ fn lifts(source: &str) -> Vec<usize> {
         if *line == "#[cfg(test)]" && begins_module(&lines[at..]) {
             break;
         }
-        let level = ["allow(", "expect(", "warn("].iter().any(|level| line.contains(level));
+        let level = ["allow(", "expect(", "warn("]
+            .iter()
+            .any(|level| line.contains(level));
         let named = line.contains("disallowed_methods");
-        let whole = ["clippy::all", "clippy::style", "(warnings"].iter().any(|group| line.contains(group));
+        let whole = ["clippy::all", "clippy::style", "(warnings"]
+            .iter()
+            .any(|group| line.contains(group));
         if named || (level && whole) {
             found.push(at + 1);
         }
@@ -111,25 +143,35 @@ fn lifts(source: &str) -> Vec<usize> {
 
 /// Whether the next item after the attributes is a module. By convention, test modules are at the end of a file.
 fn begins_module(lines: &[&str]) -> bool {
-    let items =
-        ["const ", "enum ", "fn ", "impl ", "mod ", "pub", "static ", "struct ", "type ", "unsafe ", "use "];
-    let item = lines.iter().find(|line| items.iter().any(|item| line.starts_with(item)));
+    let items = [
+        "const ", "enum ", "fn ", "impl ", "mod ", "pub", "static ", "struct ", "type ", "unsafe ",
+        "use ",
+    ];
+    let item = lines
+        .iter()
+        .find(|line| items.iter().any(|item| line.starts_with(item)));
     item.is_some_and(|line| line.starts_with("mod "))
 }
 
 pub(crate) fn is_test(path: &Path) -> bool {
     // The simulator is in the folder `tests`, but obeys the bans.
     let path = path.strip_prefix("tests").unwrap_or(path);
-    path.components()
-        .any(|part| ["tests", "tests.rs", "benches", "examples"].iter().any(|name| part.as_os_str() == *name))
+    path.components().any(|part| {
+        ["tests", "tests.rs", "benches", "examples"]
+            .iter()
+            .any(|name| part.as_os_str() == *name)
+    })
 }
 
 /// The sources of all crates below the line except tests, relative to the repository.
 fn pure_sources() -> Vec<PathBuf> {
     let folders = CRATES.iter().filter(|known| known.side == Side::Below);
     let sources = folders.flat_map(|known| sources_below(&root().join(known.folder)));
-    let sources =
-        sources.map(|path| path.strip_prefix(root()).expect("the path is in the checkout").to_owned());
+    let sources = sources.map(|path| {
+        path.strip_prefix(root())
+            .expect("the path is in the checkout")
+            .to_owned()
+    });
     sources.filter(|path| !is_test(path)).collect()
 }
 
@@ -154,8 +196,15 @@ fn the_lint_is_denied_in_every_crate() {
     let level = workspace["workspace"]["lints"]["clippy"]["disallowed_methods"].as_str();
     assert!(matches!(level, Some("deny" | "forbid")), "{level:?}");
     for known in CRATES {
-        let folder = if known.folder == "src" { "." } else { known.folder };
-        assert_none(&wrong_lints(known, &crate::toml(&format!("{folder}/Cargo.toml"))));
+        let folder = if known.folder == "src" {
+            "."
+        } else {
+            known.folder
+        };
+        assert_none(&wrong_lints(
+            known,
+            &crate::toml(&format!("{folder}/Cargo.toml")),
+        ));
     }
 }
 
@@ -163,7 +212,11 @@ fn the_lint_is_denied_in_every_crate() {
 fn no_sans_io_crate_lifts_a_ban() {
     let mut found: Vec<(PathBuf, usize)> = Vec::new();
     for path in pure_sources() {
-        found.extend(lifts(&text(&root().join(&path))).into_iter().map(|line| (path.clone(), line)));
+        found.extend(
+            lifts(&text(&root().join(&path)))
+                .into_iter()
+                .map(|line| (path.clone(), line)),
+        );
     }
     for (below, times, _) in LIFTED {
         for _ in 0..times {
@@ -172,7 +225,8 @@ fn no_sans_io_crate_lifts_a_ban() {
             }
         }
     }
-    let say = |(path, line): &(PathBuf, usize)| format!("{}:{line} lifts clippy's bans", path.display());
+    let say =
+        |(path, line): &(PathBuf, usize)| format!("{}:{line} lifts clippy's bans", path.display());
     assert_none(&found.iter().map(say).collect::<Vec<_>>());
 }
 
@@ -183,33 +237,77 @@ fn a_missing_ban_and_a_differing_setting_are_noticed() {
     let mut fewer = bans.clone();
     let list = fewer["disallowed-methods"].as_array_mut().unwrap();
     list.retain(|ban| ban["path"].as_str() != Some("std::time::Instant::now"));
-    assert_eq!(wrong_bans(&fewer), [format!("{PURE} does not ban std::time::Instant::now")]);
+    assert_eq!(
+        wrong_bans(&fewer),
+        [format!("{PURE} does not ban std::time::Instant::now")]
+    );
     let mut other = bans.clone();
-    other.insert("too-many-lines-threshold".to_owned(), toml::Value::Integer(700));
+    other.insert(
+        "too-many-lines-threshold".to_owned(),
+        toml::Value::Integer(700),
+    );
     assert_eq!(differing_settings(&bans, &other).len(), 1);
 }
 
 #[test]
 fn a_missing_link_and_a_missing_lint_are_noticed() {
-    let unlinked = Crate { name: "hopmesh-wire", folder: "xtask", side: Side::Below, may: &[] };
-    assert_eq!(wrong_files(&unlinked, root()), [format!("xtask/clippy.toml is no link to ../{PURE}")]);
-    let hidden = Crate { name: "hopmesh-api", folder: "wire", side: Side::Above, may: &[] };
-    assert_eq!(wrong_files(&hidden, root()), ["wire/clippy.toml hides the root's"]);
+    let unlinked = Crate {
+        name: "hopmesh-wire",
+        folder: "xtask",
+        side: Side::Below,
+        may: &[],
+    };
+    assert_eq!(
+        wrong_files(&unlinked, root()),
+        [format!("xtask/clippy.toml is no link to ../{PURE}")]
+    );
+    let hidden = Crate {
+        name: "hopmesh-api",
+        folder: "wire",
+        side: Side::Above,
+        may: &[],
+    };
+    assert_eq!(
+        wrong_files(&hidden, root()),
+        ["wire/clippy.toml hides the root's"]
+    );
     let manifest = "[package]\nname = 'x'\n".parse().unwrap();
-    assert_eq!(wrong_lints(&unlinked, &manifest), ["hopmesh-wire does not say `[lints] workspace = true`"]);
+    assert_eq!(
+        wrong_lints(&unlinked, &manifest),
+        ["hopmesh-wire does not say `[lints] workspace = true`"]
+    );
 }
 
 #[test]
 fn a_lifted_ban_is_noticed_unless_a_test_lifts_it() {
     assert_eq!(lifts("#![allow(clippy::disallowed_methods)]\n"), [1]);
-    assert_eq!(lifts("\n#[expect(\n    clippy::disallowed_methods,\n    reason = \"x\"\n)]\n"), [3]);
-    assert_eq!(lifts("#![allow(clippy::all)]\n#![allow(warnings)]\n#[expect(clippy::style)]\n"), [1, 2, 3]);
+    assert_eq!(
+        lifts("\n#[expect(\n    clippy::disallowed_methods,\n    reason = \"x\"\n)]\n"),
+        [3]
+    );
+    assert_eq!(
+        lifts("#![allow(clippy::all)]\n#![allow(warnings)]\n#[expect(clippy::style)]\n"),
+        [1, 2, 3]
+    );
     let lifting = "#[expect(clippy::disallowed_methods, reason = \"x\")]";
-    assert_eq!(lifts(&format!("#[cfg(test)]\n{lifting}\nmod tests {{\n{lifting}\n}}\n")), [0; 0]);
+    assert_eq!(
+        lifts(&format!(
+            "#[cfg(test)]\n{lifting}\nmod tests {{\n{lifting}\n}}\n"
+        )),
+        [0; 0]
+    );
     let lines = lifting.replace('(', "(\n").replace(')', "\n)");
-    assert_eq!(lifts(&format!("#[cfg(test)]\n{lines}\nmod tests {{\n}}\n")), [0; 0]);
-    assert_eq!(lifts(&format!("#[cfg(test)]\nuse x;\n{lifting}\nfn f() {{}}\n")), [3]);
-    assert!(is_test(Path::new("wire/tests/vectors.rs")) && is_test(Path::new("nat/src/probe/tests.rs")));
+    assert_eq!(
+        lifts(&format!("#[cfg(test)]\n{lines}\nmod tests {{\n}}\n")),
+        [0; 0]
+    );
+    assert_eq!(
+        lifts(&format!("#[cfg(test)]\nuse x;\n{lifting}\nfn f() {{}}\n")),
+        [3]
+    );
+    assert!(
+        is_test(Path::new("wire/tests/vectors.rs")) && is_test(Path::new("nat/src/probe/tests.rs"))
+    );
     assert!(!is_test(Path::new("wire/src/contests.rs")));
     assert!(!is_test(Path::new("tests/sim/src/world.rs")));
 }

@@ -9,12 +9,25 @@ use crate::graph::Graph;
 use crate::{assert_none, root, sources_below, text};
 
 /// The packages above the sans-IO line that must run on any system, with the folders of their sources.
-const PORTABLE: [(&str, &str); 4] =
-    [("hopmesh", "src"), ("hopmesh-api", "api/src"), ("hopmesh-cli", "cli"), ("hopmesh-daemon", "daemon")];
+const PORTABLE: [(&str, &str); 4] = [
+    ("hopmesh", "src"),
+    ("hopmesh-api", "api/src"),
+    ("hopmesh-cli", "cli"),
+    ("hopmesh-daemon", "daemon"),
+];
 
 /// Packages that make system calls directly, or exist for only one system.
-const SYSTEM_PACKAGES: [&str; 9] =
-    ["libc", "mio", "nix", "quinn-udp", "rtnetlink", "rustix", "socket2", "tun-rs", "zbus"];
+const SYSTEM_PACKAGES: [&str; 9] = [
+    "libc",
+    "mio",
+    "nix",
+    "quinn-udp",
+    "rtnetlink",
+    "rustix",
+    "socket2",
+    "tun-rs",
+    "zbus",
+];
 
 /// Pieces of code that assume an operating system: its modules, conditions, paths and programs.
 const SYSTEM_CODE: [&str; 23] = [
@@ -45,10 +58,16 @@ const SYSTEM_CODE: [&str; 23] = [
 
 /// The line numbers and pieces with which production code assumes an operating system. Comments do not count.
 fn system_code(source: &str) -> Vec<(usize, &'static str)> {
-    let code = source.lines().take_while(|line| !line.ends_with("mod tests {"));
-    let lines = (1..).zip(code).filter(|(_, line)| !line.trim_start().starts_with("//"));
+    let code = source
+        .lines()
+        .take_while(|line| !line.ends_with("mod tests {"));
+    let lines = (1..)
+        .zip(code)
+        .filter(|(_, line)| !line.trim_start().starts_with("//"));
     let first_piece = |line: &str| SYSTEM_CODE.into_iter().find(|piece| line.contains(piece));
-    lines.filter_map(|(number, line)| Some((number, first_piece(line)?))).collect()
+    lines
+        .filter_map(|(number, line)| Some((number, first_piece(line)?)))
+        .collect()
 }
 
 fn system_dependencies(graph: &Graph) -> Vec<String> {
@@ -57,7 +76,10 @@ fn system_dependencies(graph: &Graph) -> Vec<String> {
         if PORTABLE.iter().any(|(name, _)| *name == package.name) {
             let names = package.dependencies.iter().map(|id| graph.name(id));
             for name in names.filter(|name| SYSTEM_PACKAGES.contains(name)) {
-                wrong.push(format!("{} must not depend on {name}: move its use to platform/", package.name));
+                wrong.push(format!(
+                    "{} must not depend on {name}: move its use to platform/",
+                    package.name
+                ));
             }
         }
     }
@@ -67,11 +89,17 @@ fn system_dependencies(graph: &Graph) -> Vec<String> {
 #[test]
 fn portable_code_assumes_no_operating_system() {
     let mut wrong = Vec::new();
-    for path in PORTABLE.iter().flat_map(|(_, folder)| sources_below(&root().join(folder))) {
+    for path in PORTABLE
+        .iter()
+        .flat_map(|(_, folder)| sources_below(&root().join(folder)))
+    {
         let name = path.strip_prefix(root()).unwrap();
         if !is_test(name) {
             for (line, piece) in system_code(&text(&path)) {
-                wrong.push(format!("{}:{line} contains {piece}: move this to platform/", name.display()));
+                wrong.push(format!(
+                    "{}:{line} contains {piece}: move this to platform/",
+                    name.display()
+                ));
             }
         }
     }
@@ -87,18 +115,36 @@ fn portable_packages_do_not_depend_on_system_packages() {
 #[test]
 fn only_platform_permits_unsafe_code() {
     let workspace = crate::toml("Cargo.toml");
-    assert_eq!(workspace["workspace"]["lints"]["rust"]["unsafe_code"].as_str(), Some("deny"));
-    let folders = CRATES.iter().filter(|known| !["platform", "tests/architecture"].contains(&known.folder));
+    assert_eq!(
+        workspace["workspace"]["lints"]["rust"]["unsafe_code"].as_str(),
+        Some("deny")
+    );
+    let folders = CRATES
+        .iter()
+        .filter(|known| !["platform", "tests/architecture"].contains(&known.folder));
     let sources = folders.flat_map(|known| sources_below(&root().join(known.folder)));
     let lifting = sources.filter(|path| text(path).contains("unsafe_code"));
-    assert_none(&lifting.map(|path| format!("{} permits unsafe code", path.display())).collect::<Vec<_>>());
+    assert_none(
+        &lifting
+            .map(|path| format!("{} permits unsafe code", path.display()))
+            .collect::<Vec<_>>(),
+    );
 }
 
 #[test]
 fn system_code_is_noticed_except_in_comments_and_tests() {
-    assert_eq!(system_code("\nuse std::os::unix::fs::MetadataExt;"), [(2, "os::unix")]);
-    assert_eq!(system_code("#[cfg(target_os = \"linux\")]"), [(1, "target_os")]);
-    assert_eq!(system_code("read(\"/proc/self/status\");"), [(1, "\"/proc")]);
+    assert_eq!(
+        system_code("\nuse std::os::unix::fs::MetadataExt;"),
+        [(2, "os::unix")]
+    );
+    assert_eq!(
+        system_code("#[cfg(target_os = \"linux\")]"),
+        [(1, "target_os")]
+    );
+    assert_eq!(
+        system_code("read(\"/proc/self/status\");"),
+        [(1, "\"/proc")]
+    );
     assert_eq!(
         system_code("/// Like a UnixStream.\n#[cfg(test)]\nmod tests {\n    use std::os::unix;\n}"),
         []
@@ -108,5 +154,7 @@ fn system_code_is_noticed_except_in_comments_and_tests() {
 #[test]
 fn a_dependency_on_a_system_package_is_noticed() {
     let wrong = system_dependencies(&Graph::of_this_workspace().with_arrow("hopmesh", "nix"));
-    assert!(wrong.contains(&"hopmesh must not depend on nix: move its use to platform/".to_owned()));
+    assert!(
+        wrong.contains(&"hopmesh must not depend on nix: move its use to platform/".to_owned())
+    );
 }

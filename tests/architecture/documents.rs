@@ -13,14 +13,22 @@ const WORDS_LIMIT: usize = 34_000;
 #[test]
 fn the_readme_is_short() {
     let lines = text(&root().join("README.md")).lines().count();
-    assert!(lines <= README_LINES_MAX, "README.md has {lines} lines; the limit is {README_LINES_MAX}");
+    assert!(
+        lines <= README_LINES_MAX,
+        "README.md has {lines} lines; the limit is {README_LINES_MAX}"
+    );
 }
 
 #[test]
 fn guides_and_internals_are_short() {
     let pages = pages_below("docs/guide").chain(pages_below("docs/internals"));
-    let words: usize = pages.map(|page| text(&page).split_whitespace().count()).sum();
-    assert!(words < WORDS_LIMIT, "guides and internals have {words} words; stay below {WORDS_LIMIT}");
+    let words: usize = pages
+        .map(|page| text(&page).split_whitespace().count())
+        .sum();
+    assert!(
+        words < WORDS_LIMIT,
+        "guides and internals have {words} words; stay below {WORDS_LIMIT}"
+    );
 }
 
 #[test]
@@ -42,12 +50,20 @@ fn every_cited_page_exists() {
     let mut wrong = Vec::new();
     // Frozen samples and the fuzzers' inputs cite the pages of their time.
     let frozen = ["tests/compatibility", "tests/fuzz/corpus"].map(|folder| root().join(folder));
-    for file in files_below(root()).iter().filter(|file| !frozen.iter().any(|old| file.starts_with(old))) {
-        let Ok(content) = fs::read_to_string(file) else { continue };
+    for file in files_below(root())
+        .iter()
+        .filter(|file| !frozen.iter().any(|old| file.starts_with(old)))
+    {
+        let Ok(content) = fs::read_to_string(file) else {
+            continue;
+        };
         for page in cited_pages(&content) {
             checked += 1;
             if !root().join(page).is_file() {
-                wrong.push(format!("{} cites {page}, which does not exist", file.display()));
+                wrong.push(format!(
+                    "{} cites {page}, which does not exist",
+                    file.display()
+                ));
             }
         }
     }
@@ -63,7 +79,8 @@ fn pages_below(folder: &str) -> impl Iterator<Item = PathBuf> {
 /// The paths of Markdown files in `docs` and `addons` that a text contains.
 fn cited_pages(content: &str) -> impl Iterator<Item = &str> {
     content.match_indices(".md").filter_map(|(end, extension)| {
-        let before = content[..end].trim_end_matches(|c: char| c.is_alphanumeric() || "/-_".contains(c));
+        let before =
+            content[..end].trim_end_matches(|c: char| c.is_alphanumeric() || "/-_".contains(c));
         let path = &content[before.len()..end + extension.len()];
         Some(&path[path.find("docs/").or(path.find("addons/"))?..])
     })

@@ -27,9 +27,17 @@ impl Graph {
     pub(crate) fn of_this_workspace() -> Self {
         static TOLD: LazyLock<Graph> = LazyLock::new(|| {
             let mut cargo = Command::new(env!("CARGO"));
-            cargo.args(["metadata", "--format-version", "1", "--locked"]).current_dir(crate::root());
-            let told = cargo.output().expect("the cargo that built this test is still there");
-            assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
+            cargo
+                .args(["metadata", "--format-version", "1", "--locked"])
+                .current_dir(crate::root());
+            let told = cargo
+                .output()
+                .expect("the cargo that built this test is still there");
+            assert!(
+                told.status.success(),
+                "{}",
+                String::from_utf8_lossy(&told.stderr)
+            );
             Graph::read(&serde_json::from_slice(&told.stdout).expect("cargo metadata is JSON"))
         });
         TOLD.clone()
@@ -37,8 +45,16 @@ impl Graph {
 
     fn read(metadata: &Value) -> Self {
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let list = |value: &Value| value.as_array().cloned().expect("this field of cargo metadata is a list");
-        let members: BTreeSet<_> = list(&metadata["workspace_members"]).iter().filter_map(text).collect();
+        let list = |value: &Value| {
+            value
+                .as_array()
+                .cloned()
+                .expect("this field of cargo metadata is a list")
+        };
+        let members: BTreeSet<_> = list(&metadata["workspace_members"])
+            .iter()
+            .filter_map(text)
+            .collect();
         let mut graph = Self::default();
         for package in list(&metadata["packages"]) {
             let id = text(&package["id"]).expect("a package has an id");
@@ -56,7 +72,11 @@ impl Graph {
                 let to = text(&dependency["pkg"]).expect("a dependency is a package");
                 for kind in list(&dependency["dep_kinds"]) {
                     let dev = kind["kind"].as_str() == Some("dev");
-                    let among = if dev { &mut package.dev_dependencies } else { &mut package.dependencies };
+                    let among = if dev {
+                        &mut package.dev_dependencies
+                    } else {
+                        &mut package.dependencies
+                    };
                     among.insert(to.clone());
                 }
             }
@@ -66,7 +86,10 @@ impl Graph {
 
     /// The packages of the workspace.
     pub(crate) fn members(&self) -> impl Iterator<Item = (&str, &Package)> {
-        self.0.iter().filter(|(_, package)| package.member).map(|(id, package)| (id.as_str(), package))
+        self.0
+            .iter()
+            .filter(|(_, package)| package.member)
+            .map(|(id, package)| (id.as_str(), package))
     }
 
     /// The name of a package.
@@ -78,10 +101,19 @@ impl Graph {
     /// requires it.
     pub(crate) fn reached_from<'a>(&'a self, id: &'a str) -> BTreeMap<&'a str, &'a str> {
         let mut reached = BTreeMap::new();
-        let mut next: Vec<_> = self.0[id].dependencies.iter().map(|to| (to.as_str(), id)).collect();
+        let mut next: Vec<_> = self.0[id]
+            .dependencies
+            .iter()
+            .map(|to| (to.as_str(), id))
+            .collect();
         while let Some((to, from)) = next.pop() {
             if reached.insert(to, from).is_none() {
-                next.extend(self.0[to].dependencies.iter().map(|beyond| (beyond.as_str(), to)));
+                next.extend(
+                    self.0[to]
+                        .dependencies
+                        .iter()
+                        .map(|beyond| (beyond.as_str(), to)),
+                );
             }
         }
         reached
@@ -91,7 +123,11 @@ impl Graph {
     pub(crate) fn with_arrow(mut self, from: &str, to: &str) -> Self {
         let to = self.id(to);
         let from = self.id(from);
-        self.0.get_mut(&from).expect("the id comes from this graph").dependencies.insert(to);
+        self.0
+            .get_mut(&from)
+            .expect("the id comes from this graph")
+            .dependencies
+            .insert(to);
         self
     }
 
@@ -104,6 +140,9 @@ impl Graph {
 
     fn id(&self, name: &str) -> String {
         let found = self.0.iter().find(|(_, package)| package.name == name);
-        found.unwrap_or_else(|| panic!("no package {name}")).0.clone()
+        found
+            .unwrap_or_else(|| panic!("no package {name}"))
+            .0
+            .clone()
     }
 }

@@ -22,12 +22,17 @@ use std::path::{Path, PathBuf};
 
 /// The root folder of the repository.
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is in tests/architecture")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("this package is in tests/architecture")
 }
 
 /// Parses a TOML file of the repository.
 fn toml(path: &str) -> toml::Table {
-    text(&root().join(path)).parse().unwrap_or_else(|e| panic!("{path}: {e}"))
+    text(&root().join(path))
+        .parse()
+        .unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
 fn text(path: &Path) -> String {
@@ -46,7 +51,8 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
-        let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
+        let entries =
+            std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
         for path in entries.map(|entry| entry.expect("the folder is readable").path()) {
             if path.ends_with("target") || path.ends_with(".git") {
                 continue;

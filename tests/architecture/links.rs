@@ -4,14 +4,22 @@
 use std::process::Command;
 
 /// The project's name as an account on a code host, or as a public domain.
-const FOREIGN: &str =
-    r"(github|gitlab|codeberg)\.(com|org)/hopmesh|hopmesh(@users|\.github|\.(com|org|net|io|dev|app)\b)";
+const FOREIGN: &str = r"(github|gitlab|codeberg)\.(com|org)/hopmesh|hopmesh(@users|\.github|\.(com|org|net|io|dev|app)\b)";
 
 #[test]
 fn no_file_links_to_an_account_that_we_do_not_own() {
     let mut search = Command::new("grep");
-    search.args(["-rniIE", "--exclude-dir=target", "--exclude-dir=.git", FOREIGN, "."]);
-    let found = search.current_dir(crate::root()).output().expect("grep is installed");
+    search.args([
+        "-rniIE",
+        "--exclude-dir=target",
+        "--exclude-dir=.git",
+        FOREIGN,
+        ".",
+    ]);
+    let found = search
+        .current_dir(crate::root())
+        .output()
+        .expect("grep is installed");
     // grep exits with 1 if nothing matches.
     assert_eq!(
         found.status.code(),

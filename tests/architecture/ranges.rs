@@ -21,7 +21,9 @@ fn no_test_uses_an_address_that_a_network_can_choose() {
     let mut checked = 0;
     let mut wrong = Vec::new();
     for file in files_of_namespace_tests() {
-        let Ok(content) = fs::read_to_string(&file) else { continue };
+        let Ok(content) = fs::read_to_string(&file) else {
+            continue;
+        };
         for octet in second_octets(&content) {
             checked += 1;
             if chosen.contains(&octet) {
@@ -40,14 +42,22 @@ fn no_test_uses_an_address_that_a_network_can_choose() {
 fn addresses_are_found_in_each_spelling() {
     let text = "route add 10.99.0.1; 10.250.{n}.1; [10, 77, 0, 9]; Ipv4Addr::new(10, 3, 0, 1)";
     assert_eq!(second_octets(text), [99, 250, 77, 3]);
-    assert_eq!(second_octets("11.10.4.0/24, 210.4.0.1, [10, 4], 10.75 ms"), [0; 0]);
+    assert_eq!(
+        second_octets("11.10.4.0/24, 210.4.0.1, [10, 4], 10.75 ms"),
+        [0; 0]
+    );
     assert!(chosen_octets().contains(&99));
 }
 
 /// The files in the folders `netns-tests` of the VPN and of the add-ons.
 fn files_of_namespace_tests() -> Vec<PathBuf> {
-    let folders = CRATES.iter().map(|known| known.folder).filter(|folder| folder.ends_with("netns-tests"));
-    folders.flat_map(|folder| files_below(&root().join(folder))).collect()
+    let folders = CRATES
+        .iter()
+        .map(|known| known.folder)
+        .filter(|folder| folder.ends_with("netns-tests"));
+    folders
+        .flat_map(|folder| files_below(&root().join(folder)))
+        .collect()
 }
 
 /// The second octets of all ranges that a private or an open network chooses on a machine without routes.
@@ -56,7 +66,8 @@ fn chosen_octets() -> BTreeSet<u8> {
     for seed in 0..SEEDS {
         for choose in [choose_ipv4_range, choose_large_ipv4_range] {
             let range = choose(&[], seed).expect("no route is in the way");
-            let [first, last] = [range.network(), range.broadcast()].map(|address| address.octets());
+            let [first, last] =
+                [range.network(), range.broadcast()].map(|address| address.octets());
             assert_eq!(first[0], 10, "this test knows only 10.0.0.0/8");
             octets.extend(first[1]..=last[1]);
         }
@@ -70,11 +81,14 @@ fn second_octets(text: &str) -> Vec<u8> {
     for opening in OPENINGS {
         let separator = if opening.ends_with('.') { '.' } else { ',' };
         for (start, _) in text.match_indices(opening) {
-            let continues_a_number = text[..start].ends_with(|c: char| c.is_ascii_digit() || c == '.');
+            let continues_a_number =
+                text[..start].ends_with(|c: char| c.is_ascii_digit() || c == '.');
             if continues_a_number {
                 continue;
             }
-            let octet = text[start + opening.len()..].split_once(separator).map(|(octet, _)| octet);
+            let octet = text[start + opening.len()..]
+                .split_once(separator)
+                .map(|(octet, _)| octet);
             octets.extend(octet.and_then(|octet| octet.parse::<u8>().ok()));
         }
     }

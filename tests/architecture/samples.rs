@@ -29,20 +29,33 @@ fn checksum(path: &str) -> Option<String> {
 
 #[test]
 fn frozen_samples_are_unchanged() {
-    let lists = LISTS.map(|(path, _)| text(&root().join(path))).concat().replace(FORMER_PARENT, PARENT);
-    let lines =
-        lists.lines().map(|line| line.split_once("  ").expect("each line has the format of sha256sum"));
+    let lists = LISTS
+        .map(|(path, _)| text(&root().join(path)))
+        .concat()
+        .replace(FORMER_PARENT, PARENT);
+    let lines = lists.lines().map(|line| {
+        line.split_once("  ")
+            .expect("each line has the format of sha256sum")
+    });
     let frozen: Vec<_> = lines.map(|(sum, path)| (path, sum)).chain(LISTS).collect();
     let mut wrong = Vec::new();
     for (path, sum) in &frozen {
         if checksum(path).as_deref() != Some(sum) {
-            wrong.push(format!("{path} is frozen: restore it, and make the code read it"));
+            wrong.push(format!(
+                "{path} is frozen: restore it, and make the code read it"
+            ));
         }
     }
     let parent = root().join(PARENT);
-    for file in files_below(&parent).iter().filter(|file| file.parent() != Some(&parent)) {
+    for file in files_below(&parent)
+        .iter()
+        .filter(|file| file.parent() != Some(&parent))
+    {
         if !frozen.iter().any(|(path, _)| root().join(path) == *file) {
-            wrong.push(format!("{} has no checksum: see tests/compatibility/README.md", file.display()));
+            wrong.push(format!(
+                "{} has no checksum: see tests/compatibility/README.md",
+                file.display()
+            ));
         }
     }
     assert_none(&wrong);
@@ -53,10 +66,18 @@ fn frozen_samples_are_unchanged() {
 fn the_protocol_keeps_the_frozen_test_vectors() {
     let document = text(&root().join("wire/PROTOCOL.md"));
     let vectors = text(&root().join("tests/compatibility/3b3775b/vectors.md"));
-    let (_, examples) =
-        document.split_once("\n## Examples\n").expect("PROTOCOL.md has a section with examples");
+    let (_, examples) = document
+        .split_once("\n## Examples\n")
+        .expect("PROTOCOL.md has a section with examples");
     let is_missing = |row: &&str| !examples.lines().any(|line| line == *row);
-    let explain =
-        |row| format!("older nodes depend on this example, so wire/PROTOCOL.md must keep it: {row}");
-    assert_none(&vectors.lines().filter(is_missing).map(explain).collect::<Vec<_>>());
+    let explain = |row| {
+        format!("older nodes depend on this example, so wire/PROTOCOL.md must keep it: {row}")
+    };
+    assert_none(
+        &vectors
+            .lines()
+            .filter(is_missing)
+            .map(explain)
+            .collect::<Vec<_>>(),
+    );
 }

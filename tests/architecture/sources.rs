@@ -7,13 +7,24 @@ fn named_outside(library: &str, folder: &str, only: &str) -> Vec<String> {
     let sources = sources_below(&root().join(folder)).into_iter();
     let outside = sources.filter(|path| !path.starts_with(root().join(only)));
     let naming = outside.filter(|path| text(path).contains(library));
-    naming.map(|path| format!("{} names {library}, which is for {only} alone", path.display())).collect()
+    naming
+        .map(|path| {
+            format!(
+                "{} names {library}, which is for {only} alone",
+                path.display()
+            )
+        })
+        .collect()
 }
 
 /// The package of `hopmesh` also builds the daemon, so its dependencies cannot show this.
 #[test]
 fn the_command_line_does_not_link_the_daemon() {
-    assert_none(&named_outside("daemon::", "programs/src", "programs/src/bin/hopmeshd.rs"));
+    assert_none(&named_outside(
+        "daemon::",
+        "programs/src",
+        "programs/src/bin/hopmeshd.rs",
+    ));
 }
 
 #[test]

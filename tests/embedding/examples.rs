@@ -24,27 +24,53 @@ struct Example {
 impl Example {
     fn start(name: &str, arguments: &[&str], invite: &str) -> Self {
         // This test is target/PROFILE/deps/embedding-HASH, where `nobody` may have no access.
-        let built = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("examples").join(name);
+        let built = std::env::current_exe()
+            .unwrap()
+            .ancestors()
+            .nth(2)
+            .unwrap()
+            .join("examples")
+            .join(name);
         let folder = tempfile::tempdir().unwrap();
         fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
         let program = folder.path().join(name);
         // A file that this process writes cannot be executed while another of its threads forks.
-        let is_copied = Command::new("install").arg(&built).arg(&program).status().unwrap().success();
+        let is_copied = Command::new("install")
+            .arg(&built)
+            .arg(&program)
+            .status()
+            .unwrap()
+            .success();
         assert!(is_copied, "run `cargo build --examples` first");
 
         let mut command = Command::new(program);
-        command.args(arguments).current_dir(&folder).stdin(Stdio::piped()).stdout(Stdio::piped());
-        command.env("HOPMESH_INVITE", invite).env("HOPMESH_SETTINGS", SETTINGS);
+        command
+            .args(arguments)
+            .current_dir(&folder)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        command
+            .env("HOPMESH_INVITE", invite)
+            .env("HOPMESH_SETTINGS", SETTINGS);
         if rustix::process::geteuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
         let mut process = command.spawn().unwrap();
-        Self { output: BufReader::new(process.stdout.take().unwrap()), process, _folder: folder }
+        Self {
+            output: BufReader::new(process.stdout.take().unwrap()),
+            process,
+            _folder: folder,
+        }
     }
 
     fn await_line(&mut self, beginning: &str) {
-        let is_printed = (&mut self.output).lines().any(|line| line.unwrap().starts_with(beginning));
-        assert!(is_printed, "the example has ended without printing {beginning}");
+        let is_printed = (&mut self.output)
+            .lines()
+            .any(|line| line.unwrap().starts_with(beginning));
+        assert!(
+            is_printed,
+            "the example has ended without printing {beginning}"
+        );
     }
 
     fn type_line(&mut self, line: &str) {
@@ -64,7 +90,11 @@ async fn the_http_server_greets_the_http_client_by_name() {
     let invite = |name| admin.invite(InviteTerms::new().ephemeral().name(name));
     let mut server = Example::start("http_server", &[], &invite("server").await.unwrap());
     server.await_line("serving");
-    let mut client = Example::start("http_client", &["http://hello/"], &invite("client").await.unwrap());
+    let mut client = Example::start(
+        "http_client",
+        &["http://hello/"],
+        &invite("client").await.unwrap(),
+    );
     client.await_line("hello, client");
     assert!(client.process.wait().unwrap().success());
 }
@@ -72,7 +102,10 @@ async fn the_http_server_greets_the_http_client_by_name() {
 #[tokio::test]
 async fn two_people_chat_until_one_leaves() {
     let admin = founder().await;
-    let invite = admin.invite(InviteTerms::new().ephemeral().reusable()).await.unwrap();
+    let invite = admin
+        .invite(InviteTerms::new().ephemeral().reusable())
+        .await
+        .unwrap();
     let mut alice = Example::start("chat", &["alice"], &invite);
     let mut bob = Example::start("chat", &["bob"], &invite);
     alice.await_line(r#"also here: ["bob"]"#);

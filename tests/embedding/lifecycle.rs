@@ -35,8 +35,14 @@ async fn a_member_starts_with_its_old_invite_but_not_with_that_of_another_networ
 
     let foreign = founder().await.invite(InviteTerms::new()).await.unwrap();
     let error = saved().join(foreign).await.unwrap_err();
-    assert!(matches!(&error, Error::Start(text) if text.contains("another network")), "{error}");
-    assert!(error.to_string().ends_with("is a member"), "a program has no command line: {error}");
+    assert!(
+        matches!(&error, Error::Start(text) if text.contains("another network")),
+        "{error}"
+    );
+    assert!(
+        error.to_string().ends_with("is a member"),
+        "a program has no command line: {error}"
+    );
 }
 
 #[tokio::test]
@@ -60,7 +66,10 @@ async fn everything_fails_after_the_node_has_stopped() {
     assert!(matches!(listener.accept().await, Err(Error::Stopped)));
     assert!(matches!(watch.next().await, Err(Error::Stopped)));
     assert!(matches!(node.connect("peer:1").await, Err(Error::Stopped)));
-    assert!(matches!(remote.read(&mut buffer).await, Ok(0) | Err(_)), "the peer must notice too");
+    assert!(
+        matches!(remote.read(&mut buffer).await, Ok(0) | Err(_)),
+        "the peer must notice too"
+    );
 }
 
 #[tokio::test]
@@ -70,7 +79,13 @@ async fn a_shutdown_waits_for_a_receiver_that_pauses() {
     let listener = server.publish("sink", 9).await.unwrap();
     let sent = vec![7; 800_000];
     let send = async {
-        client.connect("sink").await.unwrap().write_all(&sent).await.unwrap();
+        client
+            .connect("sink")
+            .await
+            .unwrap()
+            .write_all(&sent)
+            .await
+            .unwrap();
         client.shutdown().await.unwrap();
     };
     let mut received = vec![];
@@ -89,7 +104,9 @@ async fn a_cancelled_join_releases_the_state_directory() {
     let folder = tempfile::tempdir().unwrap();
     let saved = || builder("saved").state_dir(folder.path());
     let unanswered = founder().await.invite(InviteTerms::new()).await.unwrap();
-    tokio::time::timeout(Duration::from_millis(200), saved().join(unanswered)).await.unwrap_err();
+    tokio::time::timeout(Duration::from_millis(200), saved().join(unanswered))
+        .await
+        .unwrap_err();
     saved().create("lab").await.unwrap();
 }
 
@@ -99,15 +116,29 @@ async fn a_cancelled_join_leaves_no_member_behind() {
     let admin = founder().await;
     let invite = admin.invite(InviteTerms::new().reusable()).await.unwrap();
     let mut wait = Duration::from_millis(1);
-    while tokio::time::timeout(wait, builder("job").join(&invite)).await.map(Result::unwrap).is_err() {
+    while tokio::time::timeout(wait, builder("job").join(&invite))
+        .await
+        .map(Result::unwrap)
+        .is_err()
+    {
         wait = wait.mul_f32(1.5);
     }
 }
 
 #[tokio::test]
 async fn settings_that_are_only_for_the_daemon_are_refused() {
-    for settings in ["[[service]]\nname = 'web'\nport = 8080", "log.level = 'debug'"] {
-        let error = builder("founder").settings(settings).create("lab").await.unwrap_err();
-        assert!(matches!(&error, Error::InvalidInput(text) if text.contains("only for hopmeshd")), "{error}");
+    for settings in [
+        "[[service]]\nname = 'web'\nport = 8080",
+        "log.level = 'debug'",
+    ] {
+        let error = builder("founder")
+            .settings(settings)
+            .create("lab")
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(&error, Error::InvalidInput(text) if text.contains("only for hopmeshd")),
+            "{error}"
+        );
     }
 }

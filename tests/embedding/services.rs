@@ -12,7 +12,10 @@ use crate::{await_instances, builder, founder, member};
 async fn a_new_member_connects_at_once_and_the_server_knows_it() {
     let test = tokio::spawn(async {
         let server = founder().await;
-        let invite = server.invite(InviteTerms::new().tag("billing")).await.unwrap();
+        let invite = server
+            .invite(InviteTerms::new().tag("billing"))
+            .await
+            .unwrap();
         let client = builder("client").join(invite).await.unwrap();
         let listener = server.publish("db", 5432).await.unwrap();
         let mut stream = client.connect("db:5432").await.unwrap();
@@ -36,8 +39,16 @@ async fn every_form_of_an_address_connects() {
     let listener = server.publish("db", 0).await.unwrap();
     let client = member(&server, "client").await;
     let port = listener.port();
-    let [v4, v6] = server.addresses()[..] else { panic!("a node has two addresses") };
-    for host in ["db", "founder", "db.lab.internal", &v4.to_string(), &format!("[{v6}]")] {
+    let [v4, v6] = server.addresses()[..] else {
+        panic!("a node has two addresses")
+    };
+    for host in [
+        "db",
+        "founder",
+        "db.lab.internal",
+        &v4.to_string(),
+        &format!("[{v6}]"),
+    ] {
         client.connect(format!("{host}:{port}")).await.unwrap();
     }
     assert_eq!(client.connect("db").await.unwrap().peer_addr().port(), port);
@@ -49,7 +60,10 @@ async fn every_form_of_an_address_connects() {
         "{refused}"
     );
     for malformed in ["db:http", "db:0", "", "10.0.0.1"] {
-        assert!(matches!(client.connect(malformed).await, Err(Error::InvalidInput(_))), "{malformed}");
+        assert!(
+            matches!(client.connect(malformed).await, Err(Error::InvalidInput(_))),
+            "{malformed}"
+        );
     }
 }
 
@@ -59,10 +73,19 @@ async fn a_connection_never_leaves_the_mesh() {
     let node = founder().await;
     let port = outside.local_addr().unwrap().port();
     for host in ["127.0.0.1", "localhost", "nobody"] {
-        assert!(matches!(node.connect(format!("{host}:{port}")).await, Err(Error::NotFound(_))), "{host}");
+        assert!(
+            matches!(
+                node.connect(format!("{host}:{port}")).await,
+                Err(Error::NotFound(_))
+            ),
+            "{host}"
+        );
     }
     let socket = node.bind_udp(0).await.unwrap();
-    socket.send_to(b"lost", "192.0.2.7:9".parse().unwrap()).await.unwrap_err();
+    socket
+        .send_to(b"lost", "192.0.2.7:9".parse().unwrap())
+        .await
+        .unwrap_err();
 }
 
 #[tokio::test]
@@ -71,7 +94,10 @@ async fn a_datagram_is_answered_and_its_sender_is_known() {
     let client = member(&server, "client").await;
     let service = server.publish_udp("clock", 37).await.unwrap();
     let socket = client.bind_udp(0).await.unwrap();
-    socket.send_to(b"time?", client.resolve("clock").await.unwrap()[0]).await.unwrap();
+    socket
+        .send_to(b"time?", client.resolve("clock").await.unwrap()[0])
+        .await
+        .unwrap();
 
     let mut buffer = [0; 16];
     let (length, from) = service.recv_from(&mut buffer).await.unwrap();
@@ -107,8 +133,14 @@ async fn a_name_and_a_port_are_in_use_until_the_listener_is_dropped() {
     let other = member(&node, "other").await;
     let listener = node.publish("db", 1).await.unwrap();
     assert!(matches!(node.publish("db", 2).await, Err(Error::InUse(_))));
-    assert!(matches!(node.publish("mail", 1).await, Err(Error::InUse(_))));
-    assert!(matches!(node.publish("d b", 2).await, Err(Error::InvalidInput(_))));
+    assert!(matches!(
+        node.publish("mail", 1).await,
+        Err(Error::InUse(_))
+    ));
+    assert!(matches!(
+        node.publish("d b", 2).await,
+        Err(Error::InvalidInput(_))
+    ));
     other.resolve("db").await.unwrap();
     assert!(matches!(other.publish("db", 1).await, Err(Error::InUse(_))));
 

@@ -3,7 +3,8 @@
 mod class;
 
 pub use class::{
-    BlockSize, NOT_INTERNET, PRIVATE, is_internet, is_lan_range, is_local, is_private, is_private_range,
+    BlockSize, NOT_INTERNET, PRIVATE, is_internet, is_lan_range, is_local, is_private,
+    is_private_range,
 };
 
 use crate::secret::sha256;
@@ -33,7 +34,15 @@ pub fn ipv6_address(network: &NetworkId, node: &NodeId) -> Ipv6Addr {
 /// its IPv6 address, and so do its guests.
 #[must_use]
 pub fn guest_ipv6_address(network: &NetworkId, host: Ipv6Addr, key: &GuestKey) -> Ipv6Addr {
-    mesh_address(network, &[b"hopmesh guest ipv6 address", &network.0, &host.octets(), &key.0])
+    mesh_address(
+        network,
+        &[
+            b"hopmesh guest ipv6 address",
+            &network.0,
+            &host.octets(),
+            &key.0,
+        ],
+    )
 }
 
 fn mesh_address(network: &NetworkId, hashed: &[&[u8]]) -> Ipv6Addr {
@@ -45,7 +54,9 @@ fn mesh_address(network: &NetworkId, hashed: &[&[u8]]) -> Ipv6Addr {
 /// An underlay IP address and UDP port where a node may be reached (a candidate in RFC 8445).
 ///
 /// An IPv4-mapped IPv6 address is converted to IPv4.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display,
+)]
 #[debug("{_0}")]
 pub struct Candidate(SocketAddr);
 
@@ -57,7 +68,9 @@ impl Candidate {
         let ip = address.ip().to_canonical();
         let is_dialable = match ip {
             IpAddr::V4(ip) => !(ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast()),
-            IpAddr::V6(ip) => !(ip.is_unspecified() || ip.is_multicast() || ip.is_unicast_link_local()),
+            IpAddr::V6(ip) => {
+                !(ip.is_unspecified() || ip.is_multicast() || ip.is_unicast_link_local())
+            }
         };
         (is_dialable && address.port() != 0).then(|| Self(SocketAddr::new(ip, address.port())))
     }
@@ -81,13 +94,15 @@ impl<C> minicbor::Encode<C> for Candidate {
         e: &mut minicbor::Encoder<W>,
         _: &mut C,
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.bytes(&ip_with_suffix(self.0.ip(), &self.0.port().to_be_bytes()))?.ok()
+        e.bytes(&ip_with_suffix(self.0.ip(), &self.0.port().to_be_bytes()))?
+            .ok()
     }
 }
 
 impl<'b, C> minicbor::Decode<'b, C> for Candidate {
     fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        Self::from_compact(d.bytes()?).ok_or_else(|| minicbor::decode::Error::message("no address to dial"))
+        Self::from_compact(d.bytes()?)
+            .ok_or_else(|| minicbor::decode::Error::message("no address to dial"))
     }
 }
 
@@ -110,7 +125,8 @@ fn ip_with_suffix(ip: IpAddr, suffix: &[u8]) -> Vec<u8> {
 
 fn parse_ip(octets: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
-    ipv4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
+    ipv4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))
+        .ok()
 }
 
 #[cfg(test)]
@@ -133,7 +149,10 @@ mod tests {
     fn only_dialable_addresses_are_candidates() {
         for good in ["192.0.2.1:1", "[2001:db8::1]:65535", "127.0.0.1:9"] {
             let candidate = Candidate::new(good.parse().unwrap()).unwrap();
-            assert_eq!(cbor::decode::<Candidate>(&cbor::encode(&candidate)), Ok(candidate));
+            assert_eq!(
+                cbor::decode::<Candidate>(&cbor::encode(&candidate)),
+                Ok(candidate)
+            );
         }
         for bad in [
             "0.0.0.0:1",
@@ -151,6 +170,9 @@ mod tests {
         let mapped_bytes = cbor::encode(&minicbor::bytes::ByteVec::from(
             [&[0; 10][..], &[0xff, 0xff, 192, 0, 2, 1], &[0, 7]].concat(),
         ));
-        assert!(cbor::decode::<Candidate>(&mapped_bytes).is_err(), "a mapped address is not canonical");
+        assert!(
+            cbor::decode::<Candidate>(&mapped_bytes).is_err(),
+            "a mapped address is not canonical"
+        );
     }
 }

@@ -61,24 +61,36 @@ impl SealKey {
     /// The key for beacons on the LAN.
     #[must_use]
     pub fn lan(secret: &NetworkSecret) -> Self {
-        Self { mark: secret.mark(), ..Self::derived(secret.bytes(), b"hopmesh hint lan") }
+        Self {
+            mark: secret.mark(),
+            ..Self::derived(secret.bytes(), b"hopmesh hint lan")
+        }
     }
 
     /// The key for asks, which discover the node at an address.
     #[must_use]
     pub fn who(secret: &NetworkSecret) -> Self {
-        Self { mark: secret.mark(), ..Self::derived(secret.bytes(), b"hopmesh hint who") }
+        Self {
+            mark: secret.mark(),
+            ..Self::derived(secret.bytes(), b"hopmesh hint who")
+        }
     }
 
     /// The key for the answer to the ask that was sealed with this key and this nonce. An old answer replayed from
     /// another address therefore does not open.
     #[must_use]
     pub fn answer_to(&self, nonce: &[u8; NONCE_LENGTH]) -> Self {
-        Self { mark: self.mark, ..Self::derived(&self.key, &[b"hopmesh hint answer ", &nonce[..]].concat()) }
+        Self {
+            mark: self.mark,
+            ..Self::derived(&self.key, &[b"hopmesh hint answer ", &nonce[..]].concat())
+        }
     }
 
     pub(crate) fn derived(secret: &[u8], label: &[u8]) -> Self {
-        Self { key: derive(secret, label), mark: 0 }
+        Self {
+            key: derive(secret, label),
+            mark: 0,
+        }
     }
 
     /// The epoch mark of the network secret that the key is derived from; 0 if it is derived from another secret.
@@ -108,7 +120,10 @@ impl SealKey {
         let (nonce, sealed) = bytes.split_first_chunk::<NONCE_LENGTH>()?;
         let mut text = sealed.to_vec();
         let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-        let length = cipher(&self.key).open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?.len();
+        let length = cipher(&self.key)
+            .open_in_place(nonce, aead::Aad::empty(), &mut text)
+            .ok()?
+            .len();
         text.truncate(length);
         Some(text)
     }
@@ -117,12 +132,18 @@ impl SealKey {
     /// longer than the sealed record of an ask.
     #[must_use]
     pub fn opens(&self, bytes: &[u8]) -> bool {
-        let Some((nonce, sealed)) = bytes.split_first_chunk::<NONCE_LENGTH>() else { return false };
+        let Some((nonce, sealed)) = bytes.split_first_chunk::<NONCE_LENGTH>() else {
+            return false;
+        };
         let mut room = [0; SEALED_ASK_LENGTH];
-        let Some(text) = room.get_mut(..sealed.len()) else { return false };
+        let Some(text) = room.get_mut(..sealed.len()) else {
+            return false;
+        };
         text.copy_from_slice(sealed);
         let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-        cipher(&self.key).open_in_place(nonce, aead::Aad::empty(), text).is_ok()
+        cipher(&self.key)
+            .open_in_place(nonce, aead::Aad::empty(), text)
+            .is_ok()
     }
 }
 
@@ -164,22 +185,32 @@ impl AddressRecord {
         network: &NetworkId,
         key: &SigningKey,
     ) -> Result<Self, AddressRecordError> {
-        Self::verify(&Signed::sign(&[SIGNED_PREFIX, &network.0].concat(), body, key), network)
+        Self::verify(
+            &Signed::sign(&[SIGNED_PREFIX, &network.0].concat(), body, key),
+            network,
+        )
     }
 
     /// Opens a sealed address record, from an ask or any other source, and verifies its signature.
     ///
     /// # Errors
     /// [`AddressRecordError`] if the record does not open, parse or verify.
-    pub fn open(key: &SealKey, network: &NetworkId, bytes: &[u8]) -> Result<Self, AddressRecordError> {
+    pub fn open(
+        key: &SealKey,
+        network: &NetworkId,
+        bytes: &[u8],
+    ) -> Result<Self, AddressRecordError> {
         if bytes.len() != SEALED_ADDRESS_RECORD_LENGTH && bytes.len() != SEALED_ASK_LENGTH {
             return Err(AddressRecordError::Seal);
         }
         let text = key.open(bytes).ok_or(AddressRecordError::Seal)?;
-        let (length, rest) =
-            text.split_first_chunk::<LENGTH_LENGTH>().ok_or(AddressRecordError::Malformed)?;
+        let (length, rest) = text
+            .split_first_chunk::<LENGTH_LENGTH>()
+            .ok_or(AddressRecordError::Malformed)?;
         let length = usize::from(u16::from_le_bytes(*length));
-        let (signed, padding) = rest.split_at_checked(length).ok_or(AddressRecordError::Malformed)?;
+        let (signed, padding) = rest
+            .split_at_checked(length)
+            .ok_or(AddressRecordError::Malformed)?;
         if padding.iter().any(|&byte| byte != 0) {
             return Err(AddressRecordError::Malformed);
         }
@@ -213,14 +244,20 @@ impl AddressRecord {
         if !signed.verifies(&[SIGNED_PREFIX, &network.0].concat(), &body.node) {
             return Err(AddressRecordError::Signature);
         }
-        Ok(Self { body, bytes: bytes.to_vec() })
+        Ok(Self {
+            body,
+            bytes: bytes.to_vec(),
+        })
     }
 
     fn seal_padded(&self, key: &SealKey, nonce: [u8; NONCE_LENGTH], length: usize) -> Vec<u8> {
         let mut text = (self.bytes.len() as u16).to_le_bytes().to_vec();
         text.extend(&self.bytes);
         let room = length - NONCE_LENGTH - TAG_LENGTH;
-        assert!(text.len() <= room, "an address record has few candidates, so it must fit");
+        assert!(
+            text.len() <= room,
+            "an address record has few candidates, so it must fit"
+        );
         text.resize(room, 0);
         key.seal(nonce, &text)
     }

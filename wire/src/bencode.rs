@@ -46,14 +46,20 @@ impl<'a> Value<'a> {
     #[must_use]
     pub fn is_canonical(self, depth_max: usize) -> bool {
         let length = match self.0.first() {
-            Some(b'i') => {
-                self.integer().map(|number| 2 + usize::from(number < 0) + digits(number.unsigned_abs()))
-            }
+            Some(b'i') => self
+                .integer()
+                .map(|number| 2 + usize::from(number < 0) + digits(number.unsigned_abs())),
             Some(b'd') if !self.has_ascending_keys() => None,
-            Some(&kind @ (b'd' | b'l')) if depth_max > 0 && self.0.ends_with(b"e") => self
-                .children(kind)
-                .try_fold(2, |sum, child| child.is_canonical(depth_max - 1).then_some(sum + child.0.len())),
-            _ => self.bytes().map(|bytes| digits(bytes.len() as u64) + 1 + bytes.len()),
+            Some(&kind @ (b'd' | b'l')) if depth_max > 0 && self.0.ends_with(b"e") => {
+                self.children(kind).try_fold(2, |sum, child| {
+                    child
+                        .is_canonical(depth_max - 1)
+                        .then_some(sum + child.0.len())
+                })
+            }
+            _ => self
+                .bytes()
+                .map(|bytes| digits(bytes.len() as u64) + 1 + bytes.len()),
         };
         length == Some(self.0.len())
     }
@@ -108,7 +114,10 @@ fn split_string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 fn split_number(bytes: &[u8], end: u8) -> Option<(i64, &[u8])> {
     let at = bytes.iter().position(|byte| *byte == end)?;
-    Some((str::from_utf8(&bytes[..at]).ok()?.parse().ok()?, &bytes[at + 1..]))
+    Some((
+        str::from_utf8(&bytes[..at]).ok()?.parse().ok()?,
+        &bytes[at + 1..],
+    ))
 }
 
 /// Writes the fields of dictionaries. The caller keeps the names sorted.
@@ -124,17 +133,24 @@ impl Writer {
 
     /// Adds a field with an integer.
     pub fn integer(self, name: &str, value: i64) -> Self {
-        self.string(name.as_bytes()).raw(format!("i{value}e").as_bytes())
+        self.string(name.as_bytes())
+            .raw(format!("i{value}e").as_bytes())
     }
 
     /// Adds the field `salt` of BEP 44, which omits an empty one.
     pub fn salt(self, salt: &[u8]) -> Self {
-        if salt.is_empty() { self } else { self.bytes("salt", salt) }
+        if salt.is_empty() {
+            self
+        } else {
+            self.bytes("salt", salt)
+        }
     }
 
     /// Adds a string without a name.
     pub fn string(self, value: &[u8]) -> Self {
-        self.raw(value.len().to_string().as_bytes()).raw(b":").raw(value)
+        self.raw(value.len().to_string().as_bytes())
+            .raw(b":")
+            .raw(value)
     }
 
     /// Adds bytes that are already encoded, such as the start or the end of a dictionary.
@@ -150,7 +166,15 @@ mod tests {
 
     #[test]
     fn only_the_shortest_sorted_form_is_canonical() {
-        for good in ["i0e", "i-7e", "0:", "10:0123456789", "le", "de", "d0:i1e1:ali1eee"] {
+        for good in [
+            "i0e",
+            "i-7e",
+            "0:",
+            "10:0123456789",
+            "le",
+            "de",
+            "d0:i1e1:ali1eee",
+        ] {
             assert!(Value(good.as_bytes()).is_canonical(2), "{good}");
         }
         for bad in [
@@ -173,7 +197,13 @@ mod tests {
 
     #[test]
     fn deep_nesting_and_huge_lengths_are_harmless() {
-        let nested = [&b"d1:a"[..], &vec![b'l'; 1 << 20], &vec![b'e'; 1 << 20], b"1:bi1ee"].concat();
+        let nested = [
+            &b"d1:a"[..],
+            &vec![b'l'; 1 << 20],
+            &vec![b'e'; 1 << 20],
+            b"1:bi1ee",
+        ]
+        .concat();
         assert_eq!(Value(&nested).field("b").and_then(Value::integer), Some(1));
         assert!(!Value(&nested).is_canonical(5));
         assert_eq!(Value(b"9223372036854775807:a").bytes(), None);

@@ -21,7 +21,13 @@ const DEPTH_MAX: usize = 5;
 /// table.
 #[must_use]
 pub fn write_ping(transaction: [u8; TRANSACTION_LENGTH], id: &[u8; NODE_ID_LENGTH]) -> Vec<u8> {
-    let parts: [&[u8]; 5] = [b"d1:ad2:id20:", id, b"e1:q4:ping2:roi1e1:t4:", &transaction, b"1:y1:qe"];
+    let parts: [&[u8]; 5] = [
+        b"d1:ad2:id20:",
+        id,
+        b"e1:q4:ping2:roi1e1:t4:",
+        &transaction,
+        b"1:y1:qe",
+    ];
     parts.concat()
 }
 
@@ -65,7 +71,14 @@ mod tests {
     }
 
     fn answer(ip: &[u8]) -> Vec<u8> {
-        let parts: [&[u8]; 6] = [b"d2:ip", ip, b"1:rd2:id20:", ID, b"e1:t4:wxyz1:v4:LT\x01\x021:y1:", b"re"];
+        let parts: [&[u8]; 6] = [
+            b"d2:ip",
+            ip,
+            b"1:rd2:id20:",
+            ID,
+            b"e1:t4:wxyz1:v4:LT\x01\x021:y1:",
+            b"re",
+        ];
         parts.concat()
     }
 
@@ -74,7 +87,11 @@ mod tests {
         let ping = write_ping(*b"aaaa", ID);
         let golden = b"d1:ad2:id20:abcdefghij0123456789e1:q4:ping2:roi1e1:t4:aaaa1:y1:qe";
         assert_eq!(ping, golden);
-        assert_eq!(PingAnswer::parse(&ping), None, "a query must not parse as an answer");
+        assert_eq!(
+            PingAnswer::parse(&ping),
+            None,
+            "a query must not parse as an answer"
+        );
     }
 
     #[test]
@@ -84,9 +101,13 @@ mod tests {
         assert_eq!(PingAnswer::parse(&v4).unwrap().transaction, *b"wxyz");
         let v6 = answer(b"18:\x20\x01\x0d\xb8\0\0\0\0\0\0\0\0\0\0\0\x01\xa3\x5c");
         assert_eq!(observed(&v6).as_deref(), Some("[2001:db8::1]:41820"));
-        for ip in
-            [&b"4:\xc0\x00\x02\x01"[..], b"6:\0\0\0\0\xa3\x5c", b"6:\xc0\x00\x02\x01\0\0", b"i5e", b"0:"]
-        {
+        for ip in [
+            &b"4:\xc0\x00\x02\x01"[..],
+            b"6:\0\0\0\0\xa3\x5c",
+            b"6:\xc0\x00\x02\x01\0\0",
+            b"i5e",
+            b"0:",
+        ] {
             assert_eq!(observed(&answer(ip)), None, "{ip:?}");
         }
     }
@@ -94,10 +115,18 @@ mod tests {
     #[test]
     fn unknown_keys_are_allowed_anywhere_but_must_be_sorted() {
         let known = |more: &str| {
-            let text = format!("d2:ip6:AAAAAA{more}1:rd2:id20:abcdefghij01234567891:pi-7ee1:t4:aaaa1:y1:re");
+            let text = format!(
+                "d2:ip6:AAAAAA{more}1:rd2:id20:abcdefghij01234567891:pi-7ee1:t4:aaaa1:y1:re"
+            );
             PingAnswer::parse(text.as_bytes()).is_some()
         };
-        for good in ["", "2:izi0e", "2:izli1el0:ed1:a1:bee", "2:izllleee", "2:izd1:ade1:bdee"] {
+        for good in [
+            "",
+            "2:izi0e",
+            "2:izli1el0:ed1:a1:bee",
+            "2:izllleee",
+            "2:izd1:ade1:bdee",
+        ] {
             assert!(known(good), "{good}");
         }
         for bad in [
@@ -123,9 +152,17 @@ mod tests {
     fn incomplete_foreign_and_damaged_answers_are_refused() {
         let good = answer(b"6:\xc0\x00\x02\x01\xa3\x5c");
         for length in 0..good.len() {
-            assert_eq!(PingAnswer::parse(&good[..length]), None, "truncated to {length}");
+            assert_eq!(
+                PingAnswer::parse(&good[..length]),
+                None,
+                "truncated to {length}"
+            );
         }
-        assert_eq!(PingAnswer::parse(&[&good[..], b"e"].concat()), None, "trailing bytes must be rejected");
+        assert_eq!(
+            PingAnswer::parse(&[&good[..], b"e"].concat()),
+            None,
+            "trailing bytes must be rejected"
+        );
         for text in [
             "d1:rd2:id20:abcdefghij0123456789e1:t4:aaaa1:y1:re",
             "d2:ip6:AAAAAA1:rde1:t4:aaaa1:y1:re",

@@ -35,8 +35,13 @@ macro_rules! cbor_as_text {
         }
 
         impl<'b, C> ::minicbor::Decode<'b, C> for $type {
-            fn decode(d: &mut ::minicbor::Decoder<'b>, _: &mut C) -> Result<Self, ::minicbor::decode::Error> {
-                d.str()?.parse().map_err(|_| ::minicbor::decode::Error::message($error))
+            fn decode(
+                d: &mut ::minicbor::Decoder<'b>,
+                _: &mut C,
+            ) -> Result<Self, ::minicbor::decode::Error> {
+                d.str()?
+                    .parse()
+                    .map_err(|_| ::minicbor::decode::Error::message($error))
             }
         }
     };
@@ -54,7 +59,11 @@ pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
 /// [`CborError`] for any other input.
 pub fn decode<'b, T: Decode<'b, ()> + Encode<()>>(bytes: &'b [u8]) -> Result<T, CborError> {
     let value: T = minicbor::decode(bytes).map_err(|_| CborError::Malformed)?;
-    if encode(&value) == bytes { Ok(value) } else { Err(CborError::NotCanonical) }
+    if encode(&value) == bytes {
+        Ok(value)
+    } else {
+        Err(CborError::NotCanonical)
+    }
 }
 
 /// Like [`decode`], but skips additional fields that a later revision has appended to the structure.
@@ -71,15 +80,22 @@ pub fn decode_longer<'b, T: Decode<'b, ()> + Encode<()>>(
     let mut decoder = minicbor::Decoder::new(bytes);
     let value: T = decoder.decode().map_err(|_| CborError::Malformed)?;
     let known = encode(&value);
-    let (Some((before, [count, fields @ ..])), Some((known_before, [known_count, known_fields @ ..]))) =
-        (bytes.split_at_checked(head), known.split_at_checked(head))
+    let (
+        Some((before, [count, fields @ ..])),
+        Some((known_before, [known_count, known_fields @ ..])),
+    ) = (bytes.split_at_checked(head), known.split_at_checked(head))
     else {
         return Err(CborError::Malformed);
     };
     // An array of n fields starts with the byte 0x80 + n. From 24 fields on, the header would need two bytes.
-    let is_canonical =
-        before == known_before && (*known_count..0x98).contains(count) && fields.starts_with(known_fields);
-    if is_canonical && decoder.position() == bytes.len() { Ok(value) } else { Err(CborError::NotCanonical) }
+    let is_canonical = before == known_before
+        && (*known_count..0x98).contains(count)
+        && fields.starts_with(known_fields);
+    if is_canonical && decoder.position() == bytes.len() {
+        Ok(value)
+    } else {
+        Err(CborError::NotCanonical)
+    }
 }
 
 #[cfg(test)]

@@ -66,7 +66,10 @@ pub enum Refusal {
 
 /// A message about certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[expect(clippy::large_enum_variant, reason = "a control message holds it in a box")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a control message holds it in a box"
+)]
 pub enum CertificateMessage {
     /// Requests a certificate.
     #[n(0)]
@@ -111,9 +114,16 @@ mod tests {
 
     #[test]
     fn the_longest_chain_fits_in_a_datagram() {
-        let signed = Signed { key: [4; 65].into(), first_day: u16::MAX, signature: [1; 64].into() };
+        let signed = Signed {
+            key: [4; 65].into(),
+            first_day: u16::MAX,
+            signature: [1; 64].into(),
+        };
         let message = Message::Certificate(Box::new(CertificateMessage::Issued {
-            authority: Authority { certificate: signed, root_signature: [2; 64].into() },
+            authority: Authority {
+                certificate: signed,
+                root_signature: [2; 64].into(),
+            },
             intermediate: Some(signed),
             leaf: Some(("x".repeat(63).parse().unwrap(), signed)),
         }));

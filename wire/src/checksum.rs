@@ -15,7 +15,10 @@ impl Sum {
     pub fn with(self, bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks::<4>();
         // Input is at most 64 KiB, or 2^14 words of 32 bits, so the sum cannot overflow 64 bits.
-        let sum: u64 = words.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum();
+        let sum: u64 = words
+            .iter()
+            .map(|word| u64::from(u32::from_ne_bytes(*word)))
+            .sum();
         // Copying a slice of unknown length would call memcpy, which takes longer than the sum of a header.
         let last = std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
         Self(self.0 + sum + u64::from(u32::from_ne_bytes(last)))
@@ -24,14 +27,19 @@ impl Sum {
     /// The sum of the pseudo-header (RFC 9293 section 3.1, RFC 8200 section 8.1) for `length` bytes of this protocol
     /// between two addresses.
     #[must_use]
-    pub fn of_pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, length: usize) -> Self {
+    pub fn of_pseudo_header(
+        source: IpAddr,
+        destination: IpAddr,
+        protocol: u8,
+        length: usize,
+    ) -> Self {
         let addresses = match (source, destination) {
-            (IpAddr::V4(source), IpAddr::V4(destination)) => {
-                Self::default().with(&source.octets()).with(&destination.octets())
-            }
-            (IpAddr::V6(source), IpAddr::V6(destination)) => {
-                Self::default().with(&source.octets()).with(&destination.octets())
-            }
+            (IpAddr::V4(source), IpAddr::V4(destination)) => Self::default()
+                .with(&source.octets())
+                .with(&destination.octets()),
+            (IpAddr::V6(source), IpAddr::V6(destination)) => Self::default()
+                .with(&source.octets())
+                .with(&destination.octets()),
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => Self::default(),
         };
         // No packet is longer than 64 KiB.
@@ -62,8 +70,9 @@ mod tests {
     use super::*;
 
     fn naive_sum(bytes: &[u8]) -> [u8; 2] {
-        let words =
-            bytes.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
+        let words = bytes
+            .chunks(2)
+            .map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
         let sum = words.fold(0u32, |sum, word| (sum + word) % 0xffff);
         (sum as u16).to_be_bytes()
     }
@@ -75,7 +84,10 @@ mod tests {
             let sum = Sum::default().with(&bytes[..length]);
             let folded = sum.folded();
             let plain = naive_sum(&bytes[..length]);
-            assert!(folded == plain || (folded == [255, 255] && plain == [0, 0]), "{length}");
+            assert!(
+                folded == plain || (folded == [255, 255] && plain == [0, 0]),
+                "{length}"
+            );
             assert_eq!(sum.checksum(), folded.map(|byte| !byte));
         }
     }
@@ -88,7 +100,12 @@ mod tests {
             Sum::default().with(&bytes).folded()
         );
         // The example of RFC 1071 section 3.
-        assert_eq!(Sum::default().with(&[0, 1, 0xf2, 3, 0xf4, 0xf5, 0xf6, 0xf7]).folded(), [0xdd, 0xf2]);
+        assert_eq!(
+            Sum::default()
+                .with(&[0, 1, 0xf2, 3, 0xf4, 0xf5, 0xf6, 0xf7])
+                .folded(),
+            [0xdd, 0xf2]
+        );
     }
 
     #[test]

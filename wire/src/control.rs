@@ -41,7 +41,11 @@ pub struct ShardReport {
 
 impl ShardReport {
     /// The meaning of a message without a report: the node holds all records.
-    pub const ALL: Self = Self { shard: Shard::WHOLE, scope: Shard::WHOLE, known: Shard::WHOLE };
+    pub const ALL: Self = Self {
+        shard: Shard::WHOLE,
+        scope: Shard::WHOLE,
+        known: Shard::WHOLE,
+    };
 
     /// The report as a message field, which is omitted if it equals [`ShardReport::ALL`].
     #[must_use]
@@ -393,7 +397,12 @@ impl Message {
     /// packet of this length fits on the path, because sealing adds the same number of bytes to both.
     #[must_use]
     pub fn measure(token: u64, length: usize) -> Vec<u8> {
-        let with = |padding: usize| cbor::encode(&Self::Measure { token, padding: vec![0; padding].into() });
+        let with = |padding: usize| {
+            cbor::encode(&Self::Measure {
+                token,
+                padding: vec![0; padding].into(),
+            })
+        };
         let bare = with(MEASURE_LENGTH_MIN).len() - MEASURE_LENGTH_MIN;
         with(length.saturating_sub(bare).max(MEASURE_LENGTH_MIN - bare))
     }
@@ -435,7 +444,11 @@ mod tests {
     #[test]
     fn messages_round_trip() {
         for message in [
-            Message::Ping { token: 1, digest: u64::MAX, share: None },
+            Message::Ping {
+                token: 1,
+                digest: u64::MAX,
+                share: None,
+            },
             Message::Ping {
                 token: 1,
                 digest: 2,
@@ -452,10 +465,23 @@ mod tests {
                 share: Some(ShardReport::ALL),
                 accepts_shaping: Some(true),
             },
-            Message::Have { from: 0, to: 9, entries: vec![HaveEntry { key: 3, sequence: 4 }] },
+            Message::Have {
+                from: 0,
+                to: 9,
+                entries: vec![HaveEntry {
+                    key: 3,
+                    sequence: 4,
+                }],
+            },
             Message::Want { keys: vec![1, 2] },
-            Message::Record { bytes: vec![1].into(), age_s: None },
-            Message::Record { bytes: vec![1].into(), age_s: Some(7) },
+            Message::Record {
+                bytes: vec![1].into(),
+                age_s: None,
+            },
+            Message::Record {
+                bytes: vec![1].into(),
+                age_s: Some(7),
+            },
             Message::Close,
             Message::CircuitOpen {
                 label: 1,
@@ -463,8 +489,14 @@ mod tests {
                 origin: NodeId([3; 32]),
                 passed: vec![],
             },
-            Message::CircuitOpened { label: 1, forward: u64::MAX },
-            Message::CircuitClosed { label: 1, reason: CircuitEnd::Unreachable },
+            Message::CircuitOpened {
+                label: 1,
+                forward: u64::MAX,
+            },
+            Message::CircuitClosed {
+                label: 1,
+                reason: CircuitEnd::Unreachable,
+            },
             Message::PunchRequest {
                 nonce: 1,
                 is_answer: true,
@@ -474,25 +506,71 @@ mod tests {
                 public: None,
                 last_port: Some(5),
             },
-            Message::DialBack { token: 1, port: 2, is_same_port: true },
-            Message::RelayEnrolment { invite: InviteId([1; 16]), mac_key: [2; 32].into(), open_s: 3 },
-            Message::Enrolment { joiner: 4, bytes: vec![1].into() },
-            Message::Digests { bits: 4, ranges: vec![RangeDigest { prefix: 15, digest: 3 }] },
+            Message::DialBack {
+                token: 1,
+                port: 2,
+                is_same_port: true,
+            },
+            Message::RelayEnrolment {
+                invite: InviteId([1; 16]),
+                mac_key: [2; 32].into(),
+                open_s: 3,
+            },
+            Message::Enrolment {
+                joiner: 4,
+                bytes: vec![1].into(),
+            },
+            Message::Digests {
+                bits: 4,
+                ranges: vec![RangeDigest {
+                    prefix: 15,
+                    digest: 3,
+                }],
+            },
             Message::Rest { is_agreed: true },
-            Message::Find { nonce: 1, name: "web".parse().unwrap() },
-            Message::Find { nonce: 1, name: "hub/topic/door".parse().unwrap() },
-            Message::Found { nonce: 1, count: None, record: None, age_s: None },
-            Message::Found { nonce: 1, count: Some(2), record: Some(vec![1].into()), age_s: Some(7) },
-            Message::Measure { token: 1, padding: vec![0; 300].into() },
+            Message::Find {
+                nonce: 1,
+                name: "web".parse().unwrap(),
+            },
+            Message::Find {
+                nonce: 1,
+                name: "hub/topic/door".parse().unwrap(),
+            },
+            Message::Found {
+                nonce: 1,
+                count: None,
+                record: None,
+                age_s: None,
+            },
+            Message::Found {
+                nonce: 1,
+                count: Some(2),
+                record: Some(vec![1].into()),
+                age_s: Some(7),
+            },
+            Message::Measure {
+                token: 1,
+                padding: vec![0; 300].into(),
+            },
             Message::Measured { token: u64::MAX },
-            Message::EncapsulationKey { key: vec![1; 1184].into() },
-            Message::Ciphertext { secret: 1, ciphertext: vec![1; 1088].into() },
-            Message::Observed { label: 1, addresses: vec![] },
+            Message::EncapsulationKey {
+                key: vec![1; 1184].into(),
+            },
+            Message::Ciphertext {
+                secret: 1,
+                ciphertext: vec![1; 1088].into(),
+            },
+            Message::Observed {
+                label: 1,
+                addresses: vec![],
+            },
             Message::OtherPort { port: 5 },
             Message::Duplicate,
             Message::Stalled,
             Message::Combine,
-            Message::Rename { name: "web".parse().unwrap() },
+            Message::Rename {
+                name: "web".parse().unwrap(),
+            },
         ] {
             assert_eq!(cbor::decode(&cbor::encode(&message)), Ok(message));
         }
@@ -516,16 +594,30 @@ mod tests {
     fn other_oversized_messages_are_rejected() {
         let route = |count| {
             let route = vec![NodeId([2; 32]); count];
-            cbor::encode(&Message::CircuitOpen { label: 1, route, origin: NodeId([3; 32]), passed: vec![] })
+            cbor::encode(&Message::CircuitOpen {
+                label: 1,
+                route,
+                origin: NodeId([3; 32]),
+                passed: vec![],
+            })
         };
         assert!(Message::has_length(&route(ROUTE_MAX)) && !Message::has_length(&route(1900)));
     }
 
     #[test]
     fn the_longest_summaries_fit_in_a_datagram() {
-        let entry = HaveEntry { key: u64::MAX, sequence: u64::MAX };
-        let have = Message::Have { from: u64::MAX, to: u64::MAX, entries: vec![entry; HAVE_ENTRIES_MAX] };
-        let want = Message::Want { keys: vec![u64::MAX; WANT_KEYS_MAX] };
+        let entry = HaveEntry {
+            key: u64::MAX,
+            sequence: u64::MAX,
+        };
+        let have = Message::Have {
+            from: u64::MAX,
+            to: u64::MAX,
+            entries: vec![entry; HAVE_ENTRIES_MAX],
+        };
+        let want = Message::Want {
+            keys: vec![u64::MAX; WANT_KEYS_MAX],
+        };
         let record = Message::Record {
             bytes: vec![0; crate::record::RECORD_LENGTH_MAX].into(),
             age_s: Some(u32::MAX),
@@ -536,10 +628,21 @@ mod tests {
             record: Some(vec![0; crate::record::RECORD_LENGTH_MAX].into()),
             age_s: Some(u32::MAX),
         };
-        let range = RangeDigest { prefix: u64::MAX, digest: u64::MAX };
-        let digests = Message::Digests { bits: 64, ranges: vec![range; DIGESTS_MAX] };
-        let key = Message::EncapsulationKey { key: vec![0; 1184].into() };
-        let ciphertext = Message::Ciphertext { secret: u32::MAX, ciphertext: vec![0; 1088].into() };
+        let range = RangeDigest {
+            prefix: u64::MAX,
+            digest: u64::MAX,
+        };
+        let digests = Message::Digests {
+            bits: 64,
+            ranges: vec![range; DIGESTS_MAX],
+        };
+        let key = Message::EncapsulationKey {
+            key: vec![0; 1184].into(),
+        };
+        let ciphertext = Message::Ciphertext {
+            secret: u32::MAX,
+            ciphertext: vec![0; 1088].into(),
+        };
         for message in [have, want, record, found, digests, key, ciphertext] {
             let length = cbor::encode(&message).len() + OVERHEAD;
             assert!(length <= SLOW_LENGTH_MAX, "{length}");

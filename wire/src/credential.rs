@@ -8,7 +8,8 @@ mod claims;
 mod provisional;
 
 pub use claims::{
-    Admission, Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX, is_routable,
+    Admission, Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX,
+    is_routable,
 };
 pub use provisional::Place;
 
@@ -61,13 +62,22 @@ impl Credential {
     fn sign(mut claims: Claims, key: &SigningKey) -> Self {
         claims.roles.is_provisional = false;
         let sign = |message: &[u8]| key.sign(message).to_bytes().to_vec();
-        let sign1 = unsigned(&claims).create_signature(&claims.network.0, sign).build();
-        Self { claims, bytes: sign1.to_vec().expect("plain claims always encode") }
+        let sign1 = unsigned(&claims)
+            .create_signature(&claims.network.0, sign)
+            .build();
+        Self {
+            claims,
+            bytes: sign1.to_vec().expect("plain claims always encode"),
+        }
     }
 
     /// Verifies a credential. The signature covers the network id as external data, so the credential does not contain
     /// it.
-    fn verify(bytes: &[u8], signer: &[u8; 32], network: NetworkId) -> Result<Self, CredentialError> {
+    fn verify(
+        bytes: &[u8],
+        signer: &[u8; 32],
+        network: NetworkId,
+    ) -> Result<Self, CredentialError> {
         let sign1 = CoseSign1::from_slice(bytes).map_err(|_| CredentialError::Malformed)?;
         let payload = sign1.payload.as_deref().ok_or(CredentialError::Malformed)?;
         let claims = Claims::decode(payload, network).ok_or(CredentialError::Malformed)?;
@@ -79,23 +89,35 @@ impl Credential {
         sign1.verify_signature(&network.0, |signature, message| {
             verify_signature(signer, message, signature)
         })?;
-        Ok(Self { claims, bytes: bytes.to_vec() })
+        Ok(Self {
+            claims,
+            bytes: bytes.to_vec(),
+        })
     }
 }
 
 fn unsigned(claims: &Claims) -> CoseSign1Builder {
-    let header = HeaderBuilder::new().algorithm(iana::Algorithm::EdDSA).build();
-    CoseSign1Builder::new().protected(header).payload(claims.encode())
+    let header = HeaderBuilder::new()
+        .algorithm(iana::Algorithm::EdDSA)
+        .build();
+    CoseSign1Builder::new()
+        .protected(header)
+        .payload(claims.encode())
 }
 
 /// Verifies an Ed25519 signature strictly: weak keys and malleable encodings are rejected.
 ///
 /// # Errors
 /// [`CredentialError::Signature`] if the signature is invalid.
-pub fn verify_signature(key: &[u8; 32], message: &[u8], signature: &[u8]) -> Result<(), CredentialError> {
+pub fn verify_signature(
+    key: &[u8; 32],
+    message: &[u8],
+    signature: &[u8],
+) -> Result<(), CredentialError> {
     let key = VerifyingKey::from_bytes(key).map_err(|_| CredentialError::Signature)?;
     let signature = Signature::from_slice(signature).map_err(|_| CredentialError::Signature)?;
-    key.verify_strict(message, &signature).map_err(|_| CredentialError::Signature)
+    key.verify_strict(message, &signature)
+        .map_err(|_| CredentialError::Signature)
 }
 
 /// A node's signature over its Noise key.
@@ -110,7 +132,11 @@ impl KeyBinding {
     /// Signs a Noise key with the node's own key.
     #[must_use]
     pub fn sign(network: &NetworkId, noise_key: &NoisePublicKey, node: &SigningKey) -> Self {
-        Self(node.sign(&binding_message(network, noise_key)).to_bytes().into())
+        Self(
+            node.sign(&binding_message(network, noise_key))
+                .to_bytes()
+                .into(),
+        )
     }
 
     /// Verifies that the node signed the Noise key for this network.
@@ -148,7 +174,13 @@ impl Chain {
     #[must_use]
     pub fn of_root(claims: Claims, binding: KeyBinding, root: &SigningKey) -> Self {
         let leaf = Credential::sign(claims, root);
-        Self { root: root.verifying_key().to_bytes(), admin: None, provisional: None, leaf, binding }
+        Self {
+            root: root.verifying_key().to_bytes(),
+            admin: None,
+            provisional: None,
+            leaf,
+            binding,
+        }
     }
 
     /// Creates a member's chain, signed by the admin with this chain.
@@ -164,8 +196,13 @@ impl Chain {
         admin: &SigningKey,
     ) -> Result<Self, CredentialError> {
         let leaf = Credential::sign(claims, admin);
-        let chain =
-            Self { root: self.root, admin: Some(self.leaf.clone()), provisional: None, leaf, binding };
+        let chain = Self {
+            root: self.root,
+            admin: Some(self.leaf.clone()),
+            provisional: None,
+            leaf,
+            binding,
+        };
         chain.check()?;
         Ok(chain)
     }
@@ -177,7 +214,10 @@ impl Chain {
     pub fn verify(bytes: &[u8], network: &NetworkId) -> Result<Self, CredentialError> {
         let parts = split(bytes)?;
         let (root, credentials) = parts.split_first().ok_or(CredentialError::Malformed)?;
-        let root: [u8; 32] = root.as_slice().try_into().map_err(|_| CredentialError::Malformed)?;
+        let root: [u8; 32] = root
+            .as_slice()
+            .try_into()
+            .map_err(|_| CredentialError::Malformed)?;
         if NetworkId::of_root(&root) != *network {
             return Err(CredentialError::WrongNetwork);
         }
@@ -202,13 +242,26 @@ impl Chain {
             _ => return Err(CredentialError::Malformed),
         };
         let network = NetworkId::of_root(&root);
-        let admin = admin.map(|bytes| Credential::verify(bytes, &root, network)).transpose()?;
+        let admin = admin
+            .map(|bytes| Credential::verify(bytes, &root, network))
+            .transpose()?;
         let signer = admin.as_ref().map_or(root, |admin| admin.claims.node.0);
         let leaf = Credential::verify(leaf, &signer, network)?;
-        let binding: [u8; 64] = binding.as_slice().try_into().map_err(|_| CredentialError::Malformed)?;
-        let chain = Self { root, admin, provisional: None, leaf, binding: KeyBinding(binding.into()) };
+        let binding: [u8; 64] = binding
+            .as_slice()
+            .try_into()
+            .map_err(|_| CredentialError::Malformed)?;
+        let chain = Self {
+            root,
+            admin,
+            provisional: None,
+            leaf,
+            binding: KeyBinding(binding.into()),
+        };
         chain.check()?;
-        let Claims { node, noise_key, .. } = chain.claims();
+        let Claims {
+            node, noise_key, ..
+        } = chain.claims();
         chain.binding.verify(&network, node, noise_key)?;
         Ok(chain)
     }
@@ -216,7 +269,12 @@ impl Chain {
     /// Checks the rules between the credentials of a chain.
     fn check(&self) -> Result<(), CredentialError> {
         let network = NetworkId::of_root(&self.root);
-        if self.admin.iter().chain([&self.leaf]).any(|credential| credential.claims.network != network) {
+        if self
+            .admin
+            .iter()
+            .chain([&self.leaf])
+            .any(|credential| credential.claims.network != network)
+        {
             return Err(CredentialError::WrongNetwork);
         }
         match &self.admin {
@@ -273,7 +331,11 @@ impl Chain {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let root = ByteVec::from(self.root.to_vec());
-        crate::cbor::encode(&std::iter::once(root).chain(self.parts()).collect::<Vec<_>>())
+        crate::cbor::encode(
+            &std::iter::once(root)
+                .chain(self.parts())
+                .collect::<Vec<_>>(),
+        )
     }
 
     /// The encoding without the root key, 34 bytes shorter, for readers that know the root key.
@@ -284,8 +346,14 @@ impl Chain {
 
     fn parts(&self) -> impl Iterator<Item = ByteVec> + '_ {
         let admin = self.admin.iter().map(|admin| admin.bytes.clone());
-        let invite = self.provisional.iter().flat_map(|it| [it.terms.bytes().to_vec(), it.proof.0.to_vec()]);
-        admin.chain(invite).chain([self.leaf.bytes.clone(), self.binding.0.to_vec()]).map(ByteVec::from)
+        let invite = self
+            .provisional
+            .iter()
+            .flat_map(|it| [it.terms.bytes().to_vec(), it.proof.0.to_vec()]);
+        admin
+            .chain(invite)
+            .chain([self.leaf.bytes.clone(), self.binding.0.to_vec()])
+            .map(ByteVec::from)
     }
 
     /// Whether a credential of the chain belongs to this node. Revocation uses this.

@@ -8,7 +8,8 @@ mod shaped;
 mod vwire;
 
 pub use address_record::{
-    ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_address_record,
+    ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage,
+    write_address_record,
 };
 pub use shaped::{
     REPORT_ARRIVALS_MAX, REPORT_COUNTERS_MAX, Report, SHAPED_CLEAR_LENGTH, SHAPED_HEADER_LENGTH,
@@ -68,7 +69,8 @@ const COOKIE_REPLY_LENGTH: usize = COOKIE_REPLY_COVERED + MAC_LENGTH;
 /// Length of the header before the body of an enrolment message.
 pub(crate) const ENROLMENT_HEADER: usize = 4 + InviteId::LENGTH + 4 + 2;
 /// Maximum length of the Noise message in an initiation.
-pub const INITIATION_NOISE_LENGTH_MAX: usize = INITIATION_LENGTH - INITIATION_HEADER - 2 * MAC_LENGTH;
+pub const INITIATION_NOISE_LENGTH_MAX: usize =
+    INITIATION_LENGTH - INITIATION_HEADER - 2 * MAC_LENGTH;
 /// Length of the first enrolment message. It is padded to more than twice the length of its answer.
 pub const ENROLMENT_FIRST_LENGTH: usize = 512;
 
@@ -132,7 +134,11 @@ impl Labelled {
             return None;
         }
         let copy_mark = match *inner.first()? {
-            kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF | kind::CONTROL
+            kind::DATA
+            | kind::CHECKSUM_OFFLOADED
+            | kind::FIRST_HALF
+            | kind::SECOND_HALF
+            | kind::CONTROL
                 if inner.len() >= OVERHEAD =>
             {
                 Some(u64::from_le_bytes(*inner.last_chunk()?))
@@ -141,7 +147,10 @@ impl Labelled {
             // Enrolments are relayed in control messages, and circuits cannot be nested.
             _ => return None,
         };
-        Some(Self { label: u64::from_le_bytes(bytes[8..16].try_into().ok()?), copy_mark })
+        Some(Self {
+            label: u64::from_le_bytes(bytes[8..16].try_into().ok()?),
+            copy_mark,
+        })
     }
 }
 
@@ -235,7 +244,13 @@ impl CookieReply {
         sealed: [u8; SEALED_COOKIE_LENGTH],
         keys: &MacKeys,
     ) -> Self {
-        let mut reply = Self { mark: keys.mark(), receiver, nonce, sealed, mac: [0; MAC_LENGTH] };
+        let mut reply = Self {
+            mark: keys.mark(),
+            receiver,
+            nonce,
+            sealed,
+            mac: [0; MAC_LENGTH],
+        };
         reply.mac = keys.reply_mac(&reply.covered());
         reply
     }
@@ -307,8 +322,12 @@ impl<'a> Datagram<'a> {
             }
             kind::DATA => Sealed::parse(bytes).map(Self::Data),
             kind::CHECKSUM_OFFLOADED => Sealed::parse(bytes).map(Self::ChecksumOffloaded),
-            kind::FIRST_HALF => Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::First)),
-            kind::SECOND_HALF => Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::Second)),
+            kind::FIRST_HALF => {
+                Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::First))
+            }
+            kind::SECOND_HALF => {
+                Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::Second))
+            }
             kind::CONTROL => Sealed::parse(bytes).map(Self::Control),
             kind::LABELLED => Labelled::parse(bytes).map(Self::Labelled),
             kind::WIREGUARD_FIRST..=kind::WIREGUARD_LAST => {
@@ -332,7 +351,10 @@ impl Sealed {
         if bytes.len() < OVERHEAD || bytes[1..4] != [0; 3] {
             return None;
         }
-        Some(Self { receiver: u32_at(bytes, 4)?, counter: u64::from_le_bytes(bytes[8..16].try_into().ok()?) })
+        Some(Self {
+            receiver: u32_at(bytes, 4)?,
+            counter: u64::from_le_bytes(bytes[8..16].try_into().ok()?),
+        })
     }
 
     /// The header of a sealed packet. The cipher authenticates all of it as additional data.
@@ -379,7 +401,15 @@ fn split_macs(bytes: &[u8]) -> Option<(&[u8], HandshakeMacs<'_>)> {
     let covered = &bytes[..bytes.len().checked_sub(2 * MAC_LENGTH)?];
     let (mac1, mac2) = bytes[covered.len()..].split_at(MAC_LENGTH);
     let mark = *covered.get(3)?;
-    Some((covered, HandshakeMacs { mark, covered, mac1: mac1.try_into().ok()?, mac2: mac2.try_into().ok()? }))
+    Some((
+        covered,
+        HandshakeMacs {
+            mark,
+            covered,
+            mac1: mac1.try_into().ok()?,
+            mac2: mac2.try_into().ok()?,
+        },
+    ))
 }
 
 fn parse_initiation(bytes: &[u8]) -> Option<Datagram<'_>> {
@@ -390,7 +420,11 @@ fn parse_initiation(bytes: &[u8]) -> Option<Datagram<'_>> {
     let length = usize::from(u16::from_le_bytes([covered[8], covered[9]]));
     let (noise, padding) = covered[INITIATION_HEADER..].split_at_checked(length)?;
     let zeros = padding.iter().all(|&byte| byte == 0);
-    zeros.then_some(Datagram::Initiation(Initiation { sender: u32_at(bytes, 4)?, noise, macs }))
+    zeros.then_some(Datagram::Initiation(Initiation {
+        sender: u32_at(bytes, 4)?,
+        noise,
+        macs,
+    }))
 }
 
 fn parse_response(bytes: &[u8]) -> Option<Datagram<'_>> {
@@ -400,7 +434,12 @@ fn parse_response(bytes: &[u8]) -> Option<Datagram<'_>> {
     }
     let sender = u32_at(bytes, 4)?;
     let receiver = u32_at(bytes, 8)?;
-    Some(Datagram::Response(Response { sender, receiver, noise: &covered[RESPONSE_HEADER..], macs }))
+    Some(Datagram::Response(Response {
+        sender,
+        receiver,
+        noise: &covered[RESPONSE_HEADER..],
+        macs,
+    }))
 }
 
 fn parse_cookie_reply(bytes: &[u8]) -> Option<Datagram<'_>> {
@@ -427,7 +466,11 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
     let length = usize::from(u16::from_le_bytes([covered[24], covered[25]]));
     let (body, padding) = covered[ENROLMENT_HEADER..].split_at_checked(length)?;
     let zeros = padding.iter().all(|&byte| byte == 0);
-    let padded = if stage == 1 { bytes.len() == first_length(body) } else { padding.is_empty() };
+    let padded = if stage == 1 {
+        bytes.len() == first_length(body)
+    } else {
+        padding.is_empty()
+    };
     (zeros && padded).then_some(Datagram::Enrolment(Enrolment {
         stage,
         invite: covered[4..20].try_into().ok()?,
@@ -440,7 +483,11 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
 
 /// The length of the first datagram of an enrolment with this body.
 fn first_length(body: &[u8]) -> usize {
-    if body.len() == FIRST_BODY_LENGTH { FIRST_DATAGRAM_LENGTH } else { ENROLMENT_FIRST_LENGTH }
+    if body.len() == FIRST_BODY_LENGTH {
+        FIRST_DATAGRAM_LENGTH
+    } else {
+        ENROLMENT_FIRST_LENGTH
+    }
 }
 
 /// Writes an initiation with padding and MACs. `cookie` is the latest cookie from the receiver, if any.
@@ -448,8 +495,16 @@ fn first_length(body: &[u8]) -> usize {
 /// # Panics
 /// If `noise` is longer than [`INITIATION_NOISE_LENGTH_MAX`]. [`crate::credential::CHAIN_LENGTH_MAX`] prevents this.
 #[must_use]
-pub fn write_initiation(sender: u32, noise: &[u8], keys: &MacKeys, cookie: Option<&Cookie>) -> Vec<u8> {
-    assert!(noise.len() <= INITIATION_NOISE_LENGTH_MAX, "a chain's length is bounded");
+pub fn write_initiation(
+    sender: u32,
+    noise: &[u8],
+    keys: &MacKeys,
+    cookie: Option<&Cookie>,
+) -> Vec<u8> {
+    assert!(
+        noise.len() <= INITIATION_NOISE_LENGTH_MAX,
+        "a chain's length is bounded"
+    );
     let mut bytes = Vec::with_capacity(INITIATION_LENGTH);
     bytes.extend([kind::INITIATION, VERSION, 0, keys.mark()]);
     bytes.extend(sender.to_le_bytes());

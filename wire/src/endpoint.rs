@@ -65,7 +65,10 @@ impl StreamUrl {
     #[must_use]
     pub fn authority(&self) -> String {
         let server = self.server.to_string();
-        server.strip_suffix(&format!(":{WSS_PORT}")).unwrap_or(&server).to_owned()
+        server
+            .strip_suffix(&format!(":{WSS_PORT}"))
+            .unwrap_or(&server)
+            .to_owned()
     }
 }
 
@@ -73,16 +76,31 @@ impl FromStr for StreamUrl {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
-        let rest = text.strip_prefix("wss://").or(text.strip_prefix("https://")).ok_or(EndpointError::Url)?;
+        let rest = text
+            .strip_prefix("wss://")
+            .or(text.strip_prefix("https://"))
+            .ok_or(EndpointError::Url)?;
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let server = authority.parse().or_else(|_| format!("{authority}:{WSS_PORT}").parse());
+        let server = authority
+            .parse()
+            .or_else(|_| format!("{authority}:{WSS_PORT}").parse());
         let server = server.map_err(|_| EndpointError::Url)?;
         // The unreserved characters of RFC 3986 section 2.3.
-        if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte)) {
+        if !path
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte))
+        {
             return Err(EndpointError::Url);
         }
-        let path = if matches!(path, "" | "/") { STREAM_PATH } else { path };
-        short(Self { server, path: path.to_owned() })
+        let path = if matches!(path, "" | "/") {
+            STREAM_PATH
+        } else {
+            path
+        };
+        short(Self {
+            server,
+            path: path.to_owned(),
+        })
     }
 }
 
@@ -99,7 +117,10 @@ impl FromStr for Endpoint {
         if text.contains("://") {
             return text.parse().map(Self::Url);
         }
-        let name = text.parse::<HostPort>().ok().filter(|name| name.address().is_none());
+        let name = text
+            .parse::<HostPort>()
+            .ok()
+            .filter(|name| name.address().is_none());
         short(Self::Name(name.ok_or(EndpointError::Name)?))
     }
 }
@@ -107,7 +128,11 @@ impl FromStr for Endpoint {
 crate::cbor_as_text!(Endpoint, Endpoint::to_string, "not an endpoint");
 
 fn short<T: ToString>(endpoint: T) -> Result<T, EndpointError> {
-    if endpoint.to_string().len() <= ENDPOINT_LENGTH_MAX { Ok(endpoint) } else { Err(EndpointError::TooLong) }
+    if endpoint.to_string().len() <= ENDPOINT_LENGTH_MAX {
+        Ok(endpoint)
+    } else {
+        Err(EndpointError::TooLong)
+    }
 }
 
 #[cfg(test)]
@@ -127,7 +152,10 @@ mod tests {
             let endpoint: Endpoint = text.parse().unwrap();
             assert_eq!(endpoint.to_string(), printed);
             assert_eq!(cbor::decode(&cbor::encode(&printed)), Ok(endpoint));
-            assert_eq!(cbor::decode::<Endpoint>(&cbor::encode(&text)).is_ok(), text == printed);
+            assert_eq!(
+                cbor::decode::<Endpoint>(&cbor::encode(&text)).is_ok(),
+                text == printed
+            );
         }
     }
 

@@ -59,7 +59,11 @@ impl Routing {
     /// The number of the conversation that begins with this first Noise message.
     #[must_use]
     pub fn conversation(self, first: &[u8]) -> u32 {
-        u32::from_be_bytes(crate::secret::sha256(&[b"hopmesh conversation ", &[self as u8], first]))
+        u32::from_be_bytes(crate::secret::sha256(&[
+            b"hopmesh conversation ",
+            &[self as u8],
+            first,
+        ]))
     }
 
     /// The choice of the joiner that has sent a first or third message with this body; `None` if the joiner is from before
@@ -260,7 +264,11 @@ mod tests {
     fn payloads_round_trip() {
         let request = Request {
             node: NodeId([1; 32]),
-            binding: KeyBinding::sign(&NetworkId([1; 16]), &NoisePublicKey([2; 32]), &[3; 32].into()),
+            binding: KeyBinding::sign(
+                &NetworkId([1; 16]),
+                &NoisePublicKey([2; 32]),
+                &[3; 32].into(),
+            ),
             name: "b".parse().unwrap(),
             requires_exact_name: true,
         };
@@ -277,7 +285,12 @@ mod tests {
             }],
             policy_number: Some(u64::MAX),
         };
-        for answer in [accepted, Answer::Refused { refusal: EnrolmentRefusal::NameTaken }] {
+        for answer in [
+            accepted,
+            Answer::Refused {
+                refusal: EnrolmentRefusal::NameTaken,
+            },
+        ] {
             assert_eq!(cbor::decode(&cbor::encode(&answer)), Ok(answer));
         }
     }
@@ -285,8 +298,10 @@ mod tests {
     #[test]
     fn the_longest_datagram_can_be_relayed_over_a_circuit() {
         let length = |bytes| {
-            let message =
-                crate::control::Message::Enrolment { joiner: u64::MAX, bytes: vec![0; bytes].into() };
+            let message = crate::control::Message::Enrolment {
+                joiner: u64::MAX,
+                bytes: vec![0; bytes].into(),
+            };
             cbor::encode(&message).len() + OVERHEAD + LABEL_LENGTH
         };
         assert_eq!(length(LENGTH_MAX), SLOW_LENGTH_MAX);
@@ -298,7 +313,10 @@ mod tests {
         let contact = Contact {
             node: NodeId([5; 32]),
             noise_key: NoisePublicKey([6; 32]),
-            candidates: vec![Candidate::new("192.0.2.1:5".parse().unwrap()).unwrap(); CONTACT_CANDIDATES_MAX],
+            candidates: vec![
+                Candidate::new("192.0.2.1:5".parse().unwrap()).unwrap();
+                CONTACT_CANDIDATES_MAX
+            ],
         };
         let answer = Answer::Accepted {
             network_name: "x".repeat(63).parse().unwrap(),

@@ -13,7 +13,12 @@ impl Commitment {
     /// Commits to a network's secret and its epoch number.
     #[must_use]
     pub fn of(network: &NetworkId, secret: &NetworkSecret) -> Self {
-        Self(sha256(&[COMMITMENT_LABEL, &network.0, &secret.epoch().to_le_bytes(), secret.bytes()]))
+        Self(sha256(&[
+            COMMITMENT_LABEL,
+            &network.0,
+            &secret.epoch().to_le_bytes(),
+            secret.bytes(),
+        ]))
     }
 }
 
@@ -50,7 +55,10 @@ mod tests {
     #[test]
     fn a_commitment_depends_on_network_epoch_and_secret() {
         let of = |network: u8, epoch, secret: u8| {
-            Commitment::of(&NetworkId([network; 16]), &NetworkSecret::new(epoch, [secret; 32]))
+            Commitment::of(
+                &NetworkId([network; 16]),
+                &NetworkSecret::new(epoch, [secret; 32]),
+            )
         };
         assert_eq!(of(1, 2, 3), of(1, 2, 3));
         for other in [of(2, 2, 3), of(1, 3, 3), of(1, 2, 4)] {
@@ -60,9 +68,17 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_debug_shows_no_secret() {
-        let secret = EpochMessage::Secret { epoch: 7, secret: [0xab; 32].into() };
+        let secret = EpochMessage::Secret {
+            epoch: 7,
+            secret: [0xab; 32].into(),
+        };
         assert_eq!(format!("{secret:?}"), "Secret(epoch 7)");
-        for message in [EpochMessage::Ask { commitment: Commitment([1; 32]) }, secret] {
+        for message in [
+            EpochMessage::Ask {
+                commitment: Commitment([1; 32]),
+            },
+            secret,
+        ] {
             let message = Message::Epoch(message);
             assert_eq!(cbor::decode(&cbor::encode(&message)), Ok(message));
         }

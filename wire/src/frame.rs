@@ -34,5 +34,9 @@ fn link_length(frame: &[u8]) -> Option<usize> {
 pub fn too_big(frame: &[u8], is_ethernet: bool, mtu: u16) -> Option<Vec<u8>> {
     let (link, packet) = ip_packet(frame, is_ethernet)?;
     let report = crate::icmp::too_big(&frame[link..], packet.destination, mtu)?;
-    Some(if is_ethernet { [&frame[6..12], &frame[..6], &frame[12..link], &report].concat() } else { report })
+    Some(if is_ethernet {
+        [&frame[6..12], &frame[..6], &frame[12..link], &report].concat()
+    } else {
+        report
+    })
 }

@@ -42,7 +42,10 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_the_longest_fits_in_a_datagram() {
-        let have = HaveEntry { key: u64::MAX, sequence: u64::MAX };
+        let have = HaveEntry {
+            key: u64::MAX,
+            sequence: u64::MAX,
+        };
         let have = vec![have; OFFER_MAX];
         let offer = GossipMessage::IHave { have: have.clone() };
         for message in [offer, GossipMessage::Graft { have }, GossipMessage::Prune] {

@@ -175,7 +175,8 @@ mod tests {
     }
 
     fn responses() -> Vec<ResponsePayload> {
-        let revisions = Revisions::new(Revision::new(3).unwrap(), Revision::new(500).unwrap()).unwrap();
+        let revisions =
+            Revisions::new(Revision::new(3).unwrap(), Revision::new(500).unwrap()).unwrap();
         let accepted = |suite, observed, unix_s| ResponsePayload::Accepted {
             suite,
             observed,
@@ -204,33 +205,53 @@ mod tests {
 
     #[test]
     fn payloads_round_trip() {
-        let without = InitiationPayload { secret: None, run: None, ..initiation() };
+        let without = InitiationPayload {
+            secret: None,
+            run: None,
+            ..initiation()
+        };
         for payload in [initiation(), without] {
-            assert_eq!(InitiationPayload::decode(&cbor::encode(&payload)), Ok(payload));
+            assert_eq!(
+                InitiationPayload::decode(&cbor::encode(&payload)),
+                Ok(payload)
+            );
         }
         for payload in responses() {
-            assert_eq!(ResponsePayload::decode(&cbor::encode(&payload)), Ok(payload));
+            assert_eq!(
+                ResponsePayload::decode(&cbor::encode(&payload)),
+                Ok(payload)
+            );
         }
     }
 
     /// Imitates a later revision: appends three fields, one of them nested, to a payload whose array starts after
     /// `head` bytes.
     fn longer(bytes: &[u8], head: usize) -> Vec<u8> {
-        let mut longer = [bytes, &[0x19, 0x03, 0xe8, 0xf6, 0x82, 0x61, b'x', 0x81, 0x40]].concat();
+        let mut longer = [
+            bytes,
+            &[0x19, 0x03, 0xe8, 0xf6, 0x82, 0x61, b'x', 0x81, 0x40],
+        ]
+        .concat();
         longer[head] += 3;
         longer
     }
 
     #[test]
     fn fields_of_later_revisions_are_ignored() {
-        assert_eq!(InitiationPayload::decode(&longer(&cbor::encode(&initiation()), 0)), Ok(initiation()));
+        assert_eq!(
+            InitiationPayload::decode(&longer(&cbor::encode(&initiation()), 0)),
+            Ok(initiation())
+        );
         for mut payload in responses() {
             if let ResponsePayload::Refused { latest, .. } = &mut payload {
                 // An encoder writes null for an absent field only if other fields follow, as they do in a later
                 // revision.
                 *latest = Some(7);
             }
-            assert_eq!(ResponsePayload::decode(&longer(&cbor::encode(&payload), 2)), Ok(payload));
+            assert_eq!(
+                ResponsePayload::decode(&longer(&cbor::encode(&payload), 2)),
+                Ok(payload)
+            );
         }
     }
 
@@ -239,7 +260,10 @@ mod tests {
         let whole = cbor::encode(&initiation());
         for bytes in [whole.clone(), longer(&whole, 0)] {
             for length in 0..bytes.len() {
-                assert!(InitiationPayload::decode(&bytes[..length]).is_err(), "truncated to {length}");
+                assert!(
+                    InitiationPayload::decode(&bytes[..length]).is_err(),
+                    "truncated to {length}"
+                );
             }
             assert!(
                 InitiationPayload::decode(&[&bytes[..], &[0]].concat()).is_err(),
@@ -249,7 +273,10 @@ mod tests {
         // An array with one field less, one whose length takes two bytes, and one of indefinite length.
         for head in [&[0x84][..], &[0x98, 5], &[0x9f]] {
             let end: &[u8] = if head == [0x9f] { &[0xff] } else { &[] };
-            assert!(InitiationPayload::decode(&[head, &whole[1..], end].concat()).is_err(), "{head:x?}");
+            assert!(
+                InitiationPayload::decode(&[head, &whole[1..], end].concat()).is_err(),
+                "{head:x?}"
+            );
         }
         let mut long_form = whole.clone();
         long_form.splice(whole.len() - 1.., [0x18, 2]);
@@ -260,7 +287,10 @@ mod tests {
         for payload in responses() {
             for bytes in [cbor::encode(&payload), longer(&cbor::encode(&payload), 2)] {
                 for length in 0..bytes.len() {
-                    assert!(ResponsePayload::decode(&bytes[..length]).is_err(), "truncated to {length}");
+                    assert!(
+                        ResponsePayload::decode(&bytes[..length]).is_err(),
+                        "truncated to {length}"
+                    );
                 }
                 let beside = [&[0x83], &bytes[1..], &[0]].concat();
                 assert!(

@@ -22,7 +22,9 @@ pub struct HostPort {
 
 /// The text is not a host with a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected a host with a port, such as host.example:41820, 192.0.2.1:41820 or [2001:db8::1]:41820")]
+#[error(
+    "expected a host with a port, such as host.example:41820, 192.0.2.1:41820 or [2001:db8::1]:41820"
+)]
 pub struct HostPortError;
 
 impl HostPort {
@@ -39,16 +41,24 @@ impl FromStr for HostPort {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (host, digits) = text.rsplit_once(':').ok_or(HostPortError)?;
         let port = Some(digits).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
-        let port =
-            port.and_then(|digits| digits.parse().ok()).filter(|port| *port != 0).ok_or(HostPortError)?;
-        let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        let port = port
+            .and_then(|digits| digits.parse().ok())
+            .filter(|port| *port != 0)
+            .ok_or(HostPortError)?;
+        let host = match host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'))
+        {
             Some(inner) => dialable(IpAddr::V6(inner.parse().map_err(|_| HostPortError)?)),
             None => match host.parse::<std::net::Ipv4Addr>() {
                 Ok(address) => dialable(IpAddr::V4(address)),
                 Err(_) => is_name(host).then(|| host.to_ascii_lowercase()),
             },
         };
-        Ok(Self { host: host.ok_or(HostPortError)?, port })
+        Ok(Self {
+            host: host.ok_or(HostPortError)?,
+            port,
+        })
     }
 }
 
@@ -71,7 +81,11 @@ fn is_name(text: &str) -> bool {
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+        if host.contains(':') {
+            write!(f, "[{host}]:{port}")
+        } else {
+            write!(f, "{host}:{port}")
+        }
     }
 }
 
@@ -110,7 +124,10 @@ mod tests {
             ("[2001:DB8::1]:41820", "2001:db8::1", true),
         ] {
             let parsed: HostPort = text.parse().unwrap();
-            assert_eq!((parsed.host.as_str(), parsed.address().is_some()), (host, is_address));
+            assert_eq!(
+                (parsed.host.as_str(), parsed.address().is_some()),
+                (host, is_address)
+            );
             assert_eq!(parsed.to_string().parse(), Ok(parsed));
         }
     }
@@ -146,9 +163,18 @@ mod tests {
         ] {
             assert!(format!("{host}:5").parse::<HostPort>().is_err(), "{host:?}");
         }
-        for text in
-            ["", "host", "host:", "host:0", "host:65536", "host:+5", "host:-5", "host: 5", "host:5 ", ":5"]
-        {
+        for text in [
+            "",
+            "host",
+            "host:",
+            "host:0",
+            "host:65536",
+            "host:+5",
+            "host:-5",
+            "host: 5",
+            "host:5 ",
+            ":5",
+        ] {
             assert!(text.parse::<HostPort>().is_err(), "{text:?}");
         }
     }

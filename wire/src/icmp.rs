@@ -52,8 +52,16 @@ pub fn unreachable(offending: &[u8], reporter: IpAddr, reason: Unreachable) -> O
         Unreachable::HostUnreachable => (1, 3),
         Unreachable::AdminProhibited => (13, 1),
     };
-    let ipv4 = Error { kind: 3, code: ipv4_code, rest: [0; 4] };
-    let ipv6 = Error { kind: 1, code: ipv6_code, rest: [0; 4] };
+    let ipv4 = Error {
+        kind: 3,
+        code: ipv4_code,
+        rest: [0; 4],
+    };
+    let ipv6 = Error {
+        kind: 1,
+        code: ipv6_code,
+        rest: [0; 4],
+    };
     answer(offending, reporter, &ipv4, &ipv6)
 }
 
@@ -64,8 +72,16 @@ pub fn unreachable(offending: &[u8], reporter: IpAddr, reason: Unreachable) -> O
 #[must_use]
 pub fn too_big(offending: &[u8], reporter: IpAddr, mtu: u16) -> Option<Vec<u8>> {
     let [high, low] = mtu.to_be_bytes();
-    let ipv4 = Error { kind: 3, code: 4, rest: [0, 0, high, low] };
-    let ipv6 = Error { kind: 2, code: 0, rest: [0, 0, high, low] };
+    let ipv4 = Error {
+        kind: 3,
+        code: 4,
+        rest: [0, 0, high, low],
+    };
+    let ipv6 = Error {
+        kind: 2,
+        code: 0,
+        rest: [0, 0, high, low],
+    };
     answer(offending, reporter, &ipv4, &ipv6)
 }
 
@@ -76,8 +92,16 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
         return None;
     }
     let (error, protocol, room) = match reporter {
-        IpAddr::V4(_) => (ipv4, protocol::ICMP, IPV4_ERROR_LENGTH_MAX - IPV4_HEADER_LENGTH),
-        IpAddr::V6(_) => (ipv6, protocol::ICMPV6, IPV6_ERROR_LENGTH_MAX - IPV6_HEADER_LENGTH),
+        IpAddr::V4(_) => (
+            ipv4,
+            protocol::ICMP,
+            IPV4_ERROR_LENGTH_MAX - IPV4_HEADER_LENGTH,
+        ),
+        IpAddr::V6(_) => (
+            ipv6,
+            protocol::ICMPV6,
+            IPV6_ERROR_LENGTH_MAX - IPV6_HEADER_LENGTH,
+        ),
     };
     let quoted = &offending[..offending.len().min(room - ICMP_HEADER_LENGTH)];
     let mut icmp = [&[error.kind, error.code, 0, 0], &error.rest, quoted].concat();
@@ -87,7 +111,13 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
     };
     let checksum = pseudo_header.with(&icmp).checksum();
     icmp[2..4].copy_from_slice(&checksum);
-    Some([ip_header(reporter, packet.source, protocol, icmp.len())?, icmp].concat())
+    Some(
+        [
+            ip_header(reporter, packet.source, protocol, icmp.len())?,
+            icmp,
+        ]
+        .concat(),
+    )
 }
 
 /// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered either, because the
@@ -131,9 +161,23 @@ pub fn ip_header(
     const DONT_FRAGMENT: u8 = 0x40;
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
-            let [high, low] = u16::try_from(IPV4_HEADER_LENGTH + payload_length).ok()?.to_be_bytes();
-            let fields =
-                [0x45, TYPE_OF_SERVICE, high, low, 0, 0, DONT_FRAGMENT, 0, HOP_LIMIT, protocol, 0, 0];
+            let [high, low] = u16::try_from(IPV4_HEADER_LENGTH + payload_length)
+                .ok()?
+                .to_be_bytes();
+            let fields = [
+                0x45,
+                TYPE_OF_SERVICE,
+                high,
+                low,
+                0,
+                0,
+                DONT_FRAGMENT,
+                0,
+                HOP_LIMIT,
+                protocol,
+                0,
+                0,
+            ];
             let mut bytes = [&fields[..], &source.octets(), &destination.octets()].concat();
             let checksum = Sum::default().with(&bytes).checksum();
             bytes[10..12].copy_from_slice(&checksum);

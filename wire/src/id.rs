@@ -11,7 +11,8 @@ static BASE32_LOWER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
     spec.symbols.push_str("abcdefghijklmnopqrstuvwxyz234567");
     spec.translate.from.push_str("ABCDEFGHIJKLMNOPQRSTUVWXYZ");
     spec.translate.to.push_str("abcdefghijklmnopqrstuvwxyz");
-    spec.encoding().expect("the alphabet above has 32 distinct symbols")
+    spec.encoding()
+        .expect("the alphabet above has 32 distinct symbols")
 });
 
 /// Encodes bytes as lower-case base32 without padding, the printed form of ids.
@@ -130,6 +131,9 @@ mod tests {
         assert!(NodeId::try_from(&[0u8; 31][..]).is_err());
         let bytes = minicbor::to_vec(NetworkId([1; 16])).unwrap();
         assert!(minicbor::decode::<NodeId>(&bytes).is_err());
-        assert_eq!(minicbor::decode::<NetworkId>(&bytes).unwrap(), NetworkId([1; 16]));
+        assert_eq!(
+            minicbor::decode::<NetworkId>(&bytes).unwrap(),
+            NetworkId([1; 16])
+        );
     }
 }

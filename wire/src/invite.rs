@@ -14,9 +14,15 @@ use std::str::FromStr;
 
 /// The start of an invite, after its endpoints. The digit is the version of the format.
 const PREFIX: &str = "hopmesh1";
-const FORMAT: Format = Format { family: "hopmesh", version: '1' };
+const FORMAT: Format = Format {
+    family: "hopmesh",
+    version: '1',
+};
 /// The endpoints come first, as a line of their own in the same word, because older nodes skip text before an invite.
-const ENDPOINTS_FORMAT: Format = Format { family: "hopmeshvia", version: '1' };
+const ENDPOINTS_FORMAT: Format = Format {
+    family: "hopmeshvia",
+    version: '1',
+};
 /// Maximum number of addresses in an invite.
 pub const ADDRESSES_MAX: usize = 8;
 
@@ -77,10 +83,14 @@ pub enum InviteError {
     )]
     NotAnInvite,
     /// The invite is truncated, mistyped or altered.
-    #[error("this invite is damaged: copy the whole line again, from the first `hopmesh` to its end")]
+    #[error(
+        "this invite is damaged: copy the whole line again, from the first `hopmesh` to its end"
+    )]
     Damaged,
     /// The invite has another format version.
-    #[error("this invite was created by another version of Hopmesh: use the same version on both machines")]
+    #[error(
+        "this invite was created by another version of Hopmesh: use the same version on both machines"
+    )]
     Version,
 }
 
@@ -141,15 +151,23 @@ impl FromStr for Invite {
             Err(LineError::Other | LineError::Version) => vec![],
             Err(LineError::Damaged) => return Err(InviteError::Damaged),
         };
-        let is_valid = invite.addresses.len() <= ADDRESSES_MAX && invite.endpoints.len() <= ENDPOINTS_MAX;
-        if is_valid { Ok(invite) } else { Err(InviteError::Damaged) }
+        let is_valid =
+            invite.addresses.len() <= ADDRESSES_MAX && invite.endpoints.len() <= ENDPOINTS_MAX;
+        if is_valid {
+            Ok(invite)
+        } else {
+            Err(InviteError::Damaged)
+        }
     }
 }
 
 /// Skips the forms of endpoints that a later revision has added.
 fn known_endpoints(content: &[u8]) -> Result<Vec<Endpoint>, InviteError> {
     let texts: Vec<&str> = cbor::decode(content).map_err(|_| InviteError::Damaged)?;
-    Ok(texts.into_iter().filter_map(|text| text.parse().ok()).collect())
+    Ok(texts
+        .into_iter()
+        .filter_map(|text| text.parse().ok())
+        .collect())
 }
 
 #[cfg(test)]
@@ -173,38 +191,69 @@ mod tests {
     #[test]
     fn an_invite_is_one_word_that_parses_in_either_case() {
         let line = invite().to_string();
-        assert!(line.chars().all(|c| c.is_ascii_alphanumeric()), "a double click must select all of {line}");
+        assert!(
+            line.chars().all(|c| c.is_ascii_alphanumeric()),
+            "a double click must select all of {line}"
+        );
         assert_eq!(line.parse(), Ok(invite()));
         assert_eq!(format!("  {}\n", line.to_uppercase()).parse(), Ok(invite()));
     }
 
     #[test]
     fn endpoints_precede_an_invite_that_older_nodes_can_read() {
-        let endpoints = ["wss://mesh.example", "home.example:41820"].map(|text| text.parse().unwrap());
-        let with_endpoints = Invite { endpoints: endpoints.to_vec(), ..invite() };
+        let endpoints =
+            ["wss://mesh.example", "home.example:41820"].map(|text| text.parse().unwrap());
+        let with_endpoints = Invite {
+            endpoints: endpoints.to_vec(),
+            ..invite()
+        };
         let line = with_endpoints.to_string();
-        assert!(line.chars().all(|c| c.is_ascii_alphanumeric()) && line.ends_with(&invite().to_string()));
-        assert_eq!(FORMAT.read(&line).unwrap().to_vec(), cbor::encode(&invite()));
+        assert!(
+            line.chars().all(|c| c.is_ascii_alphanumeric())
+                && line.ends_with(&invite().to_string())
+        );
+        assert_eq!(
+            FORMAT.read(&line).unwrap().to_vec(),
+            cbor::encode(&invite())
+        );
         let (first, second) = line.split_at(40);
         let pasted = format!("hopmesh join {}\n> {second}\nZoe", first.to_uppercase());
         assert_eq!(pasted.parse(), Ok(with_endpoints));
-        assert_eq!(format!("{}{second}", &first[..39]).parse::<Invite>(), Err(InviteError::Damaged));
+        assert_eq!(
+            format!("{}{second}", &first[..39]).parse::<Invite>(),
+            Err(InviteError::Damaged)
+        );
     }
 
     #[test]
     fn an_endpoint_of_an_unknown_form_is_skipped() {
         let texts = vec!["quic://mesh.example", "home.example:41820"];
-        let line = format!("{}{}", *ENDPOINTS_FORMAT.write(&cbor::encode(&texts)), invite());
-        assert_eq!(line.parse(), Ok(Invite { endpoints: vec![texts[1].parse().unwrap()], ..invite() }));
+        let line = format!(
+            "{}{}",
+            *ENDPOINTS_FORMAT.write(&cbor::encode(&texts)),
+            invite()
+        );
+        assert_eq!(
+            line.parse(),
+            Ok(Invite {
+                endpoints: vec![texts[1].parse().unwrap()],
+                ..invite()
+            })
+        );
     }
 
     #[test]
     fn an_invite_survives_quoting_and_line_wrapping() {
         let line = invite().to_string();
         let wrapped = |begin: &str| {
-            let parts: Vec<&str> =
-                (0..line.len()).step_by(72).map(|at| &line[at..line.len().min(at + 72)]).collect();
-            parts.iter().map(|part| format!("{begin}{part}\r\n")).collect::<String>()
+            let parts: Vec<&str> = (0..line.len())
+                .step_by(72)
+                .map(|at| &line[at..line.len().min(at + 72)])
+                .collect();
+            parts
+                .iter()
+                .map(|part| format!("{begin}{part}\r\n"))
+                .collect::<String>()
         };
         for pasted in [
             format!("\"{line}\""),
@@ -242,10 +291,19 @@ mod tests {
     #[test]
     fn rejects_text_that_is_not_an_invite() {
         assert_eq!("".parse::<Invite>(), Err(InviteError::NotAnInvite));
-        assert_eq!("ssh-ed25519 AAAA".parse::<Invite>(), Err(InviteError::NotAnInvite));
+        assert_eq!(
+            "ssh-ed25519 AAAA".parse::<Invite>(),
+            Err(InviteError::NotAnInvite)
+        );
         assert_eq!("hopmesh2abc".parse::<Invite>(), Err(InviteError::Version));
         assert_eq!("hopmesh".parse::<Invite>(), Err(InviteError::NotAnInvite));
-        assert_eq!("hopmesh join".parse::<Invite>(), Err(InviteError::NotAnInvite));
-        assert_eq!(format!("hopmesh1{}", "a".repeat(5000)).parse::<Invite>(), Err(InviteError::Damaged));
+        assert_eq!(
+            "hopmesh join".parse::<Invite>(),
+            Err(InviteError::NotAnInvite)
+        );
+        assert_eq!(
+            format!("hopmesh1{}", "a".repeat(5000)).parse::<Invite>(),
+            Err(InviteError::Damaged)
+        );
     }
 }

@@ -58,7 +58,9 @@ pub use address_record::{AddressRecord, AddressRecordError, SealKey};
 pub use credential::{Admission, Chain, Claims, CredentialError, KeyBinding, Roles};
 pub use endpoint::{Endpoint, EndpointError, StreamUrl};
 pub use host_port::{HostPort, HostPortError};
-pub use id::{ChunkId, Commitment, GuestKey, InviteId, InviteKey, NetworkId, NodeId, NoisePublicKey};
+pub use id::{
+    ChunkId, Commitment, GuestKey, InviteId, InviteKey, NetworkId, NodeId, NoisePublicKey,
+};
 pub use invite::{Invite, InviteError};
 pub use name::{Name, NameError};
 pub use nat_profile::{Dependence, NatProfile, Ports};

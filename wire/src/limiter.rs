@@ -33,7 +33,11 @@ impl Rate {
     /// One token per `interval`, and at most `burst` at once.
     #[must_use]
     pub const fn every(interval: Duration, burst: u32) -> Self {
-        Self { tokens: 1, period: interval, burst: burst as u64 }
+        Self {
+            tokens: 1,
+            period: interval,
+            burst: burst as u64,
+        }
     }
 
     /// This number of tokens per second, and at most `burst` at once.
@@ -43,7 +47,11 @@ impl Rate {
     #[must_use]
     pub const fn per_second(tokens: u64, burst: u64) -> Self {
         assert!(tokens > 0);
-        Self { tokens, period: SECOND, burst }
+        Self {
+            tokens,
+            period: SECOND,
+            burst,
+        }
     }
 
     /// The time in which a bucket gains this number of tokens.
@@ -89,7 +97,9 @@ impl TokenBucket {
     }
 
     fn time_to_fill(&self, now: Instant) -> Duration {
-        self.full_at.map_or(Duration::ZERO, |full_at| full_at.saturating_duration_since(now))
+        self.full_at.map_or(Duration::ZERO, |full_at| {
+            full_at.saturating_duration_since(now)
+        })
     }
 }
 
@@ -141,7 +151,11 @@ impl Counter {
 
     fn count(&self, second: u32) -> u32 {
         let value = self.0.load(Relaxed);
-        if (value >> 32) as u32 == second { value as u32 } else { 0 }
+        if (value >> 32) as u32 == second {
+            value as u32
+        } else {
+            0
+        }
     }
 }
 
@@ -194,7 +208,14 @@ impl PrefixLimiter {
     #[must_use]
     pub fn new(limits: PrefixLimits, secret: [u8; 32]) -> Self {
         let blocks = CounterTable::new(limits.counters);
-        Self { limits, secret, blocks, total: Counter::default(), second: AtomicU32::new(0), end: None }
+        Self {
+            limits,
+            secret,
+            blocks,
+            total: Counter::default(),
+            second: AtomicU32::new(0),
+            end: None,
+        }
     }
 
     /// Counts an event for `address`, unless a budget of this second is exhausted. Returns whether it did.
@@ -208,10 +229,12 @@ impl PrefixLimiter {
     /// Like [`Self::take`], for threads that read no clock. One thread must call [`Self::renew`] every second.
     pub fn take_shared(&self, address: IpAddr) -> bool {
         let second = self.second.load(Relaxed);
-        let block = self.blocks.counter(self.secret, self.limits.block.block_of(address));
+        let block = self
+            .blocks
+            .counter(self.secret, self.limits.block.block_of(address));
         // A flood only reads, so the threads do not compete for a cache line.
-        let fits =
-            block.count(second) < self.limits.per_block && self.total.count(second) < self.limits.total;
+        let fits = block.count(second) < self.limits.per_block
+            && self.total.count(second) < self.limits.total;
         if fits {
             block.increment(second);
             self.total.increment(second);
@@ -253,7 +276,12 @@ impl<K: Ord> Quota<K> {
     /// Allows `per_key_max` permits for each key, and `total_max` for all keys together.
     #[must_use]
     pub fn with_total(per_key_max: usize, total_max: usize) -> Self {
-        Self { per_key_max, total_max, keys: RefCell::default(), total: Arc::default() }
+        Self {
+            per_key_max,
+            total_max,
+            keys: RefCell::default(),
+            total: Arc::default(),
+        }
     }
 
     /// A permit, unless a maximum is reached.
@@ -266,7 +294,12 @@ impl<K: Ord> Quota<K> {
         if keys.len() > 2 * self.taken() {
             keys.retain(|_, entry| permits(entry) > 0);
         }
-        Some(Permit { _references: [Arc::clone(keys.entry(key).or_default()), Arc::clone(&self.total)] })
+        Some(Permit {
+            _references: [
+                Arc::clone(keys.entry(key).or_default()),
+                Arc::clone(&self.total),
+            ],
+        })
     }
 
     /// The number of permits in use.

@@ -49,34 +49,60 @@ impl Format {
         let mut letters = Zeroizing::new(String::with_capacity(TEXT_LENGTH_MAX));
         let mut ends_of_words = vec![];
         for word in text.split_whitespace() {
-            let word =
-                word.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase());
+            let word = word
+                .chars()
+                .filter(char::is_ascii_alphanumeric)
+                .map(|letter| letter.to_ascii_lowercase());
             let room = TEXT_LENGTH_MAX - letters.len();
             letters.extend(word.take(room));
             ends_of_words.push(letters.len());
         }
         let version = |(at, family): (usize, &str)| {
             let begin = at + family.len();
-            letters[begin..].chars().next().filter(char::is_ascii_digit).map(|version| (begin + 1, version))
+            letters[begin..]
+                .chars()
+                .next()
+                .filter(char::is_ascii_digit)
+                .map(|version| (begin + 1, version))
         };
         let prefixes = letters.match_indices(self.family).filter_map(version);
-        let (begin, version) =
-            prefixes.min_by_key(|(_, version)| *version != self.version).ok_or(LineError::Other)?;
+        let (begin, version) = prefixes
+            .min_by_key(|(_, version)| *version != self.version)
+            .ok_or(LineError::Other)?;
         if version != self.version {
             return Err(LineError::Version);
         }
         // Other text, such as a mail signature, may follow the line. The line ends with the word that completes it to a
         // valid checksum.
-        let bodies = ends_of_words.into_iter().filter(|end| *end > begin).map(|end| &letters[begin..end]);
-        bodies.take(WORDS_MAX).find_map(content).ok_or(LineError::Damaged)
+        let bodies = ends_of_words
+            .into_iter()
+            .filter(|end| *end > begin)
+            .map(|end| &letters[begin..end]);
+        bodies
+            .take(WORDS_MAX)
+            .find_map(content)
+            .ok_or(LineError::Damaged)
     }
 
     /// Like [`Format::read`], for a line that a line of the format `next` follows without a space.
-    pub(crate) fn read_before(&self, next: &Self, text: &str) -> Result<Zeroizing<Vec<u8>>, LineError> {
-        let letters = text.chars().filter(char::is_ascii_alphanumeric).take(TEXT_LENGTH_MAX);
-        let letters = Zeroizing::new(letters.map(|letter| letter.to_ascii_lowercase()).collect::<String>());
+    pub(crate) fn read_before(
+        &self,
+        next: &Self,
+        text: &str,
+    ) -> Result<Zeroizing<Vec<u8>>, LineError> {
+        let letters = text
+            .chars()
+            .filter(char::is_ascii_alphanumeric)
+            .take(TEXT_LENGTH_MAX);
+        let letters = Zeroizing::new(
+            letters
+                .map(|letter| letter.to_ascii_lowercase())
+                .collect::<String>(),
+        );
         // Base32 has no digit 1, so the prefix cannot occur inside the first line.
-        let end = letters.find(&format!("{}{}", next.family, next.version)).ok_or(LineError::Other)?;
+        let end = letters
+            .find(&format!("{}{}", next.family, next.version))
+            .ok_or(LineError::Other)?;
         self.read(&letters[..end])
     }
 }

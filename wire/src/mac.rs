@@ -24,7 +24,11 @@ pub type Cookie = [u8; MAC_LENGTH];
 pub fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; MAC_LENGTH] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     parts.iter().for_each(|part| context.update(part));
-    *context.sign().as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
+    *context
+        .sign()
+        .as_ref()
+        .first_chunk()
+        .expect("HMAC-SHA256 has 32 bytes")
 }
 
 /// Compares MACs in constant time.
@@ -101,8 +105,10 @@ impl MacKeys {
         mac1: &[u8; MAC_LENGTH],
     ) -> Option<Cookie> {
         let mut buffer = *sealed;
-        let cookie =
-            self.cookie_key(nonce).open_in_place(zero_nonce(), aead::Aad::from(mac1), &mut buffer).ok()?;
+        let cookie = self
+            .cookie_key(nonce)
+            .open_in_place(zero_nonce(), aead::Aad::from(mac1), &mut buffer)
+            .ok()?;
         Cookie::try_from(&*cookie).ok()
     }
 
@@ -129,8 +135,14 @@ mod tests {
     fn mac1_depends_on_network_receiver_and_message() {
         let keys = MacKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]));
         let mac1 = keys.mac1(b"message");
-        assert_ne!(mac1, MacKeys::of_receiver(&secret(3), &NoisePublicKey([2; 32])).mac1(b"message"));
-        assert_ne!(mac1, MacKeys::of_receiver(&secret(1), &NoisePublicKey([3; 32])).mac1(b"message"));
+        assert_ne!(
+            mac1,
+            MacKeys::of_receiver(&secret(3), &NoisePublicKey([2; 32])).mac1(b"message")
+        );
+        assert_ne!(
+            mac1,
+            MacKeys::of_receiver(&secret(1), &NoisePublicKey([3; 32])).mac1(b"message")
+        );
         assert_ne!(mac1, keys.mac1(b"massage"));
         assert!(equal(&mac1, &keys.mac1(b"message")));
         assert!(!equal(&mac1, &mac1[..15]));

@@ -17,7 +17,9 @@ const OPTION_MSS_LENGTH: usize = 4;
 #[must_use]
 pub fn is_syn(packet: &Packet, bytes: &[u8]) -> bool {
     let flags = || bytes.get(packet.payload_offset + FLAGS_AT);
-    packet.protocol == protocol::TCP && !packet.is_fragment && flags().is_some_and(|flags| flags & SYN != 0)
+    packet.protocol == protocol::TCP
+        && !packet.is_fragment
+        && flags().is_some_and(|flags| flags & SYN != 0)
 }
 
 /// Reduces the segment size in the SYN at the start of `bytes`, so that packets have at most `mtu` bytes. Returns
@@ -26,13 +28,20 @@ pub fn is_syn(packet: &Packet, bytes: &[u8]) -> bool {
 /// `has_checksum` means that the checksum is complete; it is then updated (RFC 1624). Otherwise the checksum
 /// field is unused or holds only the sum of the pseudo-header, neither of which depends on the segment size.
 pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool) -> bool {
-    let Some(transport) = Transport::of(packet, bytes).filter(|t| t.kind == TransportKind::Tcp) else {
+    let Some(transport) = Transport::of(packet, bytes).filter(|t| t.kind == TransportKind::Tcp)
+    else {
         return false;
     };
-    let ip = if packet.source.is_ipv4() { IPV4_HEADER_LENGTH } else { IPV6_HEADER_LENGTH };
+    let ip = if packet.source.is_ipv4() {
+        IPV4_HEADER_LENGTH
+    } else {
+        IPV6_HEADER_LENGTH
+    };
     let mss_max = usize::from(mtu).saturating_sub(ip + TCP_LENGTH) as u16;
     let header = &mut bytes[transport.start..transport.headers];
-    let Some(at) = find_mss(header) else { return false };
+    let Some(at) = find_mss(header) else {
+        return false;
+    };
     let before = [header[at], header[at + 1]];
     if u16::from_be_bytes(before) <= mss_max {
         return false;
@@ -42,9 +51,19 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool
     if has_checksum {
         // The checksum adds 16-bit words from the start of the header. At an odd offset, the value spans two words with
         // its bytes swapped.
-        let word = |[high, low]: [u8; 2]| if at.is_multiple_of(2) { [high, low] } else { [low, high] };
+        let word = |[high, low]: [u8; 2]| {
+            if at.is_multiple_of(2) {
+                [high, low]
+            } else {
+                [low, high]
+            }
+        };
         let field = transport.checksum_offset();
-        let sum = adjusted([header[field], header[field + 1]], word(before), word(after));
+        let sum = adjusted(
+            [header[field], header[field + 1]],
+            word(before),
+            word(after),
+        );
         header[field..field + 2].copy_from_slice(&sum);
     }
     true
@@ -59,7 +78,8 @@ fn find_mss(header: &[u8]) -> Option<usize> {
             OPTION_NONE => at += 1,
             kind => {
                 let length = usize::from(*header.get(at + 1)?);
-                if kind == OPTION_MSS && length == OPTION_MSS_LENGTH && at + length <= header.len() {
+                if kind == OPTION_MSS && length == OPTION_MSS_LENGTH && at + length <= header.len()
+                {
                     return Some(at + 2);
                 }
                 // A stated length of 0 would cause an endless loop.
@@ -72,7 +92,11 @@ fn find_mss(header: &[u8]) -> Option<usize> {
 /// Updates a checksum after one word has changed (RFC 1624, equation 3).
 fn adjusted(sum: [u8; 2], before: [u8; 2], after: [u8; 2]) -> [u8; 2] {
     let not = |word: [u8; 2]| word.map(|byte| !byte);
-    Sum::default().with(&not(sum)).with(&not(before)).with(&after).checksum()
+    Sum::default()
+        .with(&not(sum))
+        .with(&not(before))
+        .with(&after)
+        .checksum()
 }
 
 #[cfg(test)]
@@ -82,8 +106,24 @@ mod tests {
     /// A SYN with these options and a valid checksum.
     fn syn(is_ipv4: bool, options: &[u8]) -> Vec<u8> {
         let tcp_length = TCP_LENGTH + options.len();
-        let mut tcp =
-            vec![0x9c, 0x40, 0, 80, 1, 2, 3, 4, 0, 0, 0, 0, (tcp_length as u8 / 4) << 4, SYN, 0xff, 0xff];
+        let mut tcp = vec![
+            0x9c,
+            0x40,
+            0,
+            80,
+            1,
+            2,
+            3,
+            4,
+            0,
+            0,
+            0,
+            0,
+            (tcp_length as u8 / 4) << 4,
+            SYN,
+            0xff,
+            0xff,
+        ];
         tcp.extend([0; 4]);
         tcp.extend(options);
         let ip = if is_ipv4 {
@@ -97,13 +137,17 @@ mod tests {
         };
         let mut bytes = [ip, tcp].concat();
         let packet = Packet::parse(&bytes).unwrap();
-        Transport::of(&packet, &bytes).unwrap().complete(&packet, &mut bytes);
+        Transport::of(&packet, &bytes)
+            .unwrap()
+            .complete(&packet, &mut bytes);
         bytes
     }
 
     fn verifies(bytes: &[u8]) -> bool {
         let packet = Packet::parse(bytes).unwrap();
-        Transport::of(&packet, bytes).unwrap().verifies(&packet, bytes)
+        Transport::of(&packet, bytes)
+            .unwrap()
+            .verifies(&packet, bytes)
     }
 
     /// Clamps a SYN. Returns the new segment size and whether the old one was larger.
@@ -112,7 +156,10 @@ mod tests {
         assert!(is_syn(&packet, bytes));
         let was_greater = clamp_mss(&packet, bytes, mtu, true);
         let header = &bytes[packet.payload_offset..];
-        (find_mss(header).map(|at| u16::from_be_bytes([header[at], header[at + 1]])), was_greater)
+        (
+            find_mss(header).map(|at| u16::from_be_bytes([header[at], header[at + 1]])),
+            was_greater,
+        )
     }
 
     #[test]
@@ -121,14 +168,19 @@ mod tests {
             for mtu in [1280, 1420, 1441, 8940] {
                 for size in [1000u16, 1240, 1380, 1460, 8960, 65_535] {
                     let [high, low] = size.to_be_bytes();
-                    let usual = [2, 4, high, low, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7];
+                    let usual = [
+                        2, 4, high, low, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7,
+                    ];
                     // The option is at an odd offset, after another option.
                     let odd = [1, 2, 4, high, low, 0, 0, 0];
                     for options in [&usual[..], &odd] {
                         let mut bytes = syn(is_ipv4, options);
                         let before = bytes.clone();
                         let most = mtu - headers;
-                        assert_eq!(clamped(&mut bytes, mtu), (Some(size.min(most)), size > most));
+                        assert_eq!(
+                            clamped(&mut bytes, mtu),
+                            (Some(size.min(most)), size > most)
+                        );
                         assert!(verifies(&bytes), "{is_ipv4} {mtu} {size}");
                         assert_eq!(bytes == before, size <= most);
                     }
@@ -143,7 +195,10 @@ mod tests {
         bytes[36..38].copy_from_slice(&[0xab, 0xcd]);
         let packet = Packet::parse(&bytes).unwrap();
         assert!(clamp_mss(&packet, &mut bytes, 1420, false));
-        assert_eq!((&bytes[36..38], &bytes[42..44]), (&[0xab, 0xcd][..], &1380u16.to_be_bytes()[..]));
+        assert_eq!(
+            (&bytes[36..38], &bytes[42..44]),
+            (&[0xab, 0xcd][..], &1380u16.to_be_bytes()[..])
+        );
     }
 
     #[test]

@@ -85,7 +85,10 @@ mod tests {
             Ports::Preserved,
             Ports::Fixed,
             Ports::Sequential { step: -2 },
-            Ports::Block { first: 1, last: u16::MAX },
+            Ports::Block {
+                first: 1,
+                last: u16::MAX,
+            },
             Ports::Random,
         ];
         for ports in ports {

@@ -65,7 +65,10 @@ pub struct UnknownOffload(u8);
 
 impl Offload {
     /// An ordinary packet with a complete checksum.
-    pub const NONE: Self = Self { checksum: None, segments: None };
+    pub const NONE: Self = Self {
+        checksum: None,
+        segments: None,
+    };
 
     /// Parses a header.
     ///
@@ -73,8 +76,10 @@ impl Offload {
     /// [`UnknownOffload`] for a type of segmentation that we have not enabled.
     pub fn parse(header: &[u8; OFFLOAD_LENGTH]) -> Result<Self, UnknownOffload> {
         let word = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
-        let checksum =
-            (header[0] & NEEDS_CHECKSUM != 0).then(|| PartialChecksum { start: word(6), offset: word(8) });
+        let checksum = (header[0] & NEEDS_CHECKSUM != 0).then(|| PartialChecksum {
+            start: word(6),
+            offset: word(8),
+        });
         let kind = match header[1] & !SEGMENT_ECN {
             SEGMENT_NONE => None,
             SEGMENT_TCP4 => Some(SegmentKind::Tcp4),
@@ -82,7 +87,11 @@ impl Offload {
             SEGMENT_UDP => Some(SegmentKind::Udp),
             unknown => return Err(UnknownOffload(unknown)),
         };
-        let segments = kind.map(|kind| Segments { kind, size: word(4), headers: word(2) });
+        let segments = kind.map(|kind| Segments {
+            kind,
+            size: word(4),
+            headers: word(2),
+        });
         Ok(Self { checksum, segments })
     }
 
@@ -91,12 +100,14 @@ impl Offload {
     #[must_use]
     pub fn shifted(self, by: i16) -> Self {
         Self {
-            checksum: self
-                .checksum
-                .map(|it| PartialChecksum { start: it.start.wrapping_add_signed(by), ..it }),
-            segments: self
-                .segments
-                .map(|it| Segments { headers: it.headers.saturating_add_signed(by), ..it }),
+            checksum: self.checksum.map(|it| PartialChecksum {
+                start: it.start.wrapping_add_signed(by),
+                ..it
+            }),
+            segments: self.segments.map(|it| Segments {
+                headers: it.headers.saturating_add_signed(by),
+                ..it
+            }),
         }
     }
 
@@ -104,7 +115,8 @@ impl Offload {
     #[must_use]
     pub fn encode(&self) -> [u8; OFFLOAD_LENGTH] {
         let mut header = [0; OFFLOAD_LENGTH];
-        let mut put = |at: usize, word: u16| header[at..at + 2].copy_from_slice(&word.to_ne_bytes());
+        let mut put =
+            |at: usize, word: u16| header[at..at + 2].copy_from_slice(&word.to_ne_bytes());
         if let Some(Segments { size, headers, .. }) = self.segments {
             put(2, headers);
             put(4, size);
@@ -130,9 +142,16 @@ mod tests {
 
     #[test]
     fn offload_headers_round_trip() {
-        let checksum = Some(PartialChecksum { start: 20, offset: 16 });
+        let checksum = Some(PartialChecksum {
+            start: 20,
+            offset: 16,
+        });
         for kind in [SegmentKind::Tcp4, SegmentKind::Tcp6, SegmentKind::Udp] {
-            let segments = Some(Segments { kind, size: 1368, headers: 52 });
+            let segments = Some(Segments {
+                kind,
+                size: 1368,
+                headers: 52,
+            });
             let offload = Offload { checksum, segments };
             assert_eq!(Offload::parse(&offload.encode()), Ok(offload));
         }
@@ -142,8 +161,18 @@ mod tests {
 
     #[test]
     fn the_encoding_matches_the_kernel_layout() {
-        let segments = Some(Segments { kind: SegmentKind::Tcp6, size: 0x0102, headers: 60 });
-        let offload = Offload { checksum: Some(PartialChecksum { start: 40, offset: 16 }), segments };
+        let segments = Some(Segments {
+            kind: SegmentKind::Tcp6,
+            size: 0x0102,
+            headers: 60,
+        });
+        let offload = Offload {
+            checksum: Some(PartialChecksum {
+                start: 40,
+                offset: 16,
+            }),
+            segments,
+        };
         let ne = |word: u16| word.to_ne_bytes();
         let expected = [&[1, 4][..], &ne(60), &ne(0x0102), &ne(40), &ne(16)].concat();
         assert_eq!(offload.encode().to_vec(), expected);

@@ -67,7 +67,12 @@ pub enum Listing {
 
 /// The public link of a network, as the member `issuer` prints it.
 #[must_use]
-pub fn link(network: NetworkId, network_name: Name, issuer: NodeId, addresses: Vec<Candidate>) -> Invite {
+pub fn link(
+    network: NetworkId,
+    network_name: Name,
+    issuer: NodeId,
+    addresses: Vec<Candidate>,
+) -> Invite {
     let secret = link_secret(&network).into();
     let role = InviteRole::Public;
     Invite {
@@ -102,7 +107,9 @@ pub fn joiners(network: &NetworkId, day: u64) -> [u8; 20] {
 }
 
 fn derived<const N: usize>(network: &NetworkId, label: &[&[u8]]) -> [u8; N] {
-    *crate::secret::derive(&network.0, &label.concat()).first_chunk().expect("callers need at most 32 bytes")
+    *crate::secret::derive(&network.0, &label.concat())
+        .first_chunk()
+        .expect("callers need at most 32 bytes")
 }
 
 /// Whether a nonce is a proof of work for a challenge.
@@ -114,5 +121,8 @@ pub fn is_solution(challenge: &Cookie, nonce: &[u8; NONCE_LENGTH]) -> bool {
 /// Finds a proof of work for a challenge.
 #[must_use]
 pub fn solve(challenge: &Cookie) -> [u8; NONCE_LENGTH] {
-    (1..u64::MAX).map(u64::to_le_bytes).find(|nonce| is_solution(challenge, nonce)).unwrap_or_default()
+    (1..u64::MAX)
+        .map(u64::to_le_bytes)
+        .find(|nonce| is_solution(challenge, nonce))
+        .unwrap_or_default()
 }

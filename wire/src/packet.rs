@@ -142,8 +142,11 @@ impl Packet {
         let mut copy = [0; QUOTE_LENGTH_MAX];
         let length = quote.len().min(QUOTE_LENGTH_MAX);
         copy[..length].copy_from_slice(&quote[..length]);
-        let (at, stated) =
-            if copy[0] >> 4 == 4 { (2, length) } else { (4, length.checked_sub(IPV6_HEADER_LENGTH)?) };
+        let (at, stated) = if copy[0] >> 4 == 4 {
+            (2, length)
+        } else {
+            (4, length.checked_sub(IPV6_HEADER_LENGTH)?)
+        };
         copy[at..at + 2].copy_from_slice(&(stated as u16).to_be_bytes());
         Self::parse(&copy[..length]).ok()
     }
@@ -199,7 +202,8 @@ fn parse_ipv4(bytes: &[u8]) -> Result<Packet, PacketError> {
         return Err(PacketError::Truncated);
     }
     check_options(&bytes[IPV4_HEADER_LENGTH..header_length])?;
-    let address = |at: usize| IpAddr::from([header[at], header[at + 1], header[at + 2], header[at + 3]]);
+    let address =
+        |at: usize| IpAddr::from([header[at], header[at + 1], header[at + 2], header[at + 3]]);
     Ok(Packet {
         source: address(12),
         destination: address(16),
@@ -222,7 +226,10 @@ fn check_options(mut options: &[u8]) -> Result<(), PacketError> {
             LOOSE_SOURCE_ROUTE | STRICT_SOURCE_ROUTE => return Err(PacketError::SourceRoute),
             _ => {
                 let length = usize::from(*rest.first().ok_or(PacketError::Options)?);
-                options.get(length..).filter(|_| length >= 2).ok_or(PacketError::Options)?
+                options
+                    .get(length..)
+                    .filter(|_| length >= 2)
+                    .ok_or(PacketError::Options)?
             }
         };
     }
@@ -274,10 +281,19 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
             | protocol::DESTINATION_OPTIONS
             | protocol::FRAGMENT
             | protocol::AUTHENTICATION => {}
-            _ => return Ok(Payload { protocol: next, offset, is_fragment, later_fragment: false }),
+            _ => {
+                return Ok(Payload {
+                    protocol: next,
+                    offset,
+                    is_fragment,
+                    later_fragment: false,
+                });
+            }
         }
-        let header: &[u8; 8] =
-            packet.get(offset..).and_then(<[u8]>::first_chunk).ok_or(PacketError::Options)?;
+        let header: &[u8; 8] = packet
+            .get(offset..)
+            .and_then(<[u8]>::first_chunk)
+            .ok_or(PacketError::Options)?;
         offset += match next {
             protocol::FRAGMENT => 8,
             protocol::AUTHENTICATION => (usize::from(header[1]) + 2) * 4,
@@ -290,7 +306,12 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
         let later_fragment = next == protocol::FRAGMENT && be16(header, 2) & 0xfff8 != 0;
         next = header[0];
         if later_fragment && next != protocol::ROUTING {
-            return Ok(Payload { protocol: next, offset, is_fragment, later_fragment });
+            return Ok(Payload {
+                protocol: next,
+                offset,
+                is_fragment,
+                later_fragment,
+            });
         }
     }
     Err(PacketError::Options)

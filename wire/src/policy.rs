@@ -103,12 +103,25 @@ impl PolicyVersion {
         let number = header.number;
         let files = cbor::encode(files);
         let compressed = miniz_oxide::deflate::compress_to_vec(&files, COMPRESSION_LEVEL).into();
-        let body = VersionBody { header, author: author.encode().into(), compressed };
+        let body = VersionBody {
+            header,
+            author: author.encode().into(),
+            compressed,
+        };
         let signature = ByteArray::from(key.sign(&body.message()).to_bytes());
         let mut chunks: Vec<PolicyChunk> = vec![];
-        for (position, bytes) in cbor::encode(&(body, signature)).chunks(CHUNK_LENGTH_MAX).enumerate().rev() {
+        for (position, bytes) in cbor::encode(&(body, signature))
+            .chunks(CHUNK_LENGTH_MAX)
+            .enumerate()
+            .rev()
+        {
             let next = chunks.last().map(PolicyChunk::id);
-            chunks.push(PolicyChunk { number, is_first: position == 0, bytes: bytes.to_vec().into(), next });
+            chunks.push(PolicyChunk {
+                number,
+                is_first: position == 0,
+                bytes: bytes.to_vec().into(),
+                next,
+            });
         }
         chunks.reverse();
         (files.len() <= FILES_LENGTH_MAX && chunks.len() <= CHUNKS_MAX).then_some(chunks)
@@ -122,19 +135,26 @@ impl PolicyVersion {
         network: &NetworkId,
     ) -> Option<Self> {
         let first = chunks.get(&id)?;
-        let list = std::iter::successors(Some(first), |chunk| chunks.get(&chunk.next?)).take(CHUNKS_MAX);
+        let list =
+            std::iter::successors(Some(first), |chunk| chunks.get(&chunk.next?)).take(CHUNKS_MAX);
         let bytes: Vec<u8> = list.flat_map(|chunk| chunk.bytes.iter().copied()).collect();
         let (body, signature): (VersionBody, ByteArray<64>) = cbor::decode(&bytes).ok()?;
         let author = Chain::verify(&body.author, network).ok()?;
         verify_signature(&author.claims().node.0, &body.message(), &signature[..]).ok()?;
         let is_valid = author.claims().roles.admin && body.header.number == first.number;
-        is_valid.then(|| Self { id, header: body.header, author, compressed: body.compressed.into() })
+        is_valid.then(|| Self {
+            id,
+            header: body.header,
+            author,
+            compressed: body.compressed.into(),
+        })
     }
 
     /// Decompresses the files (RFC 1951). `None` if they are malformed or too long.
     #[must_use]
     pub fn files(&self) -> Option<PolicyFiles> {
-        let bytes = miniz_oxide::inflate::decompress_to_vec_with_limit(&self.compressed, FILES_LENGTH_MAX);
+        let bytes =
+            miniz_oxide::inflate::decompress_to_vec_with_limit(&self.compressed, FILES_LENGTH_MAX);
         cbor::decode(&bytes.ok()?).ok()
     }
 }

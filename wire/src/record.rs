@@ -17,27 +17,31 @@ mod removal;
 mod route;
 
 pub use app::{
-    APP_LEASE_TTL_S_MAX, APP_RECORD_LENGTH_MAX, APP_RECORD_MEMORY_S, AppRecordName, AppRecordNameError,
-    key_of_app_record,
+    APP_LEASE_TTL_S_MAX, APP_RECORD_LENGTH_MAX, APP_RECORD_MEMORY_S, AppRecordName,
+    AppRecordNameError, key_of_app_record,
 };
 pub use content::{
-    CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX, LINKS_MAX, Link,
-    LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
+    CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX,
+    LINKS_MAX, Link, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
 };
 pub use invite::{InviteFact, InviteStatus, MadeInvite};
 pub use kind::{
-    Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind, OWNER_APP_LEASES_MAX,
-    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_INVITES_MAX,
-    OWNER_LOG_ENTRIES_MAX, OWNER_POLICIES_MAX, OWNER_PROVISIONAL_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX,
-    OWNER_VERDICTS_MAX, Propagation, Rules, Validity,
+    Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind,
+    OWNER_APP_LEASES_MAX, OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX,
+    OWNER_EPOCHS_MAX, OWNER_INVITES_MAX, OWNER_LOG_ENTRIES_MAX, OWNER_POLICIES_MAX,
+    OWNER_PROVISIONAL_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation,
+    Rules, Validity,
 };
-pub use labels::{LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels};
+pub use labels::{
+    LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels,
+};
 pub use lease::{
-    EPHEMERAL_TTL_S, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim,
-    key_of_guest, key_of_service,
+    EPHEMERAL_TTL_S, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation,
+    key_of_claim, key_of_guest, key_of_service,
 };
 pub use log::{
-    Action, Change, CredentialChange, Details, ENTRY_PARENTS_MAX, EntryId, LogEntry, LogSeal, SEAL_HEADS_MAX,
+    Action, Change, CredentialChange, Details, ENTRY_PARENTS_MAX, EntryId, LogEntry, LogSeal,
+    SEAL_HEADS_MAX,
 };
 pub use lookup_name::LookupName;
 pub use machine::{
@@ -140,11 +144,19 @@ impl Signed {
     pub(crate) fn sign(prefix: &[u8], body: &impl Encode<()>, key: &SigningKey) -> Vec<u8> {
         let body = cbor::encode(body);
         let signature = key.sign(&[prefix, &body].concat()).to_bytes();
-        cbor::encode(&Self { body: body.into(), signature: signature.into() })
+        cbor::encode(&Self {
+            body: body.into(),
+            signature: signature.into(),
+        })
     }
 
     pub(crate) fn verifies(&self, prefix: &[u8], signer: &NodeId) -> bool {
-        verify_signature(&signer.0, &[prefix, &self.body].concat(), &self.signature[..]).is_ok()
+        verify_signature(
+            &signer.0,
+            &[prefix, &self.body].concat(),
+            &self.signature[..],
+        )
+        .is_ok()
     }
 }
 
@@ -188,7 +200,10 @@ impl Record {
         if !signed.verifies(SIGNED_PREFIX, &body.owner) {
             return Err(RecordError::Signature);
         }
-        Ok(Self { body: body.into(), bytes: bytes.into() })
+        Ok(Self {
+            body: body.into(),
+            bytes: bytes.into(),
+        })
     }
 
     /// Reads the key and the sequence of an encoded record without verifying its signature. The result must only be
@@ -199,7 +214,13 @@ impl Record {
             return None;
         }
         let signed: Signed = cbor::decode(bytes).ok()?;
-        let Body { kind, owner, name, sequence, .. } = cbor::decode(&signed.body).ok()?;
+        let Body {
+            kind,
+            owner,
+            name,
+            sequence,
+            ..
+        } = cbor::decode(&signed.body).ok()?;
         Some((Key { kind, owner, name }, sequence))
     }
 
@@ -218,7 +239,11 @@ impl Record {
     /// The key of the record in the registry.
     #[must_use]
     pub fn key(&self) -> Key {
-        Key { kind: self.body.kind, owner: self.body.owner, name: self.body.name.clone() }
+        Key {
+            kind: self.body.kind,
+            owner: self.body.owner,
+            name: self.body.name.clone(),
+        }
     }
 
     /// The lowest protocol revision whose nodes receive the record and count it in digests. It is that of the kind, unless
@@ -243,7 +268,11 @@ impl Record {
     /// The first 64 bits of a hash over key and sequence. The digest of a set of records is the XOR of these hashes.
     #[must_use]
     pub fn version_hash(&self) -> u64 {
-        hash(&[b"version", &self.key_hash().to_le_bytes(), &self.body.sequence.to_le_bytes()])
+        hash(&[
+            b"version",
+            &self.key_hash().to_le_bytes(),
+            &self.body.sequence.to_le_bytes(),
+        ])
     }
 }
 
@@ -261,7 +290,9 @@ impl Key {
     /// The shard key of a sharded record, which is that of its lookup name; `None` for other records.
     #[must_use]
     pub fn position(&self) -> Option<ShardKey> {
-        self.kind.is_sharded().then(|| ShardKey::of_name(self.lookup_name()))
+        self.kind
+            .is_sharded()
+            .then(|| ShardKey::of_name(self.lookup_name()))
     }
 
     /// The name by which the record is looked up; see [`LookupName`].

@@ -14,7 +14,10 @@ use zeroize::{Zeroize, Zeroizing};
 
 /// The start of every recovery key and share. The digit is the version of the format.
 const PREFIX: &str = "hopmeshrecovery1";
-const FORMAT: Format = Format { family: "hopmeshrecovery", version: '1' };
+const FORMAT: Format = Format {
+    family: "hopmeshrecovery",
+    version: '1',
+};
 /// The number of shares of a root key.
 pub const SHARES: usize = 3;
 /// The inverses of 1, 2 and 3, the possible differences between the numbers of two shares.
@@ -55,7 +58,9 @@ pub enum RecoveryError {
     )]
     NotARecoveryKey,
     /// The checksum does not match.
-    #[error("this recovery key has a typing error, or a part of it is missing: compare it with the paper")]
+    #[error(
+        "this recovery key has a typing error, or a part of it is missing: compare it with the paper"
+    )]
     Damaged,
     /// The recovery key has another format version.
     #[error(
@@ -85,7 +90,11 @@ impl RecoveryKey {
     /// Creates a recovery key with the whole root key.
     #[must_use]
     pub fn whole(root: &SigningKey) -> Self {
-        Self { network: network_of(root), secret: root.to_bytes().into(), share: None }
+        Self {
+            network: network_of(root),
+            secret: root.to_bytes().into(),
+            share: None,
+        }
     }
 
     /// Creates three shares for these holders. `slope` and `set` must be random and must not be used for any other
@@ -106,7 +115,15 @@ impl RecoveryKey {
             for (byte, (seed, slope)) in secret.iter_mut().zip(seed.iter().zip(slope)) {
                 *byte = seed ^ multiply(*slope, number);
             }
-            Self { network, secret, share: Some(KeyShare { set: set.into(), number, holder }) }
+            Self {
+                network,
+                secret,
+                share: Some(KeyShare {
+                    set: set.into(),
+                    number,
+                    holder,
+                }),
+            }
         })
     }
 
@@ -131,16 +148,38 @@ impl RecoveryKey {
             return Err(RecoveryError::OtherNetwork);
         }
         let seed = match keys {
-            [Self { share: None, secret, .. }] => Zeroizing::new(**secret),
-            [Self { share: Some(share), .. }] => return Err(RecoveryError::OneShare(share.holder.clone())),
             [
-                Self { share: Some(first), secret: one, .. },
-                Self { share: Some(second), secret: other, .. },
+                Self {
+                    share: None,
+                    secret,
+                    ..
+                },
+            ] => Zeroizing::new(**secret),
+            [
+                Self {
+                    share: Some(share), ..
+                },
+            ] => return Err(RecoveryError::OneShare(share.holder.clone())),
+            [
+                Self {
+                    share: Some(first),
+                    secret: one,
+                    ..
+                },
+                Self {
+                    share: Some(second),
+                    secret: other,
+                    ..
+                },
             ] => join(first, one, second, other)?,
             _ => return Err(RecoveryError::Count),
         };
         let root = SigningKey::from_bytes(&seed);
-        if network_of(&root) == *network { Ok(root) } else { Err(RecoveryError::Damaged) }
+        if network_of(&root) == *network {
+            Ok(root)
+        } else {
+            Err(RecoveryError::Damaged)
+        }
     }
 }
 
@@ -156,7 +195,10 @@ fn join(
     second_secret: &[u8; 32],
 ) -> Result<Zeroizing<[u8; 32]>, RecoveryError> {
     if first.set != second.set {
-        return Err(RecoveryError::OtherSet(first.holder.clone(), second.holder.clone()));
+        return Err(RecoveryError::OtherSet(
+            first.holder.clone(),
+            second.holder.clone(),
+        ));
     }
     let difference = first.number ^ second.number;
     let inverse = *usize::from(difference)
@@ -192,8 +234,15 @@ impl FromStr for RecoveryKey {
             LineError::Version => RecoveryError::Version,
         })?;
         let key: Self = cbor::decode(&content).map_err(|_| RecoveryError::Damaged)?;
-        let is_numbered = key.share.as_ref().is_none_or(|share| (1..=SHARES as u8).contains(&share.number));
-        if is_numbered { Ok(key) } else { Err(RecoveryError::Damaged) }
+        let is_numbered = key
+            .share
+            .as_ref()
+            .is_none_or(|share| (1..=SHARES as u8).contains(&share.number));
+        if is_numbered {
+            Ok(key)
+        } else {
+            Err(RecoveryError::Damaged)
+        }
     }
 }
 
@@ -216,18 +265,30 @@ mod tests {
     }
 
     fn shares(set: u8) -> [RecoveryKey; SHARES] {
-        RecoveryKey::shares(&root(), names(), &std::array::from_fn(|at| at as u8 * 8), [set; 4])
+        RecoveryKey::shares(
+            &root(),
+            names(),
+            &std::array::from_fn(|at| at as u8 * 8),
+            [set; 4],
+        )
     }
 
     #[test]
     fn a_whole_key_is_one_word_and_also_parses_in_groups() {
         let line = RecoveryKey::whole(&root()).to_line();
         assert!(line.starts_with(PREFIX) && line.chars().all(|c| c.is_ascii_alphanumeric()));
-        let typed: Vec<String> =
-            line.to_uppercase().as_bytes().chunks(5).map(|g| String::from_utf8_lossy(g).into()).collect();
+        let typed: Vec<String> = line
+            .to_uppercase()
+            .as_bytes()
+            .chunks(5)
+            .map(|g| String::from_utf8_lossy(g).into())
+            .collect();
         for text in [line.to_string(), typed.join(" ")] {
             let key: RecoveryKey = text.parse().unwrap();
-            assert_eq!(RecoveryKey::recover(&[key], &network_of(&root())), Ok(root()));
+            assert_eq!(
+                RecoveryKey::recover(&[key], &network_of(&root())),
+                Ok(root())
+            );
         }
     }
 
@@ -242,7 +303,10 @@ mod tests {
                 let mut changed = line.to_string();
                 changed.replace_range(at..=at, c);
                 let read = changed.parse::<RecoveryKey>();
-                assert!(changed == *line || read == Err(RecoveryError::Damaged), "{at} {c}");
+                assert!(
+                    changed == *line || read == Err(RecoveryError::Damaged),
+                    "{at} {c}"
+                );
             }
         }
     }
@@ -253,7 +317,11 @@ mod tests {
         let network = network_of(&root());
         for (first, second) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
             let two = [all[first].clone(), all[second].clone()];
-            assert_eq!(RecoveryKey::recover(&two, &network), Ok(root()), "{first} {second}");
+            assert_eq!(
+                RecoveryKey::recover(&two, &network),
+                Ok(root()),
+                "{first} {second}"
+            );
         }
         let [anna, ben, _] = names();
         let recover = |keys: &[&RecoveryKey]| {
@@ -261,9 +329,18 @@ mod tests {
             RecoveryKey::recover(&keys, &network).unwrap_err()
         };
         assert_eq!(recover(&[&all[0]]), RecoveryError::OneShare(anna.clone()));
-        assert_eq!(recover(&[&all[0], &all[0]]), RecoveryError::SameShare(anna.clone()));
-        assert_eq!(recover(&[&all[0], &shares(2)[1]]), RecoveryError::OtherSet(anna, ben));
-        assert_eq!(recover(&[&all[0], &RecoveryKey::whole(&root())]), RecoveryError::Count);
+        assert_eq!(
+            recover(&[&all[0], &all[0]]),
+            RecoveryError::SameShare(anna.clone())
+        );
+        assert_eq!(
+            recover(&[&all[0], &shares(2)[1]]),
+            RecoveryError::OtherSet(anna, ben)
+        );
+        assert_eq!(
+            recover(&[&all[0], &RecoveryKey::whole(&root())]),
+            RecoveryError::Count
+        );
         assert_eq!(recover(&[]), RecoveryError::Count);
     }
 
@@ -287,9 +364,21 @@ mod tests {
             RecoveryKey::recover(std::slice::from_ref(&key), &NetworkId([1; 16])),
             Err(RecoveryError::OtherNetwork)
         );
-        assert_eq!("hopmesh1abc".parse::<RecoveryKey>(), Err(RecoveryError::NotARecoveryKey));
-        assert_eq!("hopmeshrecovery2abc".parse::<RecoveryKey>(), Err(RecoveryError::Version));
-        assert_eq!(key.to_line().parse::<crate::Invite>(), Err(crate::InviteError::NotAnInvite));
-        assert_eq!(format!("{key:?}"), format!("RecoveryKey({:?}, holder None)", network_of(&root())));
+        assert_eq!(
+            "hopmesh1abc".parse::<RecoveryKey>(),
+            Err(RecoveryError::NotARecoveryKey)
+        );
+        assert_eq!(
+            "hopmeshrecovery2abc".parse::<RecoveryKey>(),
+            Err(RecoveryError::Version)
+        );
+        assert_eq!(
+            key.to_line().parse::<crate::Invite>(),
+            Err(crate::InviteError::NotAnInvite)
+        );
+        assert_eq!(
+            format!("{key:?}"),
+            format!("RecoveryKey({:?}, holder None)", network_of(&root()))
+        );
     }
 }

@@ -38,7 +38,10 @@ pub fn day(unix_s: u64) -> u64 {
 pub fn days(unix_s: u64) -> Vec<u64> {
     let today = day(unix_s);
     let mut days = vec![today];
-    for other in [day(unix_s.saturating_sub(YESTERDAY_S)), day(unix_s.saturating_add(TOMORROW_S))] {
+    for other in [
+        day(unix_s.saturating_sub(YESTERDAY_S)),
+        day(unix_s.saturating_add(TOMORROW_S)),
+    ] {
         if other != today {
             days.push(other);
         }
@@ -58,7 +61,10 @@ impl Slot {
     /// The slot for a member's address record on a given day.
     #[must_use]
     pub fn of_address_record(secret: &NetworkSecret, day: u64, node: &NodeId) -> Self {
-        Self::derived(secret.bytes(), &[b"hopmesh slot of hint ", &day.to_le_bytes(), &node.0])
+        Self::derived(
+            secret.bytes(),
+            &[b"hopmesh slot of hint ", &day.to_le_bytes(), &node.0],
+        )
     }
 
     /// The slot for the address record that the holder of an invite leaves for the issuer.
@@ -106,7 +112,9 @@ impl Slot {
     /// The Ed25519 public key, which is visible in the DHT.
     #[must_use]
     pub fn public_key(&self) -> [u8; 32] {
-        SigningKey::from_bytes(&self.seed).verifying_key().to_bytes()
+        SigningKey::from_bytes(&self.seed)
+            .verifying_key()
+            .to_bytes()
     }
 
     /// The key with which the value is sealed.
@@ -119,8 +127,13 @@ impl Slot {
 /// The BEP 5 info hash under which members announce their addresses on a given day.
 #[must_use]
 pub fn rendezvous(secret: &NetworkSecret, day: u64) -> [u8; 20] {
-    let derived = derive(secret.bytes(), &[b"hopmesh rendezvous ", &day.to_le_bytes()[..]].concat());
-    *derived.first_chunk().expect("32 bytes contain the first 20")
+    let derived = derive(
+        secret.bytes(),
+        &[b"hopmesh rendezvous ", &day.to_le_bytes()[..]].concat(),
+    );
+    *derived
+        .first_chunk()
+        .expect("32 bytes contain the first 20")
 }
 
 #[cfg(test)]
@@ -145,7 +158,10 @@ mod tests {
             Slot::to_joiner(&[3; 16]),
             Slot::to_joiner(&[4; 16]),
         ];
-        let keys: BTreeSet<_> = slots.iter().flat_map(|slot| [*slot.seed(), slot.public_key()]).collect();
+        let keys: BTreeSet<_> = slots
+            .iter()
+            .flat_map(|slot| [*slot.seed(), slot.public_key()])
+            .collect();
         assert_eq!(keys.len(), 2 * slots.len());
         for (i, sealer) in slots.iter().enumerate() {
             let sealed = sealer.seal_key().seal([5; 12], b"text");
@@ -164,7 +180,11 @@ mod tests {
 
     #[test]
     fn the_rendezvous_depends_on_the_day_and_the_secret() {
-        let all = [rendezvous(&secret(3), 5), rendezvous(&secret(3), 6), rendezvous(&secret(4), 5)];
+        let all = [
+            rendezvous(&secret(3), 5),
+            rendezvous(&secret(3), 6),
+            rendezvous(&secret(4), 5),
+        ];
         assert_eq!(BTreeSet::from(all).len(), 3);
         assert_eq!(rendezvous(&secret(3), 5), all[0]);
     }

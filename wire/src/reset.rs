@@ -14,7 +14,8 @@ const HEADER_WORDS: u8 = 5;
 #[must_use]
 pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     let packet = Packet::parse(offending).ok()?;
-    let transport = Transport::of(&packet, offending).filter(|found| found.kind == TransportKind::Tcp)?;
+    let transport =
+        Transport::of(&packet, offending).filter(|found| found.kind == TransportKind::Tcp)?;
     let header = &offending[transport.start..transport.headers];
     if header[13] & (tcp_flag::ACK | tcp_flag::RST) != tcp_flag::ACK {
         return None;
@@ -23,8 +24,21 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     let destination_port = &header[2..4];
     let acknowledged = &header[8..12];
     let control = [HEADER_WORDS << 4, tcp_flag::RST];
-    let segment = [destination_port, source_port, acknowledged, &[0; 4], &control, &[0; 6]].concat();
-    let mut bytes = ip_header(packet.destination, packet.source, packet.protocol, segment.len())?;
+    let segment = [
+        destination_port,
+        source_port,
+        acknowledged,
+        &[0; 4],
+        &control,
+        &[0; 6],
+    ]
+    .concat();
+    let mut bytes = ip_header(
+        packet.destination,
+        packet.source,
+        packet.protocol,
+        segment.len(),
+    )?;
     bytes.extend(segment);
     let reset = Packet::parse(&bytes).ok()?;
     Transport::of(&reset, &bytes)?.complete(&reset, &mut bytes);
@@ -40,14 +54,23 @@ mod tests {
         for ends in [["10.7.0.1", "10.7.0.2"], ["fd00::1", "fd00::2"]] {
             let [client, server] = ends.map(|address| address.parse().unwrap());
             let segment = |flags: u8| {
-                let header = [200, 1, 0, 22, 1, 2, 3, 4, 5, 6, 7, 8, 0x50, flags, 9, 9, 0, 0, 0, 0];
+                let header = [
+                    200, 1, 0, 22, 1, 2, 3, 4, 5, 6, 7, 8, 0x50, flags, 9, 9, 0, 0, 0, 0,
+                ];
                 [ip_header(client, server, 6, 20).unwrap(), header.to_vec()].concat()
             };
             let bytes = tcp_reset(&segment(tcp_flag::ACK)).unwrap();
             let reset = Packet::parse(&bytes).unwrap();
             assert_eq!((reset.source, reset.destination), (server, client));
-            assert_eq!(bytes[reset.payload_offset..][..8], [0, 22, 200, 1, 5, 6, 7, 8]);
-            assert!(Transport::of(&reset, &bytes).unwrap().verifies(&reset, &bytes));
+            assert_eq!(
+                bytes[reset.payload_offset..][..8],
+                [0, 22, 200, 1, 5, 6, 7, 8]
+            );
+            assert!(
+                Transport::of(&reset, &bytes)
+                    .unwrap()
+                    .verifies(&reset, &bytes)
+            );
             assert_eq!(tcp_reset(&segment(tcp_flag::SYN)), None);
             assert_eq!(tcp_reset(&segment(tcp_flag::RST | tcp_flag::ACK)), None);
         }

@@ -9,7 +9,9 @@ use minicbor::decode::{Decoder, Error};
 use minicbor::{Decode, Encode};
 
 /// The number of a revision, starting with 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, Encode)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, Encode,
+)]
 #[cbor(transparent)]
 pub struct Revision(#[n(0)] u16);
 
@@ -67,7 +69,10 @@ pub struct Revisions {
 
 impl Revisions {
     /// The revisions that this code supports.
-    pub const OURS: Self = Self { lowest: Revision::LOWEST, highest: Revision::CURRENT };
+    pub const OURS: Self = Self {
+        lowest: Revision::LOWEST,
+        highest: Revision::CURRENT,
+    };
 
     /// Creates a range; `None` if the lowest exceeds the highest.
     #[must_use]
@@ -90,7 +95,10 @@ impl Revisions {
     /// The range without the revisions before `lowest`. It always keeps its highest one.
     #[must_use]
     pub fn at_least(self, lowest: Revision) -> Self {
-        Self { lowest: lowest.clamp(self.lowest, self.highest), ..self }
+        Self {
+            lowest: lowest.clamp(self.lowest, self.highest),
+            ..self
+        }
     }
 
     /// The revision that two nodes use with each other: the lower of their highest ones, if both support it.
@@ -111,7 +119,11 @@ impl Revisions {
 impl std::fmt::Display for Revisions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { lowest, highest } = self;
-        if lowest == highest { lowest.fmt(f) } else { write!(f, "{lowest} to {highest}") }
+        if lowest == highest {
+            lowest.fmt(f)
+        } else {
+            write!(f, "{lowest} to {highest}")
+        }
     }
 }
 
@@ -146,7 +158,11 @@ mod tests {
         ] {
             let ours = range(ours.0, ours.1);
             let theirs = range(theirs.0, theirs.1);
-            assert_eq!(ours.common(theirs), common.map(Revision), "{ours} and {theirs}");
+            assert_eq!(
+                ours.common(theirs),
+                common.map(Revision),
+                "{ours} and {theirs}"
+            );
             assert_eq!(theirs.common(ours), ours.common(theirs));
             let outdated = ours.is_outdated_by(theirs) || theirs.is_outdated_by(ours);
             assert_eq!(
@@ -155,7 +171,9 @@ mod tests {
                 "one side must be outdated exactly if there is no common revision"
             );
         }
-        assert!(range(1, 2).is_outdated_by(range(3, 5)) && !range(3, 5).is_outdated_by(range(1, 2)));
+        assert!(
+            range(1, 2).is_outdated_by(range(3, 5)) && !range(3, 5).is_outdated_by(range(1, 2))
+        );
     }
 
     #[test]
@@ -163,12 +181,25 @@ mod tests {
         for (range, bytes, text) in [
             (range(1, 2), &[0x82, 1, 2][..], "1 to 2"),
             (range(7, 7), &[0x82, 7, 7], "7"),
-            (range(1, u16::MAX), &[0x82, 1, 0x19, 0xff, 0xff], "1 to 65535"),
+            (
+                range(1, u16::MAX),
+                &[0x82, 1, 0x19, 0xff, 0xff],
+                "1 to 65535",
+            ),
         ] {
-            assert_eq!((&cbor::encode(&range)[..], &range.to_string()[..]), (bytes, text));
+            assert_eq!(
+                (&cbor::encode(&range)[..], &range.to_string()[..]),
+                (bytes, text)
+            );
             assert_eq!(cbor::decode(bytes), Ok(range));
         }
-        for none in [&[0x82, 2, 1][..], &[0x82, 0, 1], &[0x81, 1], &[0x83, 1, 2, 3], &[0x82, 1, 0x18, 2]] {
+        for none in [
+            &[0x82, 2, 1][..],
+            &[0x82, 0, 1],
+            &[0x81, 1],
+            &[0x83, 1, 2, 3],
+            &[0x82, 1, 0x18, 2],
+        ] {
             assert!(cbor::decode::<Revisions>(none).is_err(), "{none:?}");
         }
         assert_eq!(Revisions::OURS.highest(), Revision::CURRENT);

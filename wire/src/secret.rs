@@ -88,7 +88,11 @@ pub fn derive(secret: &[u8], label: &[u8]) -> [u8; 32] {
 pub(crate) fn sha256<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let mut context = digest::Context::new(&digest::SHA256);
     parts.iter().for_each(|part| context.update(part));
-    *context.finish().as_ref().first_chunk().expect("callers need at most 32 bytes")
+    *context
+        .finish()
+        .as_ref()
+        .first_chunk()
+        .expect("callers need at most 32 bytes")
 }
 
 /// ChaCha20-Poly1305 with this key.

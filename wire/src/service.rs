@@ -40,7 +40,10 @@ impl FromStr for Version {
     type Err = VersionError;
 
     fn from_str(text: &str) -> Result<Self, VersionError> {
-        if let Some(c) = text.chars().find(|c| !(c.is_ascii_alphanumeric() || "-.".contains(*c))) {
+        if let Some(c) = text
+            .chars()
+            .find(|c| !(c.is_ascii_alphanumeric() || "-.".contains(*c)))
+        {
             return Err(VersionError::Character(c));
         }
         if text.is_empty() || text.len() > VERSION_LENGTH_MAX {
@@ -150,7 +153,11 @@ impl FromStr for HttpPath {
         let is_path = text.starts_with('/')
             && text.len() <= HEALTH_PATH_LENGTH_MAX
             && text.bytes().all(|byte| byte.is_ascii_graphic());
-        if is_path { Ok(Self(text.to_owned())) } else { Err(HealthCheckError::Path) }
+        if is_path {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(HealthCheckError::Path)
+        }
     }
 }
 
@@ -162,7 +169,11 @@ impl FromStr for HealthCheck {
             "none" => Ok(Self::None),
             "listening" => Ok(Self::Listening),
             "tcp" => Ok(Self::Tcp),
-            _ => Ok(Self::Http(text.strip_prefix("http:").ok_or(HealthCheckError::Word)?.parse()?)),
+            _ => Ok(Self::Http(
+                text.strip_prefix("http:")
+                    .ok_or(HealthCheckError::Word)?
+                    .parse()?,
+            )),
         }
     }
 }
@@ -246,8 +257,15 @@ impl FromStr for Target {
     fn from_str(text: &str) -> Result<Self, TargetError> {
         let (host, port) = text.rsplit_once(':').ok_or(TargetError::Form)?;
         let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
-        let port = port.parse().ok().filter(|_| is_number).ok_or(TargetError::Form)?;
-        let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        let port = port
+            .parse()
+            .ok()
+            .filter(|_| is_number)
+            .ok_or(TargetError::Form)?;
+        let host = match host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'))
+        {
             Some(v6) => {
                 let address = v6.parse().map_err(|_| TargetError::Form)?;
                 Host::Address(machine_address(IpAddr::V6(address))?)
@@ -267,7 +285,9 @@ impl FromStr for Target {
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
-        let inner = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        let inner = label
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         let length = (1..=LABEL_LENGTH_MAX).contains(&label.len());
         inner && length && !label.starts_with('-') && !label.ends_with('-')
     };

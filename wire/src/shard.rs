@@ -130,22 +130,54 @@ mod tests {
     #[test]
     fn a_shard_covers_the_keys_with_its_prefix() {
         let position = ShardKey(0b101_0000_0000_0000);
-        assert_eq!([0, 1, 3].map(|depth| Shard::around(position, depth)), [part(""), part("1"), part("101")]);
-        assert!(["", "1", "10", "101"].map(part).iter().all(|part| part.covers(position)));
-        assert!(!["0", "11", "100"].map(part).iter().any(|part| part.covers(position)));
+        assert_eq!(
+            [0, 1, 3].map(|depth| Shard::around(position, depth)),
+            [part(""), part("1"), part("101")]
+        );
+        assert!(
+            ["", "1", "10", "101"]
+                .map(part)
+                .iter()
+                .all(|part| part.covers(position))
+        );
+        assert!(
+            !["0", "11", "100"]
+                .map(part)
+                .iter()
+                .any(|part| part.covers(position))
+        );
         assert!(!Shard::NOTHING.covers(position));
         assert_eq!(Shard::around(position, 255), Shard::around(position, 15));
-        assert_eq!((part("101").depth(), part("101").number(), Shard::WHOLE.depth()), (3, 13, 0));
-        assert_eq!((part("101").sibling(), Shard::WHOLE.sibling()), (part("100"), Shard::WHOLE));
+        assert_eq!(
+            (
+                part("101").depth(),
+                part("101").number(),
+                Shard::WHOLE.depth()
+            ),
+            (3, 13, 0)
+        );
+        assert_eq!(
+            (part("101").sibling(), Shard::WHOLE.sibling()),
+            (part("100"), Shard::WHOLE)
+        );
     }
 
     #[test]
     fn nested_shards_intersect_in_the_smaller_one() {
-        for (a, b, common) in [("", "", ""), ("", "01", "01"), ("01", "0", "01"), ("10", "101", "101")] {
+        for (a, b, common) in [
+            ("", "", ""),
+            ("", "01", "01"),
+            ("01", "0", "01"),
+            ("10", "101", "101"),
+        ] {
             assert_eq!(part(a).common(part(b)), part(common));
             assert_eq!(part(b).common(part(a)), part(common));
         }
-        for (a, b) in [(part("0"), part("1")), (part("01"), part("1")), (part("01"), Shard::NOTHING)] {
+        for (a, b) in [
+            (part("0"), part("1")),
+            (part("01"), part("1")),
+            (part("01"), Shard::NOTHING),
+        ] {
             assert_eq!((a.common(b), b.common(a)), (Shard::NOTHING, Shard::NOTHING));
         }
         assert_eq!(Shard::NOTHING.common(Shard::WHOLE), Shard::NOTHING);
@@ -166,6 +198,9 @@ mod tests {
             counts[usize::from(ShardKey::of_name(&format!("service-{n}")).number() >> 12)] += 1;
             counts[usize::from(ShardKey::of_node(&NodeId([n as u8; 32])).number() >> 12)] += 1;
         }
-        assert!(counts.iter().all(|count| (130..270).contains(count)), "{counts:?}");
+        assert!(
+            counts.iter().all(|count| (130..270).contains(count)),
+            "{counts:?}"
+        );
     }
 }

@@ -77,14 +77,23 @@ mod tests {
     fn a_sample_is_uniform_and_has_no_repetitions() {
         let mut drawn = SplitMix64::new(7).some_of((1024..=u16::MAX).collect(), 2048);
         assert_eq!(drawn.len(), 2048);
-        assert_ne!(drawn, SplitMix64::new(8).some_of((1024..=u16::MAX).collect(), 2048));
+        assert_ne!(
+            drawn,
+            SplitMix64::new(8).some_of((1024..=u16::MAX).collect(), 2048)
+        );
         drawn.sort_unstable();
         drawn.dedup();
         assert_eq!(drawn.len(), 2048);
         for quarter in 0..4u32 {
             let bounds = 1024 + quarter * 16_128..1024 + (quarter + 1) * 16_128;
-            let inside = drawn.iter().filter(|port| bounds.contains(&u32::from(**port))).count();
-            assert!((430..600).contains(&inside), "{inside} of 2048 in quarter {quarter}");
+            let inside = drawn
+                .iter()
+                .filter(|port| bounds.contains(&u32::from(**port)))
+                .count();
+            assert!(
+                (430..600).contains(&inside),
+                "{inside} of 2048 in quarter {quarter}"
+            );
         }
         assert_eq!(SplitMix64::new(7).some_of(vec![5, 6], 9).len(), 2);
     }

@@ -50,7 +50,9 @@ impl Transport {
     /// and if the header is truncated or states an impossible length.
     #[must_use]
     pub fn of(packet: &Packet, bytes: &[u8]) -> Option<Self> {
-        let header = bytes.get(packet.payload_offset..packet.length).filter(|_| !packet.is_fragment)?;
+        let header = bytes
+            .get(packet.payload_offset..packet.length)
+            .filter(|_| !packet.is_fragment)?;
         let (kind, length) = match packet.protocol {
             protocol::TCP => (TransportKind::Tcp, usize::from(*header.get(12)? >> 4) * 4),
             protocol::UDP => {
@@ -65,7 +67,11 @@ impl Transport {
             TransportKind::Udp => UDP_LENGTH,
         };
         let fits = (least..=header.len()).contains(&length);
-        fits.then_some(Self { kind, start: packet.payload_offset, headers: packet.payload_offset + length })
+        fits.then_some(Self {
+            kind,
+            start: packet.payload_offset,
+            headers: packet.payload_offset + length,
+        })
     }
 
     /// Offset of the checksum in the transport header.
@@ -80,7 +86,10 @@ impl Transport {
     /// Where the kernel must put the checksum. Headers end within the first 64 KiB.
     #[must_use]
     pub fn partial_checksum(&self) -> PartialChecksum {
-        PartialChecksum { start: self.start as u16, offset: self.checksum_offset() as u16 }
+        PartialChecksum {
+            start: self.start as u16,
+            offset: self.checksum_offset() as u16,
+        }
     }
 
     /// How a superpacket with this header is segmented.
@@ -104,9 +113,16 @@ impl Transport {
     pub fn complete(&self, packet: &Packet, bytes: &mut [u8]) {
         let at = self.start + self.checksum_offset();
         bytes[at..at + 2].copy_from_slice(&[0, 0]);
-        let sum = self.pseudo_header(packet).with(&bytes[self.start..packet.length]).checksum();
+        let sum = self
+            .pseudo_header(packet)
+            .with(&bytes[self.start..packet.length])
+            .checksum();
         // In UDP, zero means that there is no checksum. Its complement is equivalent.
-        let sum = if self.kind == TransportKind::Udp && sum == [0, 0] { [0xff, 0xff] } else { sum };
+        let sum = if self.kind == TransportKind::Udp && sum == [0, 0] {
+            [0xff, 0xff]
+        } else {
+            sum
+        };
         bytes[at..at + 2].copy_from_slice(&sum);
     }
 
@@ -115,7 +131,12 @@ impl Transport {
     pub fn verifies(&self, packet: &Packet, bytes: &[u8]) -> bool {
         let at = self.start + self.checksum_offset();
         let is_there = self.kind == TransportKind::Tcp || bytes[at..at + 2] != [0, 0];
-        is_there && self.pseudo_header(packet).with(&bytes[self.start..packet.length]).checksum() == [0, 0]
+        is_there
+            && self
+                .pseudo_header(packet)
+                .with(&bytes[self.start..packet.length])
+                .checksum()
+                == [0, 0]
     }
 }
 
@@ -126,14 +147,39 @@ mod tests {
     /// A UDP packet from 10.0.0.1 to 10.0.0.2 without a checksum.
     fn udp(payload: &[u8]) -> Vec<u8> {
         let length = 28 + payload.len() as u8;
-        let head = [0x45, 0, 0, length, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
+        let head = [
+            0x45, 0, 0, length, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2,
+        ];
         [&head[..], &[0, 7, 0, 9, 0, length - 20, 0, 0], payload].concat()
     }
 
     fn tcp(payload: &[u8], words: u8) -> Vec<u8> {
         let length = 40 + payload.len() as u8;
-        let head = [0x45, 0, 0, length, 0, 0, 0, 0, 64, 6, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
-        let tcp = [0, 7, 0, 9, 0, 0, 0, 1, 0, 0, 0, 2, words << 4, 0x10, 1, 0, 0, 0, 0, 0];
+        let head = [
+            0x45, 0, 0, length, 0, 0, 0, 0, 64, 6, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2,
+        ];
+        let tcp = [
+            0,
+            7,
+            0,
+            9,
+            0,
+            0,
+            0,
+            1,
+            0,
+            0,
+            0,
+            2,
+            words << 4,
+            0x10,
+            1,
+            0,
+            0,
+            0,
+            0,
+            0,
+        ];
         [&head[..], &tcp, payload].concat()
     }
 
@@ -164,7 +210,10 @@ mod tests {
         let mut bytes = udp(&[0, 0]);
         let (packet, transport) = parsed(&bytes);
         let transport = transport.unwrap();
-        let rest = transport.pseudo_header(&packet).with(&bytes[20..]).checksum();
+        let rest = transport
+            .pseudo_header(&packet)
+            .with(&bytes[20..])
+            .checksum();
         bytes[28..30].copy_from_slice(&rest);
         transport.complete(&packet, &mut bytes);
         assert_eq!(bytes[26..28], [0xff, 0xff]);
@@ -173,10 +222,24 @@ mod tests {
 
     #[test]
     fn rejects_truncated_and_inconsistent_headers() {
-        assert_eq!(parsed(&udp(b"x")).1.map(|t| (t.start, t.headers)), Some((20, 28)));
-        assert_eq!(parsed(&tcp(&[0; 12], 8)).1.map(|t| (t.start, t.headers)), Some((20, 52)));
-        assert_eq!(parsed(&tcp(b"", 6)).1, None, "a header longer than the packet must be rejected");
-        assert_eq!(parsed(&tcp(b"", 4)).1, None, "a header below the minimum length must be rejected");
+        assert_eq!(
+            parsed(&udp(b"x")).1.map(|t| (t.start, t.headers)),
+            Some((20, 28))
+        );
+        assert_eq!(
+            parsed(&tcp(&[0; 12], 8)).1.map(|t| (t.start, t.headers)),
+            Some((20, 52))
+        );
+        assert_eq!(
+            parsed(&tcp(b"", 6)).1,
+            None,
+            "a header longer than the packet must be rejected"
+        );
+        assert_eq!(
+            parsed(&tcp(b"", 4)).1,
+            None,
+            "a header below the minimum length must be rejected"
+        );
         let mut lies = udp(b"x");
         lies[25] += 1;
         assert_eq!(parsed(&lies).1, None);

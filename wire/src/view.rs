@@ -93,15 +93,30 @@ mod tests {
     #[test]
     fn messages_round_trip_and_the_longest_fits_in_a_datagram() {
         let node = NodeId([7; 32]);
-        let sample = vec![Sampled { node: NodeId([9; 32]), age: 255 }; SAMPLE_MAX];
+        let sample = vec![
+            Sampled {
+                node: NodeId([9; 32]),
+                age: 255
+            };
+            SAMPLE_MAX
+        ];
         for message in [
             ViewMessage::Join,
             ViewMessage::ForwardJoin { node, ttl: 6 },
-            ViewMessage::Neighbour { is_high_priority: true },
+            ViewMessage::Neighbour {
+                is_high_priority: true,
+            },
             ViewMessage::NeighbourAnswer { is_accepted: false },
             ViewMessage::Disconnect,
-            ViewMessage::Shuffle { origin: node, ttl: u8::MAX, sample: sample.clone() },
-            ViewMessage::ShuffleAnswer { origin: node, sample },
+            ViewMessage::Shuffle {
+                origin: node,
+                ttl: u8::MAX,
+                sample: sample.clone(),
+            },
+            ViewMessage::ShuffleAnswer {
+                origin: node,
+                sample,
+            },
         ] {
             let message = Message::View(message);
             let bytes = cbor::encode(&message);

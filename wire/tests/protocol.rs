@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use wire::address_record::{self, AddressRecord, AddressRecordBody, SealKey};
 use wire::control::{
-    CircuitEnd, DIGESTS_MAX, FOUND_MAX, HAVE_ENTRIES_MAX, HaveEntry, MEASURE_LENGTH_MIN, Message, ROUTE_MAX,
-    RangeDigest, ShardReport, WANT_KEYS_MAX,
+    CircuitEnd, DIGESTS_MAX, FOUND_MAX, HAVE_ENTRIES_MAX, HaveEntry, MEASURE_LENGTH_MIN, Message,
+    ROUTE_MAX, RangeDigest, ShardReport, WANT_KEYS_MAX,
 };
 use wire::datagram::{self, AddressRecordStage, CookieReply, Datagram, Fragment, Sealed};
 use wire::epoch::EpochMessage;
@@ -18,14 +18,17 @@ use wire::gossip::{GossipMessage, OFFER_MAX};
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::invite::InviteRole;
 use wire::mac::{self, MacKeys};
-use wire::record::{self, AdvertisedRoute, Content, Holders, Lease, Link, LinkState, Propagation, Validity};
+use wire::record::{
+    self, AdvertisedRoute, Content, Holders, Lease, Link, LinkState, Propagation, Validity,
+};
 use wire::rendezvous::{self, Slot};
 use wire::service::{Protocol, Sharing};
 use wire::view::{SAMPLE_MAX, Sampled, ViewMessage};
 use wire::{
     Candidate, Chain, Claims, Commitment, Dependence, GuestKey, Invite, InviteId, KeyBinding, Kind,
-    NatProfile, NetworkId, NetworkSecret, NodeId, NoisePublicKey, POSITION_BITS, Ports, Record, Revision,
-    Revisions, Roles, Shard, ShardKey, address, cbor, credential, enrolment, handshake, invite, secret,
+    NatProfile, NetworkId, NetworkSecret, NodeId, NoisePublicKey, POSITION_BITS, Ports, Record,
+    Revision, Revisions, Roles, Shard, ShardKey, address, cbor, credential, enrolment, handshake,
+    invite, secret,
 };
 
 const DOCUMENT: &str = include_str!("../PROTOCOL.md");
@@ -59,7 +62,10 @@ fn chain() -> Chain {
         prefixes: vec!["192.168.1.0/24".parse().unwrap()],
         tags: vec!["t".parse().unwrap()],
         services: vec![],
-        roles: Roles { admin: true, ..Roles::default() },
+        roles: Roles {
+            admin: true,
+            ..Roles::default()
+        },
         serial: 7,
         not_before_s: 100,
         expires_s: 1000,
@@ -69,13 +75,24 @@ fn chain() -> Chain {
 
 fn member_record() -> Record {
     let candidates = vec![candidate("192.0.2.1:5")];
-    Content::Member { chain: chain(), candidates }.sign(1, 100, &root(), None).unwrap()
+    Content::Member {
+        chain: chain(),
+        candidates,
+    }
+    .sign(1, 100, &root(), None)
+    .unwrap()
 }
 
 fn address_record(stream: Option<u16>) -> AddressRecord {
     let node = NodeId(root().verifying_key().to_bytes());
     let candidates = vec![candidate("192.0.2.1:5")];
-    let body = AddressRecordBody { node, noise_key: NOISE_KEY, candidates, unix_s: 100, stream };
+    let body = AddressRecordBody {
+        node,
+        noise_key: NOISE_KEY,
+        candidates,
+        unix_s: 100,
+        stream,
+    };
     AddressRecord::sign(&body, &network(), &root()).unwrap()
 }
 
@@ -89,13 +106,19 @@ fn mac_keys() -> MacKeys {
 
 /// The rows of the table under a heading. Maps the first cell to the other cells, without backticks.
 fn table(heading: &str) -> BTreeMap<&'static str, Vec<&'static str>> {
-    let section = DOCUMENT.split_once(&format!("# {heading}\n")).expect("PROTOCOL.md has this heading").1;
+    let section = DOCUMENT
+        .split_once(&format!("# {heading}\n"))
+        .expect("PROTOCOL.md has this heading")
+        .1;
     let lines = section.lines().skip_while(|line| !line.starts_with('|'));
     let mut rows = BTreeMap::new();
     for line in lines.take_while(|line| line.starts_with('|')).skip(2) {
         let mut cells = line.trim_matches('|').split('|').map(cell);
         let name = cells.next().unwrap();
-        assert!(rows.insert(name, cells.collect()).is_none(), "{heading}: {name} must appear once");
+        assert!(
+            rows.insert(name, cells.collect()).is_none(),
+            "{heading}: {name} must appear once"
+        );
     }
     rows
 }
@@ -103,7 +126,9 @@ fn table(heading: &str) -> BTreeMap<&'static str, Vec<&'static str>> {
 /// The text between backticks, including spaces, or else the trimmed cell.
 fn cell(text: &'static str) -> &'static str {
     let text = text.trim();
-    text.strip_prefix('`').and_then(|text| text.strip_suffix('`')).unwrap_or(text)
+    text.strip_prefix('`')
+        .and_then(|text| text.strip_suffix('`'))
+        .unwrap_or(text)
 }
 
 /// The first byte identifies the relayed datagram. Only the end of the circuit checks that it is complete.
@@ -130,16 +155,28 @@ fn documented_constants_match_the_code() {
         ("TAG_LENGTH", datagram::TAG_LENGTH),
         ("OVERHEAD", datagram::OVERHEAD),
         ("INITIATION_LENGTH", datagram::INITIATION_LENGTH),
-        ("INITIATION_NOISE_LENGTH_MAX", datagram::INITIATION_NOISE_LENGTH_MAX),
-        ("UNPROVED_REPLY_LENGTH_MAX", datagram::UNPROVED_REPLY_LENGTH_MAX),
+        (
+            "INITIATION_NOISE_LENGTH_MAX",
+            datagram::INITIATION_NOISE_LENGTH_MAX,
+        ),
+        (
+            "UNPROVED_REPLY_LENGTH_MAX",
+            datagram::UNPROVED_REPLY_LENGTH_MAX,
+        ),
         ("SLOW_LENGTH_MAX", datagram::SLOW_LENGTH_MAX),
         ("WHOLE_LENGTH_MIN", datagram::WHOLE_LENGTH_MIN),
         ("ENROLMENT_FIRST_LENGTH", datagram::ENROLMENT_FIRST_LENGTH),
         ("ASK_LENGTH", datagram::ASK_LENGTH),
         ("ADDRESS_RECORD_LENGTH", datagram::ADDRESS_RECORD_LENGTH),
-        ("SEALED_ADDRESS_RECORD_LENGTH", address_record::SEALED_ADDRESS_RECORD_LENGTH),
+        (
+            "SEALED_ADDRESS_RECORD_LENGTH",
+            address_record::SEALED_ADDRESS_RECORD_LENGTH,
+        ),
         ("SEALED_ASK_LENGTH", address_record::SEALED_ASK_LENGTH),
-        ("ADDRESS_RECORD_CANDIDATES_MAX", address_record::ADDRESS_RECORD_CANDIDATES_MAX),
+        (
+            "ADDRESS_RECORD_CANDIDATES_MAX",
+            address_record::ADDRESS_RECORD_CANDIDATES_MAX,
+        ),
         ("VALUE_LENGTH_MAX", rendezvous::VALUE_LENGTH_MAX),
         ("MAC_LENGTH", mac::MAC_LENGTH),
         ("COOKIE_NONCE_LENGTH", mac::COOKIE_NONCE_LENGTH),
@@ -184,33 +221,59 @@ fn documented_constants_match_the_code() {
         ("CONTACTS_MAX", enrolment::CONTACTS_MAX),
         ("CONTACT_CANDIDATES_MAX", enrolment::CONTACT_CANDIDATES_MAX),
     ]);
-    let document: BTreeMap<&str, usize> =
-        table("Constants").into_iter().map(|(name, cells)| (name, cells[0].parse().unwrap())).collect();
+    let document: BTreeMap<&str, usize> = table("Constants")
+        .into_iter()
+        .map(|(name, cells)| (name, cells[0].parse().unwrap()))
+        .collect();
     assert_eq!(document, code);
 }
 
 #[test]
 fn documented_first_bytes_and_minimum_lengths_match_the_code() {
-    let sealed = Sealed { receiver: 1, counter: 2 };
+    let sealed = Sealed {
+        receiver: 1,
+        counter: 2,
+    };
     let to = datagram::VwireAddress::new(0x0102_0304, false).unwrap();
-    let wire = datagram::VwireHeader { sealed, to, is_ethernet: false, form: datagram::VwireForm::Whole };
+    let wire = datagram::VwireHeader {
+        sealed,
+        to,
+        is_ethernet: false,
+        form: datagram::VwireForm::Whole,
+    };
     let with_tag = |header: [u8; 16]| [&header[..], &[0; datagram::TAG_LENGTH]].concat();
-    let reply = CookieReply { mark: 1, receiver: 1, nonce: [0; 16], sealed: [0; 32], mac: [0; 16] };
+    let reply = CookieReply {
+        mark: 1,
+        receiver: 1,
+        nonce: [0; 16],
+        sealed: [0; 32],
+        mac: [0; 16],
+    };
     let enrolment = |stage| datagram::write_enrolment(stage, &INVITE, 1, b"", &[0; 32]);
     let of_wireguard = |word: u8| [&[word][..], &[0; datagram::OVERHEAD - 1]].concat();
-    let address_record =
-        |stage: AddressRecordStage| datagram::write_address_record(stage, 1, &vec![0; stage.length() - 4]);
+    let address_record = |stage: AddressRecordStage| {
+        datagram::write_address_record(stage, 1, &vec![0; stage.length() - 4])
+    };
     let code = BTreeMap::from([
         ("ask", address_record(AddressRecordStage::Ask)),
         ("answer", address_record(AddressRecordStage::Answer)),
         ("beacon", address_record(AddressRecordStage::Beacon)),
-        ("initiation", datagram::write_initiation(1, b"", &mac_keys(), None)),
+        (
+            "initiation",
+            datagram::write_initiation(1, b"", &mac_keys(), None),
+        ),
         ("response", datagram::write_response(1, 2, b"", &mac_keys())),
         ("cookie reply", datagram::write_cookie_reply(&reply)),
         ("data", with_tag(sealed.data_header())),
         ("unsummed", with_tag(sealed.checksum_offloaded_header())),
-        ("first half", with_tag(sealed.fragment_header(Fragment::First))),
-        ("second half", with_tag(sealed.fragment_header(Fragment::Second))),
+        (
+            "first half",
+            with_tag(sealed.fragment_header(Fragment::First)),
+        ),
+        (
+            "second half",
+            with_tag(sealed.fragment_header(Fragment::Second)),
+        ),
         ("wire 0x01020304", with_tag(wire.encode())),
         ("control", with_tag(sealed.control_header())),
         ("labelled", labelled(2)),
@@ -225,10 +288,15 @@ fn documented_first_bytes_and_minimum_lengths_match_the_code() {
     ]);
     for (name, bytes) in &code {
         assert!(Datagram::parse(bytes).is_some(), "{name}");
-        assert!(Datagram::parse(&bytes[..bytes.len() - 1]).is_none() || *name == "enrolment 1", "{name}");
+        assert!(
+            Datagram::parse(&bytes[..bytes.len() - 1]).is_none() || *name == "enrolment 1",
+            "{name}"
+        );
     }
-    let code: BTreeMap<&str, (String, usize)> =
-        code.into_iter().map(|(name, bytes)| (name, (hex(&bytes[..4]), bytes.len()))).collect();
+    let code: BTreeMap<&str, (String, usize)> = code
+        .into_iter()
+        .map(|(name, bytes)| (name, (hex(&bytes[..4]), bytes.len())))
+        .collect();
     let document: BTreeMap<&str, (String, usize)> = table("First bytes")
         .into_iter()
         .map(|(name, cells)| (name, (cells[0].replace(' ', ""), cells[1].parse().unwrap())))
@@ -243,36 +311,62 @@ fn documented_labels_match_the_code() {
     let mac_base_key = network_secret.mac_base_key();
     let node = NodeId(root().verifying_key().to_bytes());
     let concat = |label: &str, parts: &[&[u8]]| [label.as_bytes(), &parts.concat()].concat();
-    let sha256 = |bytes: &[u8]| ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().to_vec();
+    let sha256 = |bytes: &[u8]| {
+        ring::digest::digest(&ring::digest::SHA256, bytes)
+            .as_ref()
+            .to_vec()
+    };
     let derived = |secret: &[u8], label: &str| secret::derive(secret, label.as_bytes()).to_vec();
     let record = member_record();
 
     let table = table("Labels");
-    assert_eq!(table.len(), 43, "this test must check every documented label");
+    assert_eq!(
+        table.len(),
+        43,
+        "this test must check every documented label"
+    );
     let label = |name: &str| table[name][1];
     assert_eq!(derived(&SECRET, label("session psk")), network_secret.psk());
     let both = [network_secret.psk(), [6; 32]].concat();
-    assert_eq!(derived(&both, label("hybrid psk")), network_secret.hybrid_psk(&[6; 32])[..]);
+    assert_eq!(
+        derived(&both, label("hybrid psk")),
+        network_secret.hybrid_psk(&[6; 32])[..]
+    );
     let id = derived(&SECRET, label("shared secret id"));
     assert_eq!(id[..4], secret::shared_secret_id(&SECRET).to_le_bytes());
     assert_eq!(derived(&SECRET, label("mac base key")), mac_base_key);
     let commitment = Commitment::of(&network(), &network_secret);
     assert_eq!(
-        sha256(&concat(label("epoch commitment"), &[&network().0, &[1, 0, 0, 0], &SECRET])),
+        sha256(&concat(
+            label("epoch commitment"),
+            &[&network().0, &[1, 0, 0, 0], &SECRET]
+        )),
         commitment.0
     );
-    assert_eq!(derived(&INVITE_SECRET, label("invite mac key")), invite::mac_key(&INVITE_SECRET));
-    assert_eq!(derived(&INVITE_SECRET, label("invite psk")), invite::psk(&INVITE_SECRET));
+    assert_eq!(
+        derived(&INVITE_SECRET, label("invite mac key")),
+        invite::mac_key(&INVITE_SECRET)
+    );
+    assert_eq!(
+        derived(&INVITE_SECRET, label("invite psk")),
+        invite::psk(&INVITE_SECRET)
+    );
     assert_eq!(label("session noise"), handshake::NOISE);
     assert_eq!(label("enrolment noise"), enrolment::NOISE);
-    assert_eq!(concat(label("session prologue"), &[&network().0]), handshake::prologue(&network()));
+    assert_eq!(
+        concat(label("session prologue"), &[&network().0]),
+        handshake::prologue(&network())
+    );
     assert_eq!(
         concat(label("enrolment prologue"), &[&network().0, &INVITE.0]),
         enrolment::prologue(&network(), &INVITE)
     );
     let bound = concat(label("key binding"), &[&network().0, &NOISE_KEY.0]);
     let binding: ByteVec = cbor::decode(&cbor::encode(&key_binding())).unwrap();
-    assert_eq!(credential::verify_signature(&node.0, &bound, &binding), Ok(()));
+    assert_eq!(
+        credential::verify_signature(&node.0, &bound, &binding),
+        Ok(())
+    );
     assert_eq!(
         concat(label("revocation of admin"), &[&network().0, &node.0]),
         record::revocation_of_admin_message(&network(), &node)
@@ -282,24 +376,50 @@ fn documented_labels_match_the_code() {
         record::root_key_holder_message(&network(), &node)
     );
     let host = address::ipv6_address(&network(), &node);
-    let guest = sha256(&concat(label("guest ipv6 address"), &[&network().0, &host.octets(), &[6; 32]]));
-    assert_eq!(guest[..10], address::guest_ipv6_address(&network(), host, &GuestKey([6; 32])).octets()[6..]);
-    assert_eq!(derived(&SECRET, label("guest tunnel key")), secret::guest_tunnel_key(&SECRET)[..]);
+    let guest = sha256(&concat(
+        label("guest ipv6 address"),
+        &[&network().0, &host.octets(), &[6; 32]],
+    ));
+    assert_eq!(
+        guest[..10],
+        address::guest_ipv6_address(&network(), host, &GuestKey([6; 32])).octets()[6..]
+    );
+    assert_eq!(
+        derived(&SECRET, label("guest tunnel key")),
+        secret::guest_tunnel_key(&SECRET)[..]
+    );
     let address = sha256(&concat(label("ipv6 address"), &[&network().0, &node.0]));
-    assert_eq!(address[..10], address::ipv6_address(&network(), &node).octets()[6..]);
+    assert_eq!(
+        address[..10],
+        address::ipv6_address(&network(), &node).octets()[6..]
+    );
     let key_hash = sha256(&[&[1], &node.0[..]].concat());
-    assert_eq!(u64::from_be_bytes(key_hash[..8].try_into().unwrap()) >> 1, record.key_hash());
-    let version =
-        sha256(&concat(label("record version"), &[&record.key_hash().to_le_bytes(), &1u64.to_le_bytes()]));
-    assert_eq!(u64::from_be_bytes(version[..8].try_into().unwrap()), record.version_hash());
+    assert_eq!(
+        u64::from_be_bytes(key_hash[..8].try_into().unwrap()) >> 1,
+        record.key_hash()
+    );
+    let version = sha256(&concat(
+        label("record version"),
+        &[&record.key_hash().to_le_bytes(), &1u64.to_le_bytes()],
+    ));
+    assert_eq!(
+        u64::from_be_bytes(version[..8].try_into().unwrap()),
+        record.version_hash()
+    );
     let parts: Vec<ByteVec> = cbor::decode(record.bytes()).unwrap();
     let signed = concat(label("record signature"), &[&parts[0]]);
-    assert_eq!(credential::verify_signature(&node.0, &signed, &parts[1]), Ok(()));
+    assert_eq!(
+        credential::verify_signature(&node.0, &signed, &parts[1]),
+        Ok(())
+    );
     assert_eq!(label("suite 0"), Suite::ChaCha20Poly1305.name());
     assert_eq!(label("suite 1"), Suite::Aes256Gcm.name());
     mac_labels(label("mac1 key"), label("cookie key"), &mac_base_key);
     let reply_key = mac::mac(&mac_base_key, &[label("cookie reply key").as_bytes()]);
-    assert_eq!(mac::mac(&reply_key, &[b"message"]), mac_keys().reply_mac(b"message"));
+    assert_eq!(
+        mac::mac(&reply_key, &[b"message"]),
+        mac_keys().reply_mac(b"message")
+    );
     address_record_labels(&label);
     slot_labels(&label);
     position_labels(&label);
@@ -309,14 +429,25 @@ fn documented_labels_match_the_code() {
 /// Builds a provisional chain as the document describes it.
 fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
     let mac_key = invite::mac_key(&INVITE_SECRET);
-    assert_eq!(secret::derive(&mac_key, label("invite member psk").as_bytes()), invite::member_psk(&mac_key));
+    assert_eq!(
+        secret::derive(&mac_key, label("invite member psk").as_bytes()),
+        invite::member_psk(&mac_key)
+    );
     let hash = ring::digest::digest(
         &ring::digest::SHA256,
         &[label("conversation").as_bytes(), &[1], b"first"].concat(),
     );
-    assert_eq!(hash.as_ref()[..4], enrolment::Routing::AdminsOnly.conversation(b"first").to_be_bytes());
+    assert_eq!(
+        hash.as_ref()[..4],
+        enrolment::Routing::AdminsOnly
+            .conversation(b"first")
+            .to_be_bytes()
+    );
 
-    let key = SigningKey::from_bytes(&secret::derive(&INVITE_SECRET, label("invite key").as_bytes()));
+    let key = SigningKey::from_bytes(&secret::derive(
+        &INVITE_SECRET,
+        label("invite key").as_bytes(),
+    ));
     let terms = invite::Terms {
         id: INVITE,
         key: wire::InviteKey::of_secret(&INVITE_SECRET),
@@ -336,7 +467,14 @@ fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
     let node = chain().claims().node;
     let name = "b".parse().unwrap();
     let ipv4 = Ipv4Addr::new(10, 7, 0, 2).into();
-    let place = credential::Place { node, noise_key: NOISE_KEY, name, ipv4, serial: 1, has_left: false };
+    let place = credential::Place {
+        node,
+        noise_key: NOISE_KEY,
+        name,
+        ipv4,
+        serial: 1,
+        has_left: false,
+    };
     let sign = |key: &SigningKey, name: &str, parts: &[&[u8]]| {
         let message = [label(name).as_bytes(), &network().0, &parts.concat()].concat();
         ByteVec::from(key.sign(&message).to_bytes().to_vec())
@@ -350,7 +488,10 @@ fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
     let proof = sign(&key, "invite proof", &[&node.0, &NOISE_KEY.0]);
     let signed_place = signed("provisional place", &terms.key.0, cbor::encode(&place));
     let bytes = cbor::encode(&[root_key, admin, signed_terms, proof, signed_place, binding]);
-    assert_eq!(Chain::verify(&bytes, &network()).unwrap().terms(), Some(&terms));
+    assert_eq!(
+        Chain::verify(&bytes, &network()).unwrap().terms(),
+        Some(&terms)
+    );
 }
 
 fn position_labels(label: &dyn Fn(&str) -> &'static str) {
@@ -368,7 +509,10 @@ fn position_labels(label: &dyn Fn(&str) -> &'static str) {
     let hash = sha256(&[&[5], &node.0, b"web/2"]);
     let hash = u64::from_be_bytes(hash.as_ref()[..8].try_into().unwrap());
     let rest = hash << (1 + POSITION_BITS) >> (1 + POSITION_BITS);
-    assert_eq!(key.hash(), 1 << 63 | u64::from(position) << (63 - POSITION_BITS) | rest);
+    assert_eq!(
+        key.hash(),
+        1 << 63 | u64::from(position) << (63 - POSITION_BITS) | rest
+    );
 }
 
 /// Opens sealed bytes with a key that was derived as the document describes.
@@ -386,22 +530,39 @@ fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
     let secret = NetworkSecret::new(1, SECRET);
     let address_record = address_record(None);
     let derived = |name| secret::derive(&SECRET, label(name).as_bytes());
-    let text = open(&derived("beacon key"), &address_record.seal(&SealKey::lan(&secret), [7; 12]));
+    let text = open(
+        &derived("beacon key"),
+        &address_record.seal(&SealKey::lan(&secret), [7; 12]),
+    );
     let length = usize::from(u16::from_le_bytes([text[0], text[1]]));
     assert!(
         text[2 + length..].iter().all(|byte| *byte == 0),
         "the padding after an address record must be zero"
     );
     let parts: Vec<ByteVec> = cbor::decode(&text[2..2 + length]).unwrap();
-    let signed = [label("address record signature").as_bytes(), &network().0, &parts[0]].concat();
-    assert_eq!(credential::verify_signature(&address_record.body().node.0, &signed, &parts[1]), Ok(()));
+    let signed = [
+        label("address record signature").as_bytes(),
+        &network().0,
+        &parts[0],
+    ]
+    .concat();
+    assert_eq!(
+        credential::verify_signature(&address_record.body().node.0, &signed, &parts[1]),
+        Ok(())
+    );
 
     let who_key = derived("ask key");
     let nonce = [8; 12];
     let who = SealKey::who(&secret);
     assert_eq!(open(&who_key, &address_record.seal(&who, [7; 12])), text);
     let answer_key = secret::derive(&who_key, &[label("answer key").as_bytes(), &nonce].concat());
-    assert_eq!(open(&answer_key, &address_record.seal(&who.answer_to(&nonce), [7; 12])), text);
+    assert_eq!(
+        open(
+            &answer_key,
+            &address_record.seal(&who.answer_to(&nonce), [7; 12])
+        ),
+        text
+    );
 }
 
 fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
@@ -416,17 +577,29 @@ fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
             derived(&SECRET, "slot of address record", &[&day, &a.0]),
             Slot::of_address_record(&secret, 12_345, &a),
         ),
-        (derived(&INVITE_SECRET, "slot to issuer", &[]), Slot::to_issuer(&INVITE_SECRET)),
-        (derived(&INVITE_SECRET, "slot to joiner", &[]), Slot::to_joiner(&INVITE_SECRET)),
+        (
+            derived(&INVITE_SECRET, "slot to issuer", &[]),
+            Slot::to_issuer(&INVITE_SECRET),
+        ),
+        (
+            derived(&INVITE_SECRET, "slot to joiner", &[]),
+            Slot::to_joiner(&INVITE_SECRET),
+        ),
     ] {
         assert_eq!(&derived(&expected, "slot seed", &[]), slot.seed());
         let sealed = slot.seal_key().seal([7; 12], b"text");
         let seal_key = derived(&expected, "slot seal key", &[]);
         assert_eq!(open(&seal_key, &sealed), b"text");
         let answer = slot.seal_key().answer_to(&[8; 12]).seal([7; 12], b"text");
-        assert_eq!(open(&derived(&seal_key, "slot answer key", &[&[8; 12]]), &answer), b"text");
+        assert_eq!(
+            open(&derived(&seal_key, "slot answer key", &[&[8; 12]]), &answer),
+            b"text"
+        );
     }
-    assert_eq!(derived(&SECRET, "rendezvous", &[&day])[..20], rendezvous::rendezvous(&secret, 12_345));
+    assert_eq!(
+        derived(&SECRET, "rendezvous", &[&day])[..20],
+        rendezvous::rendezvous(&secret, 12_345)
+    );
 }
 
 fn mac_labels(mac1_label: &str, cookie_label: &str, mac_base_key: &[u8; 32]) {
@@ -436,7 +609,10 @@ fn mac_labels(mac1_label: &str, cookie_label: &str, mac_base_key: &[u8; 32]) {
     let cookie = [8; 16];
     let nonce = [9; 16];
     let mac1 = [10; 16];
-    let key = secret::derive(mac_base_key, &[cookie_label.as_bytes(), &NOISE_KEY.0].concat());
+    let key = secret::derive(
+        mac_base_key,
+        &[cookie_label.as_bytes(), &NOISE_KEY.0].concat(),
+    );
     let key = secret::derive(&key, &nonce);
     let key = ring::aead::UnboundKey::new(&ring::aead::CHACHA20_POLY1305, &key).unwrap();
     let mut sealed = keys.seal_cookie(&cookie, &nonce, &mac1);
@@ -469,7 +645,12 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         unix_s: 100,
         revisions,
     };
-    let refused = |refusal, latest| ResponsePayload::Refused { refusal, unix_s: 100, revisions, latest };
+    let refused = |refusal, latest| ResponsePayload::Refused {
+        refusal,
+        unix_s: 100,
+        revisions,
+        latest,
+    };
     // A payload of a later revision, with one unknown field.
     let mut later = cbor::encode(&initiation);
     later[0] += 1;
@@ -493,13 +674,24 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         }],
         policy_number: None,
     };
-    let no = enrolment::Answer::Refused { refusal: enrolment::EnrolmentRefusal::NameTaken };
+    let no = enrolment::Answer::Refused {
+        refusal: enrolment::EnrolmentRefusal::NameTaken,
+    };
     vec![
         ("initiation payload", cbor::encode(&initiation)),
-        ("response payload, observed", cbor::encode(&accepted(Some(candidate("[2001:db8::1]:5"))))),
-        ("response payload, not observed", cbor::encode(&accepted(None))),
+        (
+            "response payload, observed",
+            cbor::encode(&accepted(Some(candidate("[2001:db8::1]:5")))),
+        ),
+        (
+            "response payload, not observed",
+            cbor::encode(&accepted(None)),
+        ),
         ("initiation payload of a later revision", later),
-        ("response payload, refused", cbor::encode(&refused(handshake::HandshakeRefusal::Expired, None))),
+        (
+            "response payload, refused",
+            cbor::encode(&refused(handshake::HandshakeRefusal::Expired, None)),
+        ),
         (
             "response payload, no revision",
             cbor::encode(&refused(handshake::HandshakeRefusal::Revision, None)),
@@ -515,17 +707,60 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn example_messages() -> Vec<(&'static str, Vec<u8>)> {
-    let pong =
-        |observed| Message::Pong { token: 1, digest: u64::MAX, observed, share: None, accepts_shaping: None };
-    let entries = vec![HaveEntry { key: 3, sequence: 4 }, HaveEntry { key: 5, sequence: 300 }];
+    let pong = |observed| Message::Pong {
+        token: 1,
+        digest: u64::MAX,
+        observed,
+        share: None,
+        accepts_shaping: None,
+    };
+    let entries = vec![
+        HaveEntry {
+            key: 3,
+            sequence: 4,
+        },
+        HaveEntry {
+            key: 5,
+            sequence: 300,
+        },
+    ];
     vec![
-        ("ping", cbor::encode(&Message::Ping { token: 1, digest: 2, share: None })),
-        ("pong, observed", cbor::encode(&pong(Some(candidate("192.0.2.1:5"))))),
+        (
+            "ping",
+            cbor::encode(&Message::Ping {
+                token: 1,
+                digest: 2,
+                share: None,
+            }),
+        ),
+        (
+            "pong, observed",
+            cbor::encode(&pong(Some(candidate("192.0.2.1:5")))),
+        ),
         ("pong, not observed", cbor::encode(&pong(None))),
-        ("have", cbor::encode(&Message::Have { from: 0, to: 9, entries })),
+        (
+            "have",
+            cbor::encode(&Message::Have {
+                from: 0,
+                to: 9,
+                entries,
+            }),
+        ),
         ("want", cbor::encode(&Message::Want { keys: vec![1, 2] })),
-        ("record message", cbor::encode(&Message::Record { bytes: vec![1].into(), age_s: None })),
-        ("lease message", cbor::encode(&Message::Record { bytes: vec![1].into(), age_s: Some(7) })),
+        (
+            "record message",
+            cbor::encode(&Message::Record {
+                bytes: vec![1].into(),
+                age_s: None,
+            }),
+        ),
+        (
+            "lease message",
+            cbor::encode(&Message::Record {
+                bytes: vec![1].into(),
+                age_s: Some(7),
+            }),
+        ),
         ("close", cbor::encode(&Message::Close)),
     ]
 }
@@ -550,28 +785,97 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
     let route = vec![NodeId([6; 32])];
     let origin = NodeId([7; 32]);
     [
-        ("circuit open", Message::CircuitOpen { label, route, origin, passed: vec![] }),
-        ("circuit opened", Message::CircuitOpened { label, forward: 2 }),
-        ("circuit closed", Message::CircuitClosed { label, reason: CircuitEnd::Unreachable }),
+        (
+            "circuit open",
+            Message::CircuitOpen {
+                label,
+                route,
+                origin,
+                passed: vec![],
+            },
+        ),
+        (
+            "circuit opened",
+            Message::CircuitOpened { label, forward: 2 },
+        ),
+        (
+            "circuit closed",
+            Message::CircuitClosed {
+                label,
+                reason: CircuitEnd::Unreachable,
+            },
+        ),
         ("call", call(Some(candidate("198.51.100.1:6")), Some(6))),
         ("call, not seen from outside", call(None, None)),
-        ("dial back", Message::DialBack { token: 1, port: 2, is_same_port: false }),
-        ("relay enrolment", Message::RelayEnrolment { invite: INVITE, mac_key: [8; 32].into(), open_s: 60 }),
+        (
+            "dial back",
+            Message::DialBack {
+                token: 1,
+                port: 2,
+                is_same_port: false,
+            },
+        ),
+        (
+            "relay enrolment",
+            Message::RelayEnrolment {
+                invite: INVITE,
+                mac_key: [8; 32].into(),
+                open_s: 60,
+            },
+        ),
         (
             "relay enrolment, taken back",
-            Message::RelayEnrolment { invite: INVITE, mac_key: [0; 32].into(), open_s: 0 },
+            Message::RelayEnrolment {
+                invite: INVITE,
+                mac_key: [0; 32].into(),
+                open_s: 0,
+            },
         ),
-        ("enrolment message", Message::Enrolment { joiner: 1, bytes: vec![2].into() }),
-        ("measure (too short)", Message::Measure { token: 1, padding: vec![0; 2].into() }),
+        (
+            "enrolment message",
+            Message::Enrolment {
+                joiner: 1,
+                bytes: vec![2].into(),
+            },
+        ),
+        (
+            "measure (too short)",
+            Message::Measure {
+                token: 1,
+                padding: vec![0; 2].into(),
+            },
+        ),
         ("measured", Message::Measured { token: 1 }),
-        ("encapsulation key (too short)", Message::EncapsulationKey { key: vec![1; 2].into() }),
-        ("ciphertext (too short)", Message::Ciphertext { secret: 7, ciphertext: vec![1; 2].into() }),
-        ("observed", Message::Observed { label, addresses: vec![candidate("198.51.100.1:6")] }),
+        (
+            "encapsulation key (too short)",
+            Message::EncapsulationKey {
+                key: vec![1; 2].into(),
+            },
+        ),
+        (
+            "ciphertext (too short)",
+            Message::Ciphertext {
+                secret: 7,
+                ciphertext: vec![1; 2].into(),
+            },
+        ),
+        (
+            "observed",
+            Message::Observed {
+                label,
+                addresses: vec![candidate("198.51.100.1:6")],
+            },
+        ),
         ("other port", Message::OtherPort { port: 5 }),
         ("duplicate", Message::Duplicate),
         ("stalled", Message::Stalled),
         ("combine", Message::Combine),
-        ("rename", Message::Rename { name: "b".parse().unwrap() }),
+        (
+            "rename",
+            Message::Rename {
+                name: "b".parse().unwrap(),
+            },
+        ),
     ]
     .map(|(name, message)| (name, cbor::encode(&message)))
     .to_vec()
@@ -581,30 +885,127 @@ fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
     let node = NodeId([6; 32]);
     let origin = NodeId([7; 32]);
     let sample = vec![Sampled { node, age: 3 }];
-    let have = vec![HaveEntry { key: 3, sequence: 4 }];
+    let have = vec![HaveEntry {
+        key: 3,
+        sequence: 4,
+    }];
     let shard = Shard::around(ShardKey::of_name("web"), 1);
-    let share = ShardReport { shard, scope: Shard::NOTHING, known: shard };
-    let ranges = vec![RangeDigest { prefix: 3, digest: 4 }, RangeDigest { prefix: 15, digest: 300 }];
+    let share = ShardReport {
+        shard,
+        scope: Shard::NOTHING,
+        known: shard,
+    };
+    let ranges = vec![
+        RangeDigest {
+            prefix: 3,
+            digest: 4,
+        },
+        RangeDigest {
+            prefix: 15,
+            digest: 300,
+        },
+    ];
     [
         ("view: join", Message::View(ViewMessage::Join)),
-        ("view: forward join", Message::View(ViewMessage::ForwardJoin { node, ttl: 6 })),
-        ("view: neighbour", Message::View(ViewMessage::Neighbour { is_high_priority: true })),
-        ("view: neighbour answer", Message::View(ViewMessage::NeighbourAnswer { is_accepted: false })),
+        (
+            "view: forward join",
+            Message::View(ViewMessage::ForwardJoin { node, ttl: 6 }),
+        ),
+        (
+            "view: neighbour",
+            Message::View(ViewMessage::Neighbour {
+                is_high_priority: true,
+            }),
+        ),
+        (
+            "view: neighbour answer",
+            Message::View(ViewMessage::NeighbourAnswer { is_accepted: false }),
+        ),
         ("view: disconnect", Message::View(ViewMessage::Disconnect)),
-        ("view: shuffle", Message::View(ViewMessage::Shuffle { origin, ttl: 6, sample: sample.clone() })),
-        ("view: shuffle answer", Message::View(ViewMessage::ShuffleAnswer { origin, sample })),
-        ("gossip: offer", Message::Gossip(GossipMessage::IHave { have: have.clone() })),
-        ("gossip: graft", Message::Gossip(GossipMessage::Graft { have })),
+        (
+            "view: shuffle",
+            Message::View(ViewMessage::Shuffle {
+                origin,
+                ttl: 6,
+                sample: sample.clone(),
+            }),
+        ),
+        (
+            "view: shuffle answer",
+            Message::View(ViewMessage::ShuffleAnswer { origin, sample }),
+        ),
+        (
+            "gossip: offer",
+            Message::Gossip(GossipMessage::IHave { have: have.clone() }),
+        ),
+        (
+            "gossip: graft",
+            Message::Gossip(GossipMessage::Graft { have }),
+        ),
         ("gossip: prune", Message::Gossip(GossipMessage::Prune)),
         ("digests", Message::Digests { bits: 4, ranges }),
-        ("epoch: ask", Message::Epoch(EpochMessage::Ask { commitment: Commitment([6; 32]) })),
-        ("epoch: secret", Message::Epoch(EpochMessage::Secret { epoch: 2, secret: SECRET.into() })),
-        ("ping of a node that holds a half", Message::Ping { token: 1, digest: 2, share: Some(share) }),
-        ("find", Message::Find { nonce: 1, name: "web".parse().unwrap() }),
-        ("find an application record", Message::Find { nonce: 1, name: "hub/door".parse().unwrap() }),
-        ("found", Message::Found { nonce: 1, count: Some(1), record: Some(vec![2].into()), age_s: Some(3) }),
-        ("found none", Message::Found { nonce: 1, count: Some(0), record: None, age_s: None }),
-        ("not held", Message::Found { nonce: 1, count: None, record: None, age_s: None }),
+        (
+            "epoch: ask",
+            Message::Epoch(EpochMessage::Ask {
+                commitment: Commitment([6; 32]),
+            }),
+        ),
+        (
+            "epoch: secret",
+            Message::Epoch(EpochMessage::Secret {
+                epoch: 2,
+                secret: SECRET.into(),
+            }),
+        ),
+        (
+            "ping of a node that holds a half",
+            Message::Ping {
+                token: 1,
+                digest: 2,
+                share: Some(share),
+            },
+        ),
+        (
+            "find",
+            Message::Find {
+                nonce: 1,
+                name: "web".parse().unwrap(),
+            },
+        ),
+        (
+            "find an application record",
+            Message::Find {
+                nonce: 1,
+                name: "hub/door".parse().unwrap(),
+            },
+        ),
+        (
+            "found",
+            Message::Found {
+                nonce: 1,
+                count: Some(1),
+                record: Some(vec![2].into()),
+                age_s: Some(3),
+            },
+        ),
+        (
+            "found none",
+            Message::Found {
+                nonce: 1,
+                count: Some(0),
+                record: None,
+                age_s: None,
+            },
+        ),
+        (
+            "not held",
+            Message::Found {
+                nonce: 1,
+                count: None,
+                record: None,
+                age_s: None,
+            },
+        ),
     ]
     .map(|(name, message)| (name, cbor::encode(&message)))
     .to_vec()
@@ -616,11 +1017,16 @@ fn link_state_record() -> Record {
         is_anchor: false,
         profile: NatProfile::default(),
         stream_port: Some(443),
-        links: vec![Link { node: 9, round_trip_ms: 20 }],
+        links: vec![Link {
+            node: 9,
+            round_trip_ms: 20,
+        }],
         is_ipv4_only: false,
     };
     let node = NodeId(root().verifying_key().to_bytes());
-    Content::LinkState { node, state }.sign(1, 100, &root(), None).unwrap()
+    Content::LinkState { node, state }
+        .sign(1, 100, &root(), None)
+        .unwrap()
 }
 
 fn routes_record() -> Record {
@@ -631,10 +1037,16 @@ fn routes_record() -> Record {
             behind: Some(prefix("192.168.1.0/24")),
             is_masqueraded: true,
         },
-        AdvertisedRoute { prefix: prefix("2001:db8::/32"), behind: None, is_masqueraded: false },
+        AdvertisedRoute {
+            prefix: prefix("2001:db8::/32"),
+            behind: None,
+            is_masqueraded: false,
+        },
     ];
     let node = NodeId(root().verifying_key().to_bytes());
-    Content::Routes { node, offers }.sign(1, 100, &root(), None).unwrap()
+    Content::Routes { node, offers }
+        .sign(1, 100, &root(), None)
+        .unwrap()
 }
 
 /// An epoch and a policy.
@@ -646,7 +1058,12 @@ fn admin_records() -> [(&'static str, Record); 2] {
         nodes: vec![NodeId([6; 32])],
         revocations: 1,
     };
-    let chunk = wire::policy::PolicyChunk { number: 2, is_first: true, bytes: vec![7; 4].into(), next: None };
+    let chunk = wire::policy::PolicyChunk {
+        number: 2,
+        is_first: true,
+        bytes: vec![7; 4].into(),
+        next: None,
+    };
     let by = || Box::new(chain());
     [
         ("epoch record", Content::Epoch { epoch, by: by() }),
@@ -662,29 +1079,68 @@ fn leases() -> [(&'static str, Record); 7] {
     let name = || "web".parse().unwrap();
     let version = Some("2".parse().unwrap());
     let key = record::key_of_service(node, &name(), version.as_ref());
-    let service =
-        Content::Service { node, name: name(), version, protocol: Protocol::Tcp, port: 80, is_healthy: true };
-    let claim = Content::Claim { node, name: name(), sharing: Sharing::Nodes(vec![NodeId([6; 32])]) };
+    let service = Content::Service {
+        node,
+        name: name(),
+        version,
+        protocol: Protocol::Tcp,
+        port: 80,
+        is_healthy: true,
+    };
+    let claim = Content::Claim {
+        node,
+        name: name(),
+        sharing: Sharing::Nodes(vec![NodeId([6; 32])]),
+    };
     let label = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
     let phone = "phone".parse().unwrap();
     let ipv4 = Some(Ipv4Addr::new(10, 7, 0, 9));
-    let guest = Content::Guest { host: node, name: phone, key: GuestKey([6; 32]), ipv4 };
+    let guest = Content::Guest {
+        host: node,
+        name: phone,
+        key: GuestKey([6; 32]),
+        ipv4,
+    };
     let door = |is_leased| {
         let name = "hub/door".parse().unwrap();
         let value = b"open".to_vec();
-        Content::AppRecord { node, name, value, is_leased }
+        Content::AppRecord {
+            node,
+            name,
+            value,
+            is_leased,
+        }
     };
     [
         ("service record", service, 60, label),
         ("claim record", claim, record::TTL_S_MAX, BTreeMap::new()),
-        ("attestation record", Content::Attestation { by: node, node, name: name() }, 0, BTreeMap::new()),
+        (
+            "attestation record",
+            Content::Attestation {
+                by: node,
+                node,
+                name: name(),
+            },
+            0,
+            BTreeMap::new(),
+        ),
         ("guest record", guest, 0, BTreeMap::new()),
-        ("tombstone", Content::Withdrawn { key }, record::TTL_S_MAX, BTreeMap::new()),
+        (
+            "tombstone",
+            Content::Withdrawn { key },
+            record::TTL_S_MAX,
+            BTreeMap::new(),
+        ),
         ("application lease record", door(true), 60, BTreeMap::new()),
         ("application record", door(false), 0, BTreeMap::new()),
     ]
     .map(|(name, content, ttl_s, labels)| {
-        let lease = Lease { sequence: 1, not_before_s: 100, ttl_s, labels };
+        let lease = Lease {
+            sequence: 1,
+            not_before_s: 100,
+            ttl_s,
+            labels,
+        };
         (name, content.sign_lease(lease, &root()).unwrap())
     })
 }
@@ -692,20 +1148,35 @@ fn leases() -> [(&'static str, Record); 7] {
 #[test]
 fn documented_revisions_of_record_kinds_match_the_code() {
     let heading = "| kind | revision | name of the record |";
-    let lines = DOCUMENT.lines().skip_while(|line| !line.starts_with(heading)).skip(2);
+    let lines = DOCUMENT
+        .lines()
+        .skip_while(|line| !line.starts_with(heading))
+        .skip(2);
     let rows: Vec<(u8, u16)> = lines
         .take_while(|line| line.starts_with('|'))
         .map(|line| {
             let mut cells = line.trim_matches('|').split('|').map(str::trim);
-            let number = cells.next().unwrap().split_once(' ').unwrap().0.parse().unwrap();
+            let number = cells
+                .next()
+                .unwrap()
+                .split_once(' ')
+                .unwrap()
+                .0
+                .parse()
+                .unwrap();
             (number, cells.next().unwrap().parse().unwrap())
         })
         .collect();
     let decoded = |number: u8| cbor::decode::<Kind>(&cbor::encode(&number)).ok();
     let known = (0..=u8::MAX).filter_map(|number| Some((number, decoded(number)?)));
-    let code: Vec<(u8, u16)> = known.map(|(number, kind)| (number, kind.revision().number())).collect();
+    let code: Vec<(u8, u16)> = known
+        .map(|(number, kind)| (number, kind.revision().number()))
+        .collect();
     assert_eq!(rows, code);
-    assert!(code.iter().all(|(_, revision)| *revision <= Revision::CURRENT.number()));
+    assert!(
+        code.iter()
+            .all(|(_, revision)| *revision <= Revision::CURRENT.number())
+    );
 }
 
 #[test]
@@ -730,9 +1201,17 @@ fn documented_record_rules_match_the_code() {
             Propagation::Gossip => "gossip",
             Propagation::Flooding => "at once",
         };
-        vec![valid, holders, rules.per_owner.to_string(), stored.to_owned(), sent.to_owned()]
+        vec![
+            valid,
+            holders,
+            rules.per_owner.to_string(),
+            stored.to_owned(),
+            sent.to_owned(),
+        ]
     };
-    let code: BTreeMap<usize, Vec<String>> = Kind::all().map(|kind| (kind as usize, cells(kind))).collect();
+    let code: BTreeMap<usize, Vec<String>> = Kind::all()
+        .map(|kind| (kind as usize, cells(kind)))
+        .collect();
     assert_eq!(format!("{document:?}"), format!("{code:?}"));
 }
 
@@ -751,7 +1230,10 @@ fn documented_examples_match_the_code() {
     };
     let node = chain().claims().node;
     let response = datagram::write_response(1, 2, b"noise", &mac_keys());
-    let data = Sealed { receiver: 0x0102_0304, counter: 5 };
+    let data = Sealed {
+        receiver: 0x0102_0304,
+        counter: 5,
+    };
     let mut code: BTreeMap<&str, String> = [
         example_payloads(),
         example_messages(),
@@ -762,35 +1244,73 @@ fn documented_examples_match_the_code() {
     .iter()
     .map(|(name, b)| (*name, hex(b)))
     .collect();
-    let revocation = Content::Revocation { node, by: Box::new(chain()), by_root: true };
+    let revocation = Content::Revocation {
+        node,
+        by: Box::new(chain()),
+        by_root: true,
+    };
     let lan = SealKey::lan(&NetworkSecret::new(1, SECRET));
     let host = address::ipv6_address(&network(), &node);
     let guest_ipv6 = address::guest_ipv6_address(&network(), host, &GuestKey([6; 32]));
     code.extend([
         ("network id", hex(&network().0)),
         ("printed node id", node.to_string()),
-        ("IPv6 mesh address", address::ipv6_address(&network(), &node).to_string()),
+        (
+            "IPv6 mesh address",
+            address::ipv6_address(&network(), &node).to_string(),
+        ),
         ("IPv6 address of guest", guest_ipv6.to_string()),
         ("session psk", hex(&NetworkSecret::new(1, SECRET).psk())),
         ("response with `noise`, to the Noise key", hex(&response)),
         ("data header", hex(&data.data_header())),
         ("chain", hex(&chain().encode())),
-        ("labelled header", hex(&labelled(2)[..datagram::LABEL_LENGTH])),
+        (
+            "labelled header",
+            hex(&labelled(2)[..datagram::LABEL_LENGTH]),
+        ),
         ("link state record", hex(link_state_record().bytes())),
         ("routes record", hex(routes_record().bytes())),
         ("member record", hex(member_record().bytes())),
-        ("revocation by the root", hex(revocation.sign(2, 100, &root(), Some(&root())).unwrap().bytes())),
+        (
+            "revocation by the root",
+            hex(revocation
+                .sign(2, 100, &root(), Some(&root()))
+                .unwrap()
+                .bytes()),
+        ),
         ("invite", invite.to_string()),
-        ("address record, sealed for the LAN", hex(&address_record(None).seal(&lan, [6; 12]))),
-        ("address record with stream port 443", hex(&address_record(Some(443)).seal(&lan, [6; 12]))),
+        (
+            "address record, sealed for the LAN",
+            hex(&address_record(None).seal(&lan, [6; 12])),
+        ),
+        (
+            "address record with stream port 443",
+            hex(&address_record(Some(443)).seal(&lan, [6; 12])),
+        ),
     ]);
-    code.extend(admin_records().iter().map(|(name, record)| (*name, hex(record.bytes()))));
-    code.extend(leases().iter().map(|(name, record)| (*name, hex(record.bytes()))));
+    code.extend(
+        admin_records()
+            .iter()
+            .map(|(name, record)| (*name, hex(record.bytes()))),
+    );
+    code.extend(
+        leases()
+            .iter()
+            .map(|(name, record)| (*name, hex(record.bytes()))),
+    );
     let document = table("Examples");
-    let is_wrong =
-        |(name, value): &(&&str, &String)| document.get(*name).is_none_or(|cells| cells[0] != *value);
-    let wrong = code.iter().filter(is_wrong).map(|(name, value)| format!("| {name} | `{value}` |\n"));
+    let is_wrong = |(name, value): &(&&str, &String)| {
+        document.get(*name).is_none_or(|cells| cells[0] != *value)
+    };
+    let wrong = code
+        .iter()
+        .filter(is_wrong)
+        .map(|(name, value)| format!("| {name} | `{value}` |\n"));
     let wrong: String = wrong.collect();
     assert!(wrong.is_empty(), "these rows must be\n{wrong}");
-    assert_eq!(document.len(), code.len(), "the document must have no extra rows");
+    assert_eq!(
+        document.len(),
+        code.len(),
+        "the document must have no extra rows"
+    );
 }

@@ -19,17 +19,28 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     }
 
     let name = arguments.first().map_or("-", String::as_str);
-    let (program, arguments) = match add_on::ALL.iter().find(|add_on| add_on.benchmark.name == name) {
+    let (program, arguments) = match add_on::ALL
+        .iter()
+        .find(|add_on| add_on.benchmark.name == name)
+    {
         Some(add_on) => (build_for_add_on(add_on)?, &arguments[1..]),
         None => build_for_vpn(name, arguments)?,
     };
     let binary = build_hopmesh("release")?;
 
     let path = std::env::var("PATH").unwrap_or_default();
-    let path = format!("PATH={}:{path}:/usr/sbin:/sbin", tools::newest_tunnels().display());
+    let path = format!(
+        "PATH={}:{path}:/usr/sbin:/sbin",
+        tools::newest_tunnels().display()
+    );
     // The variables go through `env`, because sudo clears the environment.
     let mut command = privilege.command("env");
-    command.args(["-u", "RUST_BACKTRACE", &path, &format!("HOPMESH_BIN={}", binary.display())]);
+    command.args([
+        "-u",
+        "RUST_BACKTRACE",
+        &path,
+        &format!("HOPMESH_BIN={}", binary.display()),
+    ]);
     run(command.arg(binary.with_file_name(program)).args(arguments))
 }
 
@@ -45,12 +56,20 @@ fn build_for_add_on(add_on: &AddOn) -> Result<String, Failure> {
 
 /// Builds the program of a measurement of the VPN, and returns its name and its arguments. If `name` is an option, first
 /// runs the benchmarks of all crates.
-fn build_for_vpn<'a>(name: &str, arguments: &'a [String]) -> Result<(String, &'a [String]), Failure> {
+fn build_for_vpn<'a>(
+    name: &str,
+    arguments: &'a [String],
+) -> Result<(String, &'a [String]), Failure> {
     let (program, arguments) = match name {
         "paths" | "names" => (name, &arguments[1..]),
         "tunnels" => ("bench", &arguments[1..]),
         "hop" => {
-            run(release("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
+            run(release("build").args([
+                "--package",
+                "hopmesh-netns-tests",
+                "--example",
+                "forwarder",
+            ]))?;
             ("bench", arguments)
         }
         option if option.starts_with('-') => {

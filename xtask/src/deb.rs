@@ -43,14 +43,24 @@ pub(crate) struct Build {
 /// # Errors
 /// If the build fails, or if `dpkg-deb` is not installed.
 pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
-    let tried = Command::new("dpkg-deb").arg("--version").stdout(Stdio::null()).status();
+    let tried = Command::new("dpkg-deb")
+        .arg("--version")
+        .stdout(Stdio::null())
+        .status();
     if !tried.is_ok_and(|status| status.success()) {
-        return Err(Failure::Failed("dpkg-deb is not installed: build the package on Debian".into()));
+        return Err(Failure::Failed(
+            "dpkg-deb is not installed: build the package on Debian".into(),
+        ));
     }
     let all = || [&NODE].into_iter().chain(ADD_ONS);
     let usage = || {
-        let names = all().map(|package| package.name).collect::<Vec<_>>().join("] [");
-        Failure::Usage(format!("use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"))
+        let names = all()
+            .map(|package| package.name)
+            .collect::<Vec<_>>()
+            .join("] [");
+        Failure::Usage(format!(
+            "use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"
+        ))
     };
     let mut packages = vec![];
     let mut profile = QUICK_PROFILE;
@@ -62,7 +72,11 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
             "--profile" => profile = words.next().ok_or_else(usage)?,
             "--binary" => binary = Some(words.next().ok_or_else(usage)?),
             "--output" => folder = Some(words.next().ok_or_else(usage)?),
-            _ => packages.push(all().find(|package| package.name == word).ok_or_else(usage)?),
+            _ => packages.push(
+                all()
+                    .find(|package| package.name == word)
+                    .ok_or_else(usage)?,
+            ),
         }
     }
     if packages.is_empty() {
@@ -78,7 +92,14 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
             None => build_programs(package.crates, profile)?.join(NODE.name),
         };
         let (unix_s, date) = time_of_last_commit()?;
-        let build = Build { package, release: None, tree: folder.join(package.name), binary, unix_s, date };
+        let build = Build {
+            package,
+            release: None,
+            tree: folder.join(package.name),
+            binary,
+            unix_s,
+            date,
+        };
         println!("{}", build.pack(&folder)?.display());
     }
     Ok(())
@@ -86,7 +107,12 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
 
 /// The crates with the programs of all packages.
 pub(crate) fn all_crates() -> Vec<&'static str> {
-    [&NODE].into_iter().chain(ADD_ONS).flat_map(|package| package.crates).copied().collect()
+    [&NODE]
+        .into_iter()
+        .chain(ADD_ONS)
+        .flat_map(|package| package.crates)
+        .copied()
+        .collect()
 }
 
 impl Build {
@@ -120,10 +146,17 @@ impl Build {
     pub(crate) fn pack(&self, folder: &Path) -> Result<PathBuf, Failure> {
         stage::all(self)?;
         let architecture = control::all(self)?;
-        let package = folder.join(format!("{}_{VERSION}_{architecture}.deb", self.package.name));
+        let package = folder.join(format!(
+            "{}_{VERSION}_{architecture}.deb",
+            self.package.name
+        ));
         let mut pack = Command::new("dpkg-deb");
-        pack.args(["--build", "--root-owner-group"]).arg(&self.tree).arg(&package);
-        run(pack.env("SOURCE_DATE_EPOCH", &self.unix_s).stdout(Stdio::null()))?;
+        pack.args(["--build", "--root-owner-group"])
+            .arg(&self.tree)
+            .arg(&package);
+        run(pack
+            .env("SOURCE_DATE_EPOCH", &self.unix_s)
+            .stdout(Stdio::null()))?;
         Ok(package)
     }
 
@@ -147,34 +180,61 @@ impl Build {
     pub(crate) fn template(&self, file: &str) -> Result<String, Failure> {
         let path = checkout().join("packaging/deb").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
-        let Package { name, programs, units, depends, recommends, .. } = *self.package;
-        let units: String = units.iter().map(|unit| format!(" '{}'", unit.replace('@', "@*"))).collect();
-        let depends: String = depends.iter().map(|package| format!(", {package}")).collect();
+        let Package {
+            name,
+            programs,
+            units,
+            depends,
+            recommends,
+            ..
+        } = *self.package;
+        let units: String = units
+            .iter()
+            .map(|unit| format!(" '{}'", unit.replace('@', "@*")))
+            .collect();
+        let depends: String = depends
+            .iter()
+            .map(|package| format!(", {package}"))
+            .collect();
         let recommends = if recommends.is_empty() {
             String::new()
         } else {
             format!("Recommends: {}\n", recommends.join(", "))
         };
-        let directories: Vec<_> =
-            programs.iter().map(|program| format!("/var/lib/{program} /run/{program}")).collect();
-        let has_unit = |program: &str| program == name || units.contains(&format!("'{program}.service'"));
-        let commands: Vec<_> = programs.iter().copied().filter(|program| !has_unit(program)).collect();
+        let directories: Vec<_> = programs
+            .iter()
+            .map(|program| format!("/var/lib/{program} /run/{program}"))
+            .collect();
+        let has_unit =
+            |program: &str| program == name || units.contains(&format!("'{program}.service'"));
+        let commands: Vec<_> = programs
+            .iter()
+            .copied()
+            .filter(|program| !has_unit(program))
+            .collect();
         let text = text
-            .replace("@END_PROGRAMS@\n", include_str!("../../packaging/deb/end_programs"))
+            .replace(
+                "@END_PROGRAMS@\n",
+                include_str!("../../packaging/deb/end_programs"),
+            )
             .replace("@PROGRAMS@", &programs.join(" "))
             .replace("@COMMANDS@", &commands.join(" "))
             .replace("@DIRECTORIES@", &directories.join(" "))
             .replace("@UNITS@", &units)
             .replace("@RECOMMENDS@\n", &recommends)
             .replace("@DEPENDS@", &depends);
-        Ok(text.replace("@PACKAGE@", name).replace("@VERSION@", VERSION))
+        Ok(text
+            .replace("@PACKAGE@", name)
+            .replace("@VERSION@", VERSION))
     }
 }
 
 /// The time in seconds since 1970, and in RFC 5322 format.
 pub(crate) fn time_of_last_commit() -> Result<(String, String), Failure> {
     let mut git = Command::new("git");
-    git.arg("-C").arg(checkout()).args(["log", "-1", "--format=%ct %cD"]);
+    git.arg("-C")
+        .arg(checkout())
+        .args(["log", "-1", "--format=%ct %cD"]);
     let line = output(&mut git).unwrap_or_default();
     let missing = || Failure::Failed("git does not report the time of the last commit".into());
     let (unix_s, date) = line.trim().split_once(' ').ok_or_else(missing)?;

@@ -45,17 +45,29 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
             "use `dist [--key FILE [--passphrase-file FILE]] [--profile PROFILE] [{names}]`"
         ))
     };
-    let Arguments { key, passphrase_file, profile, names } = Arguments::parse(arguments).ok_or_else(usage)?;
-    let parts: Vec<_> = Part::all().filter(|part| names.is_empty() || names.contains(&part.name())).collect();
+    let Arguments {
+        key,
+        passphrase_file,
+        profile,
+        names,
+    } = Arguments::parse(arguments).ok_or_else(usage)?;
+    let parts: Vec<_> = Part::all()
+        .filter(|part| names.is_empty() || names.contains(&part.name()))
+        .collect();
     if parts.len() < names.len() {
         return Err(usage());
     }
     let target = target_directory()?;
     let dist = target.join("dist");
-    let key = key.map(|file| Key::new(file, passphrase_file, &dist)).transpose()?;
+    let key = key
+        .map(|file| Key::new(file, passphrase_file, &dist))
+        .transpose()?;
     key.iter().try_for_each(Key::check)?;
     if output(Command::new("python3").args(["-c", "import ensurepip"])).is_none() {
-        packages::install(Privilege::find("installing Python")?, &["ca-certificates", "python3-venv"])?;
+        packages::install(
+            Privilege::find("installing Python")?,
+            &["ca-certificates", "python3-venv"],
+        )?;
     }
     parts.iter().try_for_each(|part| part.install_tools())?;
 
@@ -69,10 +81,14 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         }
     }
     if !failures.is_empty() {
-        return Err(Failure::Failed(format!("cannot build for {}", failures.join(", "))));
+        return Err(Failure::Failed(format!(
+            "cannot build for {}",
+            failures.join(", ")
+        )));
     }
     release.finish()?;
-    key.as_ref().map_or_else(|| sign::write_checksums(&dist), |key| key.sign(&dist))?;
+    key.as_ref()
+        .map_or_else(|| sign::write_checksums(&dist), |key| key.sign(&dist))?;
     announce(&format!(
         "the {} release is in {}",
         if key.is_some() { "signed" } else { "unsigned" },
@@ -86,14 +102,20 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
 /// # Errors
 /// If the key cannot sign.
 pub(crate) fn sign(arguments: &[String]) -> Result<(), Failure> {
-    if let Some(Arguments { key: Some(file), passphrase_file, profile: None, names }) =
-        Arguments::parse(arguments)
+    if let Some(Arguments {
+        key: Some(file),
+        passphrase_file,
+        profile: None,
+        names,
+    }) = Arguments::parse(arguments)
         && let [folder] = names[..]
     {
         let folder = Path::new(folder);
         return Key::new(file, passphrase_file, folder)?.sign(folder);
     }
-    Err(Failure::Usage("use `sign --key FILE [--passphrase-file FILE] FOLDER`".into()))
+    Err(Failure::Usage(
+        "use `sign --key FILE [--passphrase-file FILE] FOLDER`".into(),
+    ))
 }
 
 impl<'a> Arguments<'a> {
@@ -114,26 +136,45 @@ impl<'a> Arguments<'a> {
 
 /// Installs the missing programs, each of which is given with its Debian package.
 fn install(programs: &[(&str, &str)]) -> Result<(), Failure> {
-    let missing = programs.iter().filter(|(program, _)| !tools::is_installed(program));
+    let missing = programs
+        .iter()
+        .filter(|(program, _)| !tools::is_installed(program));
     let missing: Vec<_> = missing.map(|(_, package)| *package).collect();
     if missing.is_empty() {
         return Ok(());
     }
-    packages::install(Privilege::find(&format!("installing {}", missing.join(", ")))?, &missing)
+    packages::install(
+        Privilege::find(&format!("installing {}", missing.join(", ")))?,
+        &missing,
+    )
 }
 
 /// Creates a command that writes a reproducible archive, whose files have the time `unix_s`.
 fn tar(file: &Path, unix_s: &str) -> Command {
     let mut tar = Command::new("tar");
-    tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--mtime=@{unix_s}")).arg("--file").arg(file);
+    tar.args([
+        "--create",
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+    ]);
+    tar.arg(format!("--mtime=@{unix_s}"))
+        .arg("--file")
+        .arg(file);
     tar
 }
 
 /// Creates a folder, or removes its content.
 fn empty(folder: &Path) -> Result<(), Failure> {
-    let removed = if folder.exists() { fs::remove_dir_all(folder) } else { Ok(()) };
-    removed.and_then(|()| fs::create_dir_all(folder)).map_err(|error| unusable(folder, &error))
+    let removed = if folder.exists() {
+        fs::remove_dir_all(folder)
+    } else {
+        Ok(())
+    };
+    removed
+        .and_then(|()| fs::create_dir_all(folder))
+        .map_err(|error| unusable(folder, &error))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {

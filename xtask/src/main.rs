@@ -60,14 +60,20 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         "" => Err(Failure::Usage(format!("a command is missing\n\n{HELP}"))),
-        unknown => Err(Failure::Usage(format!("unknown command `{unknown}`\n\n{HELP}"))),
+        unknown => Err(Failure::Usage(format!(
+            "unknown command `{unknown}`\n\n{HELP}"
+        ))),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Reported) => ExitCode::from(1),
         Err(failure) => {
             eprintln!("xtask: {failure}");
-            ExitCode::from(if matches!(failure, Failure::Usage(_)) { 2 } else { 1 })
+            ExitCode::from(if matches!(failure, Failure::Usage(_)) {
+                2
+            } else {
+                1
+            })
         }
     }
 }

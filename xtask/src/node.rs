@@ -27,9 +27,15 @@ pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
     packages::install_for_node(privilege)?;
     let binary = build_hopmesh(QUICK_PROFILE)?;
     let mut command = privilege.command(binary);
-    command.arg(what).args(arguments).env_remove("RUST_BACKTRACE");
+    command
+        .arg(what)
+        .args(arguments)
+        .env_remove("RUST_BACKTRACE");
     let error = command.exec();
-    Err(Failure::Failed(format!("`{}` cannot be run: {error}", command_line(&command))))
+    Err(Failure::Failed(format!(
+        "`{}` cannot be run: {error}",
+        command_line(&command)
+    )))
 }
 
 /// Restarts this program with the invite on standard input, from which `hopmesh join -` reads it. As an argument of
@@ -43,7 +49,11 @@ fn hide(what: &str, arguments: &[String], place: usize) -> std::io::Error {
         drop(invite_goes_in);
         let mut visible = arguments.to_vec();
         "-".clone_into(&mut visible[place]);
-        Ok(Command::new(std::env::current_exe()?).arg(what).args(visible).stdin(input).exec())
+        Ok(Command::new(std::env::current_exe()?)
+            .arg(what)
+            .args(visible)
+            .stdin(input)
+            .exec())
     };
     restart().unwrap_or_else(|error| error)
 }

@@ -28,12 +28,18 @@ impl Privilege {
         if output(Command::new("id").arg("-u")).is_some_and(|id| id.trim() == "0") {
             return Ok(Self::Root);
         }
-        let advice = match Command::new("sudo").arg("true").stdin(Stdio::null()).status() {
+        let advice = match Command::new("sudo")
+            .arg("true")
+            .stdin(Stdio::null())
+            .status()
+        {
             Ok(status) if status.success() => return Ok(Self::Sudo),
             Ok(_) => "sudo has refused: run this command as root",
             Err(_) => "sudo is not installed: run this command as root, or install sudo",
         };
-        Err(Failure::Failed(format!("{what_for} needs root, and {advice}")))
+        Err(Failure::Failed(format!(
+            "{what_for} needs root, and {advice}"
+        )))
     }
 
     /// Creates a command that runs as root, without the user's environment if it goes through sudo.
@@ -55,9 +61,18 @@ impl Privilege {
         }
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let mut sudo = Command::new("sudo");
-        sudo.args(names.filter(|name| is_preserved(name)).map(|name| format!("--preserve-env={name}")));
-        let set = command.get_envs().filter_map(|(name, value)| Some([name, value?].join(OsStr::new("="))));
-        sudo.args(["--", "env"]).args(set).arg(command.get_program()).args(command.get_args());
+        sudo.args(
+            names
+                .filter(|name| is_preserved(name))
+                .map(|name| format!("--preserve-env={name}")),
+        );
+        let set = command
+            .get_envs()
+            .filter_map(|(name, value)| Some([name, value?].join(OsStr::new("="))));
+        sudo.args(["--", "env"])
+            .args(set)
+            .arg(command.get_program())
+            .args(command.get_args());
         sudo
     }
 
@@ -68,7 +83,9 @@ impl Privilege {
                 loop {
                     thread::sleep(SUDO_REFRESH);
                     // After a failure, the next command asks for the password.
-                    let _ = Command::new("sudo").args(["--non-interactive", "true"]).output();
+                    let _ = Command::new("sudo")
+                        .args(["--non-interactive", "true"])
+                        .output();
                 }
             });
         }
@@ -89,8 +106,14 @@ mod tests {
 
     #[test]
     fn only_a_user_goes_through_sudo() {
-        assert_eq!(command_line(Privilege::Root.command("apt-get").arg("update")), "apt-get update");
-        assert_eq!(command_line(Privilege::Sudo.command("apt-get").arg("update")), "sudo -- apt-get update");
+        assert_eq!(
+            command_line(Privilege::Root.command("apt-get").arg("update")),
+            "apt-get update"
+        );
+        assert_eq!(
+            command_line(Privilege::Sudo.command("apt-get").arg("update")),
+            "sudo -- apt-get update"
+        );
     }
 
     #[test]

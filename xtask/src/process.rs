@@ -29,7 +29,8 @@ impl fmt::Display for Failure {
 
 /// Creates a command for the cargo that runs this program.
 pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
-    let mut command = plain_command(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
+    let mut command =
+        plain_command(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
     command.args(arguments);
     command
 }
@@ -39,7 +40,9 @@ pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     // Backtraces slow down failing tests and cost a fifth of the CPU time in benchmarks. Enable them manually if you
     // need them.
-    command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE");
+    command
+        .env_remove("RUST_BACKTRACE")
+        .env_remove("RUST_LIB_BACKTRACE");
     // Cargo describes xtask itself in these variables. Some build scripts read them, and cargo would build everything
     // again after each change between `cargo` and `cargo xtask`.
     for (name, _) in std::env::vars_os() {
@@ -55,7 +58,12 @@ pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
 
 /// Creates a cargo command for all packages with all features. Commands with the same selection share their builds.
 pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> Command {
-    let mut command = cargo([action, "--locked", "--workspace", "--features=hopmesh-daemon/rego"]);
+    let mut command = cargo([
+        action,
+        "--locked",
+        "--workspace",
+        "--features=hopmesh-daemon/rego",
+    ]);
     command.args(arguments);
     command
 }
@@ -63,7 +71,9 @@ pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> C
 /// The same command at a priority that gives way to every other process at once (`SCHED_IDLE`).
 pub(crate) fn when_idle(command: &Command) -> Command {
     let mut idle = Command::new("chrt");
-    idle.args(["--idle", "0"]).arg(command.get_program()).args(command.get_args());
+    idle.args(["--idle", "0"])
+        .arg(command.get_program())
+        .args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => idle.env(name, value),
@@ -82,19 +92,29 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
     if status.success() {
         return Ok(());
     }
-    Err(Failure::Failed(format!("`{}` failed ({status})", command_line(command))))
+    Err(Failure::Failed(format!(
+        "`{}` failed ({status})",
+        command_line(command)
+    )))
 }
 
 /// Runs a command between a heading and its duration. Passes each line of its output, including errors, to `read`.
 ///
 /// # Errors
 /// If the command cannot be started or fails.
-pub(crate) fn run_step(step: &str, mut command: Command, mut read: impl FnMut(&str)) -> Result<(), Failure> {
+pub(crate) fn run_step(
+    step: &str,
+    mut command: Command,
+    mut read: impl FnMut(&str),
+) -> Result<(), Failure> {
     announce(&format!("{step}: {}", command_line(&command)));
     let began = Instant::now();
     let mut start = || {
         let (reader, writer) = std::io::pipe()?;
-        Ok((reader, command.stdout(writer.try_clone()?).stderr(writer).spawn()?))
+        Ok((
+            reader,
+            command.stdout(writer.try_clone()?).stderr(writer).spawn()?,
+        ))
     };
     let (reader, mut child) = start().map_err(|error| not_started(&command, &error))?;
     // The command holds the pipe open.
@@ -104,15 +124,23 @@ pub(crate) fn run_step(step: &str, mut command: Command, mut read: impl FnMut(&s
         println!("{line}");
         read(&line);
     }
-    let status = child.wait().map_err(|error| Failure::Failed(error.to_string()))?;
+    let status = child
+        .wait()
+        .map_err(|error| Failure::Failed(error.to_string()))?;
     println!("--- {step}: {} s", began.elapsed().as_secs());
-    if status.success() { Ok(()) } else { Err(Failure::Failed(status.to_string())) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(Failure::Failed(status.to_string()))
+    }
 }
 
 /// The standard output of a program; `None` if it fails.
 pub(crate) fn output(command: &mut Command) -> Option<String> {
     let done = command.stderr(Stdio::inherit()).output().ok()?;
-    done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
+    done.status
+        .success()
+        .then(|| String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
 /// The cargo profile that `up`, `join` and `deb` share, so that a new user waits for only one build.
@@ -156,7 +184,10 @@ pub(crate) fn command_line(command: &Command) -> String {
     let program = PathBuf::from(command.get_program());
     let program = program.file_name().unwrap_or(command.get_program());
     let words = std::iter::once(program).chain(command.get_args());
-    words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
+    words
+        .map(OsStr::to_string_lossy)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Cargo's target directory, which depends on the environment and on `.cargo/config.toml`.
@@ -166,7 +197,9 @@ pub(crate) fn command_line(command: &Command) -> String {
 pub(crate) fn target_directory() -> Result<PathBuf, Failure> {
     let mut command = cargo(["metadata", "--format-version", "1", "--no-deps", "--locked"]);
     let json = output(&mut command).unwrap_or_default();
-    let quoted = json.split_once(r#""target_directory":""#).and_then(|(_, rest)| rest.split_once('"'));
+    let quoted = json
+        .split_once(r#""target_directory":""#)
+        .and_then(|(_, rest)| rest.split_once('"'));
     let (path, _) = quoted.ok_or_else(|| {
         Failure::Failed("the output of `cargo metadata` contains no target directory".into())
     })?;
@@ -175,7 +208,9 @@ pub(crate) fn target_directory() -> Result<PathBuf, Failure> {
 
 /// The top folder of the repository.
 pub(crate) fn checkout() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("xtask is a folder of the workspace")
 }
 
 /// The error for a file or folder that cannot be used.
@@ -184,5 +219,8 @@ pub(crate) fn unusable(path: &Path, error: &std::io::Error) -> Failure {
 }
 
 fn not_started(command: &Command, error: &std::io::Error) -> Failure {
-    Failure::Failed(format!("`{}` cannot be run: {error}", command_line(command)))
+    Failure::Failed(format!(
+        "`{}` cannot be run: {error}",
+        command_line(command)
+    ))
 }

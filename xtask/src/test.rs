@@ -43,7 +43,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     let names = parts.next().unwrap_or_default();
     let mut selection = Selection::parse(names, parts.next().unwrap_or_default())?;
     let mut summary = Summary::default();
-    let root = match selection.needs_root().then(|| Privilege::find("testing in network namespaces")) {
+    let root = match selection
+        .needs_root()
+        .then(|| Privilege::find("testing in network namespaces"))
+    {
         Some(Err(failure)) if selection.is_default => {
             summary.skip("the group `netns`", &failure.to_string());
             selection.groups.retain(|group| *group != Group::Netns);
@@ -56,7 +59,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     }
     if selection.has(Group::Quick) {
         summary.check("check", workspace("check", ["--all-targets"]));
-        quick::tests()?.into_iter().for_each(|test| summary.cargo_test("quick", test));
+        quick::tests()?
+            .into_iter()
+            .for_each(|test| summary.cargo_test("quick", test));
     }
     match prepare(&selection, root) {
         Ok(Some(nextest)) => run_tests(&selection, &nextest, root, &mut summary),
@@ -64,24 +69,29 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
         Err(failure) => summary.fail("preparation", &failure),
     }
     if !selection.filters.is_empty() && summary.is_empty() {
-        let advice =
-            "no test of these groups matches; those of an add-on are in its own group, such as `hub`";
+        let advice = "no test of these groups matches; those of an add-on are in its own group, such as `hub`";
         summary.fail("selection", &Failure::Failed(advice.into()));
     }
     summary.report()
 }
 
 /// Installs the missing programs while the tests are built. Returns `None` if no selected group uses nextest.
-fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Option<Nextest<'a>>, Failure> {
+fn prepare<'a>(
+    selection: &Selection<'a>,
+    root: Option<Privilege>,
+) -> Result<Option<Nextest<'a>>, Failure> {
     if !selection.needs_nextest() {
         return install(selection, root).map(|()| None);
     }
     thread::scope(|scope| {
         // The build may take many more minutes, so a failure is also reported at once.
-        let installation =
-            scope.spawn(|| install(selection, root).inspect_err(|failure| eprintln!("xtask: {failure}")));
+        let installation = scope.spawn(|| {
+            install(selection, root).inspect_err(|failure| eprintln!("xtask: {failure}"))
+        });
         nextest::build()?;
-        installation.join().expect("the installation does not panic")
+        installation
+            .join()
+            .expect("the installation does not panic")
     })?;
     Nextest::new(selection.filters).map(Some)
 }
@@ -119,14 +129,27 @@ fn run_tests(
     summary: &mut Summary,
 ) {
     // A change during the run must not count as tested.
-    let untested: Vec<_> = selection.add_ons.iter().filter_map(|add_on| add_on.untested()).collect();
+    let untested: Vec<_> = selection
+        .add_ons
+        .iter()
+        .filter_map(|add_on| add_on.untested())
+        .collect();
     for add_on in &selection.unchanged {
-        println!("{}: only its unit tests run, because it and the API have not changed", add_on.name);
+        println!(
+            "{}: only its unit tests run, because it and the API have not changed",
+            add_on.name
+        );
     }
 
     // The portable daemon's crates compile one after the other, so the unit tests run beside them.
     thread::scope(|scope| {
-        let portable = scope.spawn(|| if selection.has(Group::Netns) { portable::build() } else { Ok(()) });
+        let portable = scope.spawn(|| {
+            if selection.has(Group::Netns) {
+                portable::build()
+            } else {
+                Ok(())
+            }
+        });
         if let Some(filter) = selection.filter(Group::Unit) {
             unit(selection, nextest, &filter, summary);
         }
@@ -166,8 +189,10 @@ fn unit(selection: &Selection<'_>, nextest: &Nextest<'_>, filter: &str, summary:
     let command = if missing.is_empty() || !selection.has(Group::Unit) {
         nextest.command("unit", Some(filter), None)
     } else {
-        let reason =
-            format!("`cargo xtask test` installs the missing packages as root: {}", missing.join(" "));
+        let reason = format!(
+            "`cargo xtask test` installs the missing packages as root: {}",
+            missing.join(" ")
+        );
         summary.skip("the unit tests that need other programs", &reason);
         nextest.without_ignored("unit", Some(filter), None)
     };
@@ -188,7 +213,10 @@ fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
     }
     summary.merge(lint(selection));
     if selection.has_all_of(Group::Unit) {
-        summary.cargo_test("doctests", when_idle(&workspace("test", ["--no-fail-fast", "--doc"])));
+        summary.cargo_test(
+            "doctests",
+            when_idle(&workspace("test", ["--no-fail-fast", "--doc"])),
+        );
     }
     summary
 }
@@ -202,11 +230,27 @@ fn lint(selection: &Selection<'_>) -> Summary {
     documents::check(&mut summary);
     // The check `advisories` is left out: its result changes without a change of ours.
     let mut deny = tools::command("cargo-deny");
-    deny.args(["--workspace", "--locked", "check", "--hide-inclusion-graph", "bans", "licenses", "sources"]);
+    deny.args([
+        "--workspace",
+        "--locked",
+        "check",
+        "--hide-inclusion-graph",
+        "bans",
+        "licenses",
+        "sources",
+    ]);
     summary.check("deny", when_idle(&deny));
-    summary.check("clippy", when_idle(&workspace("clippy", ["--all-targets", "--", "--deny", "warnings"])));
-    summary
-        .check("clippy portable", when_idle(portable::command("clippy").args(["--", "--deny", "warnings"])));
+    summary.check(
+        "clippy",
+        when_idle(&workspace(
+            "clippy",
+            ["--all-targets", "--", "--deny", "warnings"],
+        )),
+    );
+    summary.check(
+        "clippy portable",
+        when_idle(portable::command("clippy").args(["--", "--deny", "warnings"])),
+    );
     let mut doc = workspace("doc", ["--no-deps"]);
     summary.check("doc", when_idle(doc.env("RUSTDOCFLAGS", "--deny warnings")));
     summary
@@ -215,7 +259,9 @@ fn lint(selection: &Selection<'_>) -> Summary {
 /// Runs the tests of mixed networks if a format has changed since they last passed.
 fn mixed_networks(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
     const STEP: &str = "mixed networks";
-    let Some(fingerprint) = formats::untested() else { return };
+    let Some(fingerprint) = formats::untested() else {
+        return;
+    };
     println!("\nA format may have changed: testing networks with the oldest supported version.");
     if let Err(failure) = formats::build_oldest() {
         return summary.fail(STEP, &failure);
@@ -233,7 +279,10 @@ fn long(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
     if let Err(failure) = formats::build_oldest() {
         summary.fail("the oldest version", &failure);
     }
-    summary.nextest("long netns", nextest.command("long", Some(IN_NAMESPACES), root));
+    summary.nextest(
+        "long netns",
+        nextest.command("long", Some(IN_NAMESPACES), root),
+    );
     let mut simulated = nextest.command("long", Some(&format!("not {IN_NAMESPACES}")), None);
     simulated.env("HOPMESH_SIM_SEEDS", LONG_SEEDS);
     summary.nextest("long sim", simulated);

@@ -6,7 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::Result;
 use bytes::{Buf, BufMut};
 use hub_engine::{Action, DEVICE, Grants};
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, socket_with};
+use rustix::net::{
+    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, socket_with,
+};
 use sdk::{GrantCache, Node};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -59,8 +61,17 @@ impl Access {
         let server = stream.local_addr()?;
         if !server.ip().is_loopback() && client.ip() != server.ip() {
             let address = client.ip().to_string();
-            let request = api::WhoIsRequest { address: address.clone(), ..Default::default() };
-            let machine = self.node.client()?.identity().who_is(request).await?.into_inner();
+            let request = api::WhoIsRequest {
+                address: address.clone(),
+                ..Default::default()
+            };
+            let machine = self
+                .node
+                .client()?
+                .identity()
+                .who_is(request)
+                .await?
+                .into_inner();
             let owner = match machine.guest {
                 Some(guest) => format!("guest:{guest}@{}", machine.host_id),
                 None => format!("node:{}", machine.id),
@@ -77,9 +88,10 @@ impl Access {
             Subject::Hub(node) => self.select(node, |_| true).await,
             // Other hubs would refuse anything beyond this machine's own grants.
             Subject::Device { grants, .. } => Ok(grants.within(&self.select("", |_| true).await?)),
-            Subject::Machine { address, .. } => {
-                Ok(self.select(address, |_| false).await?.within(&self.select("", |_| true).await?))
-            }
+            Subject::Machine { address, .. } => Ok(self
+                .select(address, |_| false)
+                .await?
+                .within(&self.select("", |_| true).await?)),
         }
     }
 
@@ -92,17 +104,30 @@ impl Access {
         changes.changed().await.ok()?;
         loop {
             match self.grants(subject).await {
-                Err(error) if error.code() != Code::NotFound => tokio::time::sleep(GRANTS_RETRY).await,
+                Err(error) if error.code() != Code::NotFound => {
+                    tokio::time::sleep(GRANTS_RETRY).await
+                }
                 grants => return grants.ok(),
             }
         }
     }
 
     /// The grants of a whole machine, and those of its users for which `includes` is true.
-    async fn select(&self, machine: &str, includes: impl Fn(u32) -> bool) -> Result<Grants, Status> {
+    async fn select(
+        &self,
+        machine: &str,
+        includes: impl Fn(u32) -> bool,
+    ) -> Result<Grants, Status> {
         let reply = self.cache.current(machine).await?;
-        let grants = reply.grants.iter().filter(|grant| grant.uid.is_none_or(&includes));
-        Ok(Grants(grants.filter_map(|grant| Some((action(&grant.action)?, grant.pattern.clone()))).collect()))
+        let grants = reply
+            .grants
+            .iter()
+            .filter(|grant| grant.uid.is_none_or(&includes));
+        Ok(Grants(
+            grants
+                .filter_map(|grant| Some((action(&grant.action)?, grant.pattern.clone())))
+                .collect(),
+        ))
     }
 }
 
@@ -130,21 +155,37 @@ const UID: usize = 80;
 /// holds such a socket.
 fn socket_owner(client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     let protocol = Some(netlink::SOCK_DIAG);
-    let socket = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)?;
-    rustix::net::send(&socket, &diagnosis_request(client, server), SendFlags::empty())?;
+    let socket = socket_with(
+        AddressFamily::NETLINK,
+        SocketType::DGRAM,
+        SocketFlags::CLOEXEC,
+        protocol,
+    )?;
+    rustix::net::send(
+        &socket,
+        &diagnosis_request(client, server),
+        SendFlags::empty(),
+    )?;
     let mut reply = [0; UID + 8];
     rustix::net::recv(&socket, &mut reply, RecvFlags::DONTWAIT)?;
     let mut owner = &reply[UID..];
     let uid = owner.get_u32_ne();
     let inode = owner.get_u32_ne();
     // The kernel reports a closed socket as root's, and falls back to a listener on the same port.
-    let is_open =
-        (&reply[TYPE..]).get_u16_ne() == SOCK_DIAG_BY_FAMILY && reply[STATE] != TCP_LISTEN && inode != 0;
-    is_open.then_some(uid).ok_or_else(|| io::ErrorKind::NotFound.into())
+    let is_open = (&reply[TYPE..]).get_u16_ne() == SOCK_DIAG_BY_FAMILY
+        && reply[STATE] != TCP_LISTEN
+        && inode != 0;
+    is_open
+        .then_some(uid)
+        .ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 fn diagnosis_request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
-    let family = if client.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let family = if client.is_ipv4() {
+        AddressFamily::INET
+    } else {
+        AddressFamily::INET6
+    };
     let mut request = vec![];
     request.put_u32_ne(REQUEST_SIZE);
     request.put_u16_ne(SOCK_DIAG_BY_FAMILY);
@@ -176,7 +217,10 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let stream = TcpStream::connect(server).unwrap();
         let client = stream.local_addr().unwrap();
-        assert_eq!(socket_owner(client, server).unwrap(), rustix::process::geteuid().as_raw());
+        assert_eq!(
+            socket_owner(client, server).unwrap(),
+            rustix::process::geteuid().as_raw()
+        );
         drop(stream);
         assert!(socket_owner(client, server).is_err());
         assert!(socket_owner(server, "127.0.0.1:1".parse().unwrap()).is_err());

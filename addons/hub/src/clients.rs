@@ -27,8 +27,8 @@ use self::origin::{is_allowed, page_origin};
 pub(crate) use self::refusal::Refusal;
 use crate::access::{Access, Subject};
 use crate::limits::{
-    CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, NAME_MAX,
-    WEBSOCKET_BUFFER,
+    CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT,
+    NAME_MAX, WEBSOCKET_BUFFER,
 };
 use crate::names::Names;
 use crate::reports::Reports;
@@ -98,22 +98,35 @@ impl Clients {
         let mut parts = FramedParts::new::<Bytes>(stream, BytesCodec::new());
         parts.read_buf = read;
         let socket = Framed::from_parts(parts);
-        self.engines.topics.serve(Identity::Program(subject.owner()), subject, socket).await;
+        self.engines
+            .topics
+            .serve(Identity::Program(subject.owner()), subject, socket)
+            .await;
     }
 
     /// Serves a connection to the WebSocket port.
-    #[expect(clippy::result_large_err, reason = "the library defines the result of the callback")]
+    #[expect(
+        clippy::result_large_err,
+        reason = "the library defines the result of the callback"
+    )]
     pub(crate) async fn accept_websocket(&self, stream: TcpStream) {
-        let Some((subject, _permit)) = self.admit(&stream).await else { return };
+        let Some((subject, _permit)) = self.admit(&stream).await else {
+            return;
+        };
         // The webmesh package retries after a refused upgrade, but hangs if an open socket closes before the first reply.
         if self.access.grants(&subject).await.is_err() {
             return;
         }
         let mut chosen = None;
         let check = |request: &Request, mut response: Response| {
-            chosen = Some(self.route(request).map_err(|refusal| self.forbid(refusal, &subject, request))?);
+            chosen = Some(
+                self.route(request)
+                    .map_err(|refusal| self.forbid(refusal, &subject, request))?,
+            );
             if let Some(protocol) = mqtt_protocol(request.headers()) {
-                response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+                response
+                    .headers_mut()
+                    .insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
             }
             Ok(response)
         };
@@ -122,8 +135,11 @@ impl Clients {
             .write_buffer_size(WEBSOCKET_BUFFER)
             .max_frame_size(Some(self.message_max))
             .max_message_size(Some(self.message_max));
-        let handshake = tokio_tungstenite::accept_hdr_async_with_config(stream, check, Some(config));
-        let Ok(Ok(socket)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
+        let handshake =
+            tokio_tungstenite::accept_hdr_async_with_config(stream, check, Some(config));
+        let Ok(Ok(socket)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else {
+            return;
+        };
         let socket = socket
             .with(|message: Bytes| ready(Ok::<_, tungstenite::Error>(Message::Binary(message))))
             .inspect_err(|error| {
@@ -134,8 +150,16 @@ impl Clients {
             .try_filter(|message| ready(message.is_binary() || message.is_text()));
         let Engines { topics, channels } = &*self.engines;
         match chosen {
-            Some(Route::Topics) => topics.serve(Identity::Program(subject.owner()), &subject, socket).await,
-            Some(Route::Channels { name }) => channels.serve(Identity::Program(name), &subject, socket).await,
+            Some(Route::Topics) => {
+                topics
+                    .serve(Identity::Program(subject.owner()), &subject, socket)
+                    .await
+            }
+            Some(Route::Channels { name }) => {
+                channels
+                    .serve(Identity::Program(name), &subject, socket)
+                    .await
+            }
             None => {}
         }
     }
@@ -143,8 +167,14 @@ impl Clients {
     async fn admit(&self, stream: &TcpStream) -> Option<(Subject, Permit)> {
         keep_alive(stream).ok()?;
         let Ok(subject) = self.access.identify(stream).await else {
-            let source = stream.peer_addr().map(|source| format!("from {}", source.ip()));
-            self.refuse(Refusal::Unidentified, "a client", source.unwrap_or_default());
+            let source = stream
+                .peer_addr()
+                .map(|source| format!("from {}", source.ip()));
+            self.refuse(
+                Refusal::Unidentified,
+                "a client",
+                source.unwrap_or_default(),
+            );
             return None;
         };
         self.acquire(&subject).map(|permit| (subject, permit))
@@ -161,17 +191,24 @@ impl Clients {
 
     fn route(&self, request: &Request) -> Result<Route, Refusal> {
         let is_from = |allowed: &[String]| {
-            page_origin(request.headers()).is_none_or(|origin| is_allowed(origin.as_bytes(), allowed))
+            page_origin(request.headers())
+                .is_none_or(|origin| is_allowed(origin.as_bytes(), allowed))
         };
         let path = request.uri().path().trim_matches('/');
         if matches!(path, "" | "mqtt") || mqtt_protocol(request.headers()).is_some() {
-            return is_from(&self.origins).then_some(Route::Topics).ok_or(Refusal::Origin);
+            return is_from(&self.origins)
+                .then_some(Route::Topics)
+                .ok_or(Refusal::Origin);
         }
         let (name, origins) = self.names.authenticate(path).ok_or(Refusal::Token)?;
         if !is_from(&origins) && !is_from(&self.origins) {
             return Err(Refusal::Origin);
         }
-        if self.engines.channels.with(|switch, _| switch.is_connected(&name)) {
+        if self
+            .engines
+            .channels
+            .with(|switch, _| switch.is_connected(&name))
+        {
             return Err(Refusal::NameInUse);
         }
         Ok(Route::Channels { name })
@@ -179,7 +216,11 @@ impl Clients {
 
     fn forbid(&self, refusal: Refusal, subject: &Subject, request: &Request) -> ErrorResponse {
         let origin = page_origin(request.headers()).map(|origin| format!("origin {origin:?}"));
-        self.refuse(refusal, &client_of(subject), sdk::abbreviate(&origin.unwrap_or_default(), NAME_MAX));
+        self.refuse(
+            refusal,
+            &client_of(subject),
+            sdk::abbreviate(&origin.unwrap_or_default(), NAME_MAX),
+        );
         let mut response = ErrorResponse::new(Some(format!("{refusal}\n")));
         *response.status_mut() = StatusCode::FORBIDDEN;
         response
@@ -189,13 +230,16 @@ impl Clients {
     pub(crate) fn refuse(&self, refusal: Refusal, client: &str, detail: String) {
         *self.refusals.borrow_mut().entry(refusal).or_default() += 1;
         let text = format!("refused {client}: {refusal}");
-        self.reports.add(Report::new(text, detail, !refusal.is_anonymous()));
+        self.reports
+            .add(Report::new(text, detail, !refusal.is_anonymous()));
     }
 }
 
 /// Makes the kernel notice a client that has vanished.
 pub(crate) fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
-    let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
+    let keepalive = TcpKeepalive::new()
+        .with_time(CLIENT_KEEPALIVE)
+        .with_interval(CLIENT_KEEPALIVE);
     SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES))
 }
 
@@ -205,7 +249,15 @@ fn client_of(subject: &Subject) -> String {
 
 /// The subprotocol to answer with, if the client offers one for MQTT.
 fn mqtt_protocol(headers: &HeaderMap) -> Option<&'static str> {
-    let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|list| list.to_str().ok());
-    let offered: Vec<_> = lists.flat_map(|list| list.split(',')).map(str::trim).collect();
-    MQTT_PROTOCOLS.into_iter().find(|protocol| offered.contains(protocol))
+    let lists = headers
+        .get_all(SEC_WEBSOCKET_PROTOCOL)
+        .iter()
+        .filter_map(|list| list.to_str().ok());
+    let offered: Vec<_> = lists
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .collect();
+    MQTT_PROTOCOLS
+        .into_iter()
+        .find(|protocol| offered.contains(protocol))
 }

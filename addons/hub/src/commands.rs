@@ -101,23 +101,38 @@ pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
     let user = Subject::User(caller.uid);
     match (request, caller.require_operator()) {
         (Request::Mqtt, _) => {
-            caller.reply(hub.access.grants(&user).await.map(drop).map_err(Into::into)).await;
-            hub.clients.serve_mqtt(&user, caller.stream, BytesMut::new()).await;
+            caller
+                .reply(hub.access.grants(&user).await.map(drop).map_err(Into::into))
+                .await;
+            hub.clients
+                .serve_mqtt(&user, caller.stream, BytesMut::new())
+                .await;
         }
         (Request::Topics { filter }, _) => caller.reply(topics(hub, &user, &filter).await).await,
         (_, refusal @ Err(_)) => caller.reply(refusal).await,
         (Request::Token { name, origins }, Ok(())) => {
             let url = |secret| format!("ws://127.0.0.1:{}/{secret}", hub.settings.websocket_port);
-            caller.reply(hub.names.register(&name, origins).await.map(url)).await;
+            caller
+                .reply(hub.names.register(&name, origins).await.map(url))
+                .await;
         }
         (Request::Revoke { name }, Ok(())) => caller.reply(hub.names.revoke(&name).await).await,
-        (Request::AddDevice { name, rules, password }, Ok(())) => {
+        (
+            Request::AddDevice {
+                name,
+                rules,
+                password,
+            },
+            Ok(()),
+        ) => {
             caller.reply(add_device(hub, name, rules, password)).await;
         }
         (Request::RemoveDevice { name }, Ok(())) => caller.reply(remove_device(hub, &name)).await,
         (Request::Devices, Ok(())) => {
             let devices = hub.lan.devices.watch().borrow().clone();
-            let rules = devices.into_iter().map(|(name, device)| (name, device.rules));
+            let rules = devices
+                .into_iter()
+                .map(|(name, device)| (name, device.rules));
             caller.reply(Ok(rules.collect::<BTreeMap<_, _>>())).await;
         }
         (Request::Status, Ok(())) => {
@@ -130,43 +145,99 @@ pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
 
 async fn topics(hub: &Hub, user: &Subject, filter: &str) -> Result<Vec<TopicSummary>> {
     let grants = hub.access.grants(user).await?;
-    Ok(hub.engines.topics.with(|broker, _| broker.topics(filter, &grants)))
+    Ok(hub
+        .engines
+        .topics
+        .with(|broker, _| broker.topics(filter, &grants)))
 }
 
 fn add_device(hub: &Hub, user: String, rules: Rules, password: Password) -> Result<DeviceSettings> {
     let (rules, password) = hub.lan.devices.add(&user, rules, password)?;
     let certificate = rules.needs_tls.then(|| hub.lan.certificate()).transpose()?;
-    let port = if rules.needs_tls { hub.settings.tls_port } else { hub.settings.mqtt_port };
+    let port = if rules.needs_tls {
+        hub.settings.tls_port
+    } else {
+        hub.settings.mqtt_port
+    };
 
     hub.lan.update_listeners();
-    let listeners = hub.lan.listeners().into_iter().filter(|listener| listener.has_tls == rules.needs_tls);
+    let listeners = hub
+        .lan
+        .listeners()
+        .into_iter()
+        .filter(|listener| listener.has_tls == rules.needs_tls);
     let hosts = listeners.map(|listener| listener.address.ip()).collect();
-    Ok(DeviceSettings { hosts, port, user, password, rules, certificate })
+    Ok(DeviceSettings {
+        hosts,
+        port,
+        user,
+        password,
+        rules,
+        certificate,
+    })
 }
 
 fn remove_device(hub: &Hub, name: &str) -> Result<()> {
     hub.lan.devices.remove(name)?;
     hub.lan.update_listeners();
-    hub.engines.topics.with(|broker, now| broker.remove_owner(&device_owner(name), now));
+    hub.engines
+        .topics
+        .with(|broker, now| broker.remove_owner(&device_owner(name), now));
     Ok(())
 }
 
 /// The hub's part of `hopmesh status`, `hopmesh doctor` and the node's metrics. A missing link is no problem there,
 /// because its usual cause is a machine that sleeps.
 pub(crate) fn report(hub: &Hub) -> Report {
-    let Status { hubs, topics, channels, refused, problems, .. } = status(hub);
-    let clients: u64 = topics.get("clients").into_iter().chain(channels.get("programs")).sum();
+    let Status {
+        hubs,
+        topics,
+        channels,
+        refused,
+        problems,
+        ..
+    } = status(hub);
+    let clients: u64 = topics
+        .get("clients")
+        .into_iter()
+        .chain(channels.get("programs"))
+        .sum();
     let linked = hubs.iter().filter(|hub| hub.is_linked).count();
-    let mut summary = format!("{}, linked to {}", count(clients, "client"), count(linked, "other hub"));
+    let mut summary = format!(
+        "{}, linked to {}",
+        count(clients, "client"),
+        count(linked, "other hub")
+    );
     if linked < hubs.len() {
-        summary += &format!(", and not to {} (`hopmesh hub status`)", hubs.len() - linked);
+        summary += &format!(
+            ", and not to {} (`hopmesh hub status`)",
+            hubs.len() - linked
+        );
     }
-    let mut report = Report { summary, problems, ..Report::default() };
-    report.add(Kind::Gauge, "other_hubs", "Hubs on other machines.", hubs.len());
-    report.add(Kind::Gauge, "linked_hubs", "Other hubs that have a link to this one.", linked);
+    let mut report = Report {
+        summary,
+        problems,
+        ..Report::default()
+    };
+    report.add(
+        Kind::Gauge,
+        "other_hubs",
+        "Hubs on other machines.",
+        hubs.len(),
+    );
+    report.add(
+        Kind::Gauge,
+        "linked_hubs",
+        "Other hubs that have a link to this one.",
+        linked,
+    );
     let refused = serde_json::from_value(serde_json::json!(refused)).unwrap_or_default();
     // The engines do not say which of their statistics are counters.
-    for (group, numbers) in [("topics", topics), ("channels", channels), ("refused", refused)] {
+    for (group, numbers) in [
+        ("topics", topics),
+        ("channels", channels),
+        ("refused", refused),
+    ] {
         for (name, value) in numbers {
             let help = format!("The number {name} under {group} in `hopmesh hub status`.");
             report.add(Kind::Untyped, &format!("{group}_{name}"), &help, value);
@@ -176,7 +247,12 @@ pub(crate) fn report(hub: &Hub) -> Report {
 }
 
 fn status(hub: &Hub) -> Status {
-    let node_problem = hub.access.node.client().err().map(|error| error.message().to_owned());
+    let node_problem = hub
+        .access
+        .node
+        .client()
+        .err()
+        .map(|error| error.message().to_owned());
     let mut status = Status {
         mqtt_port: hub.settings.mqtt_port,
         websocket_port: hub.settings.websocket_port,
@@ -191,14 +267,24 @@ fn status(hub: &Hub) -> Status {
     };
     for peer in hub.links.peers().all() {
         let is_linked = hub.links.state(&peer).is_open();
-        status.hubs.push(OtherHub { node: peer.name, is_linked });
+        status.hubs.push(OtherHub {
+            node: peer.name,
+            is_linked,
+        });
     }
     for claim in hub.names.claims() {
         let is_owner = hub.names.is_owner(&claim);
         let Claim { name, node, .. } = claim;
         if is_owner {
-            let is_connected = hub.engines.channels.with(|switch, _| switch.is_connected(&name));
-            status.names.push(Name { name, node, is_connected });
+            let is_connected = hub
+                .engines
+                .channels
+                .with(|switch, _| switch.is_connected(&name));
+            status.names.push(Name {
+                name,
+                node,
+                is_connected,
+            });
         } else {
             status.problems.push(format!(
                 "{node} and another machine both claim the name {name}: run `hopmesh hub revoke {name}` on one of the machines"
@@ -218,10 +304,18 @@ fn link_problems(hub: &Hub) -> Vec<String> {
             "no link to {node} on tcp/{LINK_PORT} ({error}): run `hopmesh why {node}` here, and `hopmesh hub status` there"
         ))
     };
-    hub.links.peers().all().into_iter().filter_map(problem).collect()
+    hub.links
+        .peers()
+        .all()
+        .into_iter()
+        .filter_map(problem)
+        .collect()
 }
 
 fn statistics(runner: &Runner<impl Engine>) -> BTreeMap<String, u64> {
     let statistics = runner.with(|engine, _| engine.statistics());
-    statistics.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    statistics
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
 }

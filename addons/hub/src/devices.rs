@@ -14,9 +14,19 @@ use crate::file;
 use crate::limits::{DEVICE_FILTERS_MAX, DEVICES_MAX, NAME_MAX, PASSWORD_ITERATIONS};
 
 /// The topics of a new device without rules: the layouts of ESPHome, Tasmota, Shelly and Home Assistant's discovery.
-const DEFAULT_PUBLISH: [&str; 5] =
-    ["NAME/#", "tele/NAME/#", "stat/NAME/#", "shellies/NAME/#", "homeassistant/+/NAME/#"];
-const DEFAULT_SUBSCRIBE: [&str; 4] = ["NAME/#", "cmnd/NAME/#", "shellies/NAME/#", "homeassistant/status"];
+const DEFAULT_PUBLISH: [&str; 5] = [
+    "NAME/#",
+    "tele/NAME/#",
+    "stat/NAME/#",
+    "shellies/NAME/#",
+    "homeassistant/+/NAME/#",
+];
+const DEFAULT_SUBSCRIBE: [&str; 4] = [
+    "NAME/#",
+    "cmnd/NAME/#",
+    "shellies/NAME/#",
+    "homeassistant/status",
+];
 
 pub(crate) struct Devices {
     path: PathBuf,
@@ -57,7 +67,10 @@ struct PasswordHash {
 
 impl Devices {
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        Ok(Self { path: path.into(), all: watch::Sender::new(file::read(path)?) })
+        Ok(Self {
+            path: path.into(),
+            all: watch::Sender::new(file::read(path)?),
+        })
     }
 
     /// All devices by name, now and after each change.
@@ -73,7 +86,9 @@ impl Devices {
         rules: Rules,
         password: Password,
     ) -> Result<(Rules, Option<String>)> {
-        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        let is_plain = name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
         ensure!(
             is_plain && (1..=NAME_MAX).contains(&name.len()),
             "a device's name has up to {NAME_MAX} letters, digits, '.', '_' and '-'"
@@ -90,12 +105,23 @@ impl Devices {
         let (password, shown) = match (password, earlier) {
             (Password::Unchanged, Some(earlier)) => (earlier.password, None),
             (Password::Given(given), _) => {
-                ensure!(!given.is_empty(), "the password is empty: write it to standard input");
+                ensure!(
+                    !given.is_empty(),
+                    "the password is empty: write it to standard input"
+                );
                 (PasswordHash::new(&given), None)
             }
-            (Password::Unchanged | Password::Random, _) => (PasswordHash::new(&random), Some(random)),
+            (Password::Unchanged | Password::Random, _) => {
+                (PasswordHash::new(&random), Some(random))
+            }
         };
-        all.insert(name.into(), Device { rules: rules.clone(), password });
+        all.insert(
+            name.into(),
+            Device {
+                rules: rules.clone(),
+                password,
+            },
+        );
         self.save(all).map(|()| (rules, shown))
     }
 
@@ -118,32 +144,50 @@ impl Devices {
 impl Device {
     /// Takes some milliseconds, on purpose.
     pub(crate) fn has_password(&self, password: &[u8]) -> bool {
-        let PasswordHash { iterations, salt, hash } = &self.password;
+        let PasswordHash {
+            iterations,
+            salt,
+            hash,
+        } = &self.password;
         pbkdf2::verify(PBKDF2_HMAC_SHA256, *iterations, salt, password, hash).is_ok()
     }
 }
 
 impl Rules {
     pub(crate) fn grants(&self) -> Grants {
-        let publish = self.publish.iter().map(|filter| (Action::Publish, filter.clone()));
+        let publish = self
+            .publish
+            .iter()
+            .map(|filter| (Action::Publish, filter.clone()));
         Grants(
-            publish.chain(self.subscribe.iter().map(|filter| (Action::Subscribe, filter.clone()))).collect(),
+            publish
+                .chain(
+                    self.subscribe
+                        .iter()
+                        .map(|filter| (Action::Subscribe, filter.clone())),
+                )
+                .collect(),
         )
     }
 
     /// Fills in what the command has left out, and checks the filters.
     fn complete(mut self, name: &str, earlier: Option<&Self>) -> Result<Self> {
         if let Some(earlier) = earlier {
-            for (given, kept) in
-                [(&mut self.publish, &earlier.publish), (&mut self.subscribe, &earlier.subscribe)]
-            {
+            for (given, kept) in [
+                (&mut self.publish, &earlier.publish),
+                (&mut self.subscribe, &earlier.subscribe),
+            ] {
                 if given.is_empty() {
                     given.clone_from(kept);
                 }
             }
         } else if self.publish.is_empty() && self.subscribe.is_empty() {
-            self.publish = DEFAULT_PUBLISH.map(|filter| filter.replace("NAME", name)).into();
-            self.subscribe = DEFAULT_SUBSCRIBE.map(|filter| filter.replace("NAME", name)).into();
+            self.publish = DEFAULT_PUBLISH
+                .map(|filter| filter.replace("NAME", name))
+                .into();
+            self.subscribe = DEFAULT_SUBSCRIBE
+                .map(|filter| filter.replace("NAME", name))
+                .into();
         }
         // The empty filter stands for no topics.
         self.publish.retain(|filter| !filter.is_empty());
@@ -165,8 +209,18 @@ impl Rules {
 
 impl PasswordHash {
     fn new(password: &str) -> Self {
-        let mut new = Self { iterations: PASSWORD_ITERATIONS, salt: sdk::random(), hash: [0; 32] };
-        pbkdf2::derive(PBKDF2_HMAC_SHA256, new.iterations, &new.salt, password.as_bytes(), &mut new.hash);
+        let mut new = Self {
+            iterations: PASSWORD_ITERATIONS,
+            salt: sdk::random(),
+            hash: [0; 32],
+        };
+        pbkdf2::derive(
+            PBKDF2_HMAC_SHA256,
+            new.iterations,
+            &new.salt,
+            password.as_bytes(),
+            &mut new.hash,
+        );
         new
     }
 }
@@ -180,23 +234,54 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("devices.json");
         let devices = Devices::open(&path).unwrap();
-        let with_tls = Rules { needs_tls: true, ..Rules::default() };
+        let with_tls = Rules {
+            needs_tls: true,
+            ..Rules::default()
+        };
         let (rules, password) = devices.add("plug", with_tls, Password::Unchanged).unwrap();
         let password = password.unwrap();
         assert!(rules.grants().allows(Action::Publish, "tele/plug/power"));
-        assert!(!rules.grants().allows(Action::Publish, "zigbee2mqtt/plug/set"));
+        assert!(
+            !rules
+                .grants()
+                .allows(Action::Publish, "zigbee2mqtt/plug/set")
+        );
         assert!(!rules.grants().allows(Action::Subscribe, "tele/door/code"));
 
-        let narrow = Rules { publish: vec!["a".into()], ..Rules::default() };
-        assert_eq!(devices.add("plug", narrow.clone(), Password::Unchanged).unwrap().1, None);
+        let narrow = Rules {
+            publish: vec!["a".into()],
+            ..Rules::default()
+        };
+        assert_eq!(
+            devices
+                .add("plug", narrow.clone(), Password::Unchanged)
+                .unwrap()
+                .1,
+            None
+        );
         let stored = Devices::open(&path).unwrap().watch().borrow()["plug"].clone();
-        assert_eq!(stored.rules, Rules { publish: narrow.publish, ..rules });
+        assert_eq!(
+            stored.rules,
+            Rules {
+                publish: narrow.publish,
+                ..rules
+            }
+        );
         assert!(stored.has_password(password.as_bytes()) && !stored.has_password(b""));
         assert!(!std::fs::read_to_string(&path).unwrap().contains(&password));
 
-        let deaf = Rules { subscribe: vec![String::new()], ..Rules::default() };
+        let deaf = Rules {
+            subscribe: vec![String::new()],
+            ..Rules::default()
+        };
         let (rules, _) = devices.add("plug", deaf, Password::Random).unwrap();
-        assert_eq!(rules, Rules { subscribe: vec![], ..stored.rules });
+        assert_eq!(
+            rules,
+            Rules {
+                subscribe: vec![],
+                ..stored.rules
+            }
+        );
         assert!(!devices.watch().borrow()["plug"].has_password(password.as_bytes()));
     }
 
@@ -205,11 +290,23 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let devices = Devices::open(&directory.path().join("devices.json")).unwrap();
         for name in ["", "#", "+", "a/b"] {
-            assert!(devices.add(name, Rules::default(), Password::Random).is_err(), "{name}");
+            assert!(
+                devices
+                    .add(name, Rules::default(), Password::Random)
+                    .is_err(),
+                "{name}"
+            );
         }
-        let invalid = Rules { subscribe: vec!["a/#/b".into()], ..Rules::default() };
+        let invalid = Rules {
+            subscribe: vec!["a/#/b".into()],
+            ..Rules::default()
+        };
         assert!(devices.add("plug", invalid, Password::Random).is_err());
-        assert!(devices.add("plug", Rules::default(), Password::Given(String::new())).is_err());
+        assert!(
+            devices
+                .add("plug", Rules::default(), Password::Given(String::new()))
+                .is_err()
+        );
         assert!(devices.watch().borrow().is_empty());
     }
 }

@@ -12,10 +12,15 @@ use serde::de::DeserializeOwned;
 pub(crate) fn read<T: DeserializeOwned + Default>(path: &Path) -> Result<T> {
     let json = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(T::default()),
-        json => json.with_context(|| format!("cannot read {}; check the permissions", path.display()))?,
+        json => {
+            json.with_context(|| format!("cannot read {}; check the permissions", path.display()))?
+        }
     };
     serde_json::from_slice(&json).with_context(|| {
-        format!("{} is damaged or from a newer version; restore it, or update hopmesh-hub", path.display())
+        format!(
+            "{} is damaged or from a newer version; restore it, or update hopmesh-hub",
+            path.display()
+        )
     })
 }
 
@@ -24,6 +29,10 @@ pub(crate) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
 }
 
 pub(crate) fn write_json(path: &Path, json: &[u8]) -> Result<()> {
-    durable::write(path, json, PRIVATE)
-        .with_context(|| format!("cannot write {}; check the free space and the permissions", path.display()))
+    durable::write(path, json, PRIVATE).with_context(|| {
+        format!(
+            "cannot write {}; check the free space and the permissions",
+            path.display()
+        )
+    })
 }

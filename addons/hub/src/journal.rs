@@ -51,20 +51,27 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
 fn decode_batch(rest: &mut &[u8], entries: &mut Entries) -> Option<()> {
     let length = rest.try_get_u32().ok()?;
     let checksum = rest.try_get_u32().ok()?;
-    let mut changes =
-        rest.split_off(..length as usize).filter(|changes| crc32fast::hash(changes) == checksum)?;
+    let mut changes = rest
+        .split_off(..length as usize)
+        .filter(|changes| crc32fast::hash(changes) == checksum)?;
     while let Ok(length) = changes.try_get_u32() {
         let key = Bytes::copy_from_slice(changes.split_off(..length as usize)?);
         match changes.try_get_u32().ok()? {
             DELETED => entries.remove(&key),
-            length => entries.insert(key, Bytes::copy_from_slice(changes.split_off(..length as usize)?)),
+            length => entries.insert(
+                key,
+                Bytes::copy_from_slice(changes.split_off(..length as usize)?),
+            ),
         };
     }
     Some(())
 }
 
 fn failure(path: &Path) -> String {
-    format!("cannot convert {}; check the free space and the permissions", path.display())
+    format!(
+        "cannot convert {}; check the free space and the permissions",
+        path.display()
+    )
 }
 
 #[cfg(test)]
@@ -72,7 +79,12 @@ mod tests {
     use super::*;
 
     fn batch(changes: &[u8]) -> Vec<u8> {
-        [&(changes.len() as u32).to_be_bytes(), &crc32fast::hash(changes).to_be_bytes(), changes].concat()
+        [
+            &(changes.len() as u32).to_be_bytes(),
+            &crc32fast::hash(changes).to_be_bytes(),
+            changes,
+        ]
+        .concat()
     }
 
     #[test]
@@ -80,7 +92,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
         let first = batch(b"\0\0\0\x01a\0\0\0\x011");
-        let mut whole = [first.clone(), batch(b"\0\0\0\x01a\xff\xff\xff\xff\0\0\0\x01b\0\0\0\0")].concat();
+        let mut whole = [
+            first.clone(),
+            batch(b"\0\0\0\x01a\xff\xff\xff\xff\0\0\0\x01b\0\0\0\0"),
+        ]
+        .concat();
         fs::write(&path, &whole).unwrap();
         assert_eq!(read(&path).unwrap(), [("b".into(), "".into())].into());
         whole[first.len() + 12] ^= 1;

@@ -141,51 +141,86 @@ impl Lan {
 
     fn wanted_listeners(&self) -> Vec<Listener> {
         let devices = self.devices.watch();
-        let mut ports = vec![(self.settings.mqtt_port, false), (self.settings.tls_port, true)];
+        let mut ports = vec![
+            (self.settings.mqtt_port, false),
+            (self.settings.tls_port, true),
+        ];
         ports.retain(|(_, has_tls)| {
-            devices.borrow().values().any(|device| device.rules.needs_tls == *has_tls)
+            devices
+                .borrow()
+                .values()
+                .any(|device| device.rules.needs_tls == *has_tls)
         });
         if ports.is_empty() {
             return vec![];
         }
         let chosen = &self.settings.lan_addresses;
-        let addresses = if chosen.is_empty() { lan_addresses() } else { chosen.clone() };
+        let addresses = if chosen.is_empty() {
+            lan_addresses()
+        } else {
+            chosen.clone()
+        };
         if addresses.is_empty() {
-            let text =
-                "devices cannot connect: this machine has no private address; set HOPMESH_HUB_LAN_ADDRESSES";
+            let text = "devices cannot connect: this machine has no private address; set HOPMESH_HUB_LAN_ADDRESSES";
             self.warn(text.into(), String::new());
         }
         let listeners = |ip| {
-            ports.iter().map(move |&(port, has_tls)| Listener { address: SocketAddr::new(ip, port), has_tls })
+            ports.iter().map(move |&(port, has_tls)| Listener {
+                address: SocketAddr::new(ip, port),
+                has_tls,
+            })
         };
         addresses.into_iter().flat_map(listeners).collect()
     }
 
     fn listen(self: &Rc<Self>, listener: Listener) -> Result<JoinSet<()>> {
-        let acceptor = || authority::acceptor(&authority::open(&self.authority)?, listener.address.ip());
+        let acceptor =
+            || authority::acceptor(&authority::open(&self.authority)?, listener.address.ip());
         let tls = listener.has_tls.then(acceptor).transpose()?;
         let socket = sdk::bind(listener.address)?;
         tracing::info!("listening for devices on {}", listener.address);
         let lan = self.clone();
         let mut task = JoinSet::new();
-        task.spawn_local(sdk::accept(socket, async move |stream| lan.accept(stream, tls.as_ref()).await));
+        task.spawn_local(sdk::accept(socket, async move |stream| {
+            lan.accept(stream, tls.as_ref()).await
+        }));
         Ok(task)
     }
 
     async fn accept(&self, stream: TcpStream, tls: Option<&TlsAcceptor>) {
-        let Ok(source) = clients::keep_alive(&stream).and_then(|()| stream.peer_addr()) else { return };
-        let refuse = |refusal| self.clients.refuse(refusal, STRANGER, format!("from {}", source.ip()));
-        let Some(permit) = self.logins.acquire(source.ip()) else { return refuse(Refusal::Logins) };
+        let Ok(source) = clients::keep_alive(&stream).and_then(|()| stream.peer_addr()) else {
+            return;
+        };
+        let refuse = |refusal| {
+            self.clients
+                .refuse(refusal, STRANGER, format!("from {}", source.ip()))
+        };
+        let Some(permit) = self.logins.acquire(source.ip()) else {
+            return refuse(Refusal::Logins);
+        };
         let admitted = tokio::select! {
             admitted = self.log_in(stream, tls, source.ip()) => admitted,
             () = self.displaced(source.ip()) => return refuse(Refusal::Logins),
             () = sleep(LOGIN_TIMEOUT) => return refuse(Refusal::Silent),
         };
         drop(permit);
-        let Some(Admitted { name, device, stream, read }) = admitted else { return };
+        let Some(Admitted {
+            name,
+            device,
+            stream,
+            read,
+        }) = admitted
+        else {
+            return;
+        };
 
-        let subject = Subject::Device { name: name.clone(), grants: device.rules.grants() };
-        let Some(_permit) = self.clients.acquire(&subject) else { return };
+        let subject = Subject::Device {
+            name: name.clone(),
+            grants: device.rules.grants(),
+        };
+        let Some(_permit) = self.clients.acquire(&subject) else {
+            return;
+        };
         let mut devices = self.devices.watch();
         tokio::select! {
             biased;
@@ -211,30 +246,67 @@ impl Lan {
         let _never_sent = dropped.await;
     }
 
-    async fn log_in(&self, stream: TcpStream, tls: Option<&TlsAcceptor>, source: IpAddr) -> Option<Admitted> {
-        let refuse = |refusal| self.clients.refuse(refusal, STRANGER, format!("from {source}"));
+    async fn log_in(
+        &self,
+        stream: TcpStream,
+        tls: Option<&TlsAcceptor>,
+        source: IpAddr,
+    ) -> Option<Admitted> {
+        let refuse = |refusal| {
+            self.clients
+                .refuse(refusal, STRANGER, format!("from {source}"))
+        };
         let mut stream: Box<dyn Stream> = match tls {
-            Some(tls) => Box::new(tls.accept(stream).await.inspect_err(|_| refuse(Refusal::Tls)).ok()?),
+            Some(tls) => Box::new(
+                tls.accept(stream)
+                    .await
+                    .inspect_err(|_| refuse(Refusal::Tls))
+                    .ok()?,
+            ),
             None => Box::new(stream),
         };
         let mut read = BytesMut::new();
         let login = loop {
-            stream.read_buf(&mut read).await.ok().filter(|count| *count > 0)?;
-            if let Some(login) = Login::parse(&read).inspect_err(|NotMqtt| refuse(Refusal::NotMqtt)).ok()? {
+            stream
+                .read_buf(&mut read)
+                .await
+                .ok()
+                .filter(|count| *count > 0)?;
+            if let Some(login) = Login::parse(&read)
+                .inspect_err(|NotMqtt| refuse(Refusal::NotMqtt))
+                .ok()?
+            {
                 break login;
             }
         };
-        let Login { name, password, refusal: connack } = login;
+        let Login {
+            name,
+            password,
+            refusal: connack,
+        } = login;
         match self.authenticate(&name, password, tls.is_some()).await {
-            Ok(device) => return Some(Admitted { name, device, stream, read }),
+            Ok(device) => {
+                return Some(Admitted {
+                    name,
+                    device,
+                    stream,
+                    read,
+                });
+            }
             Err(Refusal::UnknownDevice) if name.is_empty() => refuse(Refusal::NoUserName),
             Err(Refusal::UnknownDevice) => {
-                let detail = format!("{:?} from {source}", &name[..name.floor_char_boundary(NAME_MAX)]);
-                self.clients.refuse(Refusal::UnknownDevice, STRANGER, detail);
+                let detail = format!(
+                    "{:?} from {source}",
+                    &name[..name.floor_char_boundary(NAME_MAX)]
+                );
+                self.clients
+                    .refuse(Refusal::UnknownDevice, STRANGER, detail);
             }
-            Err(refusal) => {
-                self.clients.refuse(refusal, &format!("the device {name}"), format!("from {source}"))
-            }
+            Err(refusal) => self.clients.refuse(
+                refusal,
+                &format!("the device {name}"),
+                format!("from {source}"),
+            ),
         }
         // The connection keeps its permit meanwhile, which limits the guesses of each source.
         sleep(LOGIN_PENALTY).await;
@@ -243,8 +315,19 @@ impl Lan {
         None
     }
 
-    async fn authenticate(&self, name: &str, password: Vec<u8>, has_tls: bool) -> Result<Device, Refusal> {
-        let device = self.devices.watch().borrow().get(name).cloned().ok_or(Refusal::UnknownDevice)?;
+    async fn authenticate(
+        &self,
+        name: &str,
+        password: Vec<u8>,
+        has_tls: bool,
+    ) -> Result<Device, Refusal> {
+        let device = self
+            .devices
+            .watch()
+            .borrow()
+            .get(name)
+            .cloned()
+            .ok_or(Refusal::UnknownDevice)?;
         if device.rules.needs_tls && !has_tls {
             return Err(Refusal::NeedsTls);
         }
@@ -265,7 +348,10 @@ impl Lan {
 /// The private addresses (RFC 1918, RFC 4193) of all interfaces but tunnels, such as those of Hopmesh.
 fn lan_addresses() -> Vec<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let addresses = interfaces.iter().filter(|interface| !interface.is_p2p()).map(if_addrs::Interface::ip);
+    let addresses = interfaces
+        .iter()
+        .filter(|interface| !interface.is_p2p())
+        .map(if_addrs::Interface::ip);
     let is_private = |address: &IpAddr| match address {
         IpAddr::V4(address) => address.is_private(),
         IpAddr::V6(address) => address.is_unique_local(),

@@ -61,7 +61,8 @@ pub(crate) const DEVICES_MAX: usize = 1024;
 /// Topic filters of one device. Each of its messages is compared with all of them.
 pub(crate) const DEVICE_FILTERS_MAX: usize = 64;
 /// Rounds of PBKDF2. They take milliseconds, so that all devices can return at once after a restart.
-pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(10_000).expect("the number is not zero");
+pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 =
+    NonZeroU32::new(10_000).expect("the number is not zero");
 /// Passwords that are checked at once. Guessing then takes at most one core.
 pub(crate) const PASSWORD_CHECKS_MAX: usize = 1;
 /// Time for a device to log in. A microcontroller takes several seconds for a TLS handshake.

@@ -20,8 +20,8 @@ use tonic::Code;
 
 use crate::access::{Access, Subject};
 use crate::limits::{
-    DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_PORT, LINK_TIMEOUT, MEMBER_CHECK_INTERVAL, REDIAL_MAX, REDIAL_MIN,
-    STREAM_WINDOW,
+    DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_PORT, LINK_TIMEOUT, MEMBER_CHECK_INTERVAL, REDIAL_MAX,
+    REDIAL_MIN, STREAM_WINDOW,
 };
 use crate::runner::Engines;
 
@@ -65,7 +65,12 @@ impl LinkState {
 
 impl Links {
     pub(crate) fn new(node_id: NodeId, peers: Peers, engines: Rc<Engines>) -> Self {
-        Self { node_id, transport: link::Links::new(peers, LINK), engines, states: watch::Sender::default() }
+        Self {
+            node_id,
+            transport: link::Links::new(peers, LINK),
+            engines,
+            states: watch::Sender::default(),
+        }
     }
 
     pub(crate) fn peers(&self) -> &Peers {
@@ -83,7 +88,9 @@ impl Links {
         loop {
             tasks.retain(|_, task| !task.is_finished());
             for peer in self.peers().all() {
-                tasks.entry(peer.clone()).or_insert_with(|| spawn_local(self.clone().keep_linked(peer)));
+                tasks
+                    .entry(peer.clone())
+                    .or_insert_with(|| spawn_local(self.clone().keep_linked(peer)));
             }
             if changes.changed().await.is_err() {
                 return;
@@ -103,7 +110,9 @@ impl Links {
                     continue;
                 }
                 if earlier.contains(&node) {
-                    self.engines.topics.with(|broker, now| broker.remove_hub(&node, now));
+                    self.engines
+                        .topics
+                        .with(|broker, now| broker.remove_hub(&node, now));
                 }
                 suspects.push(node);
             }
@@ -125,7 +134,11 @@ impl Links {
         let mut states = self.states.subscribe();
         let mut pause = REDIAL_MIN;
         loop {
-            drop(states.wait_for(|states| !states.get(&peer).is_some_and(LinkState::is_open)).await);
+            drop(
+                states
+                    .wait_for(|states| !states.get(&peer).is_some_and(LinkState::is_open))
+                    .await,
+            );
             if self.node_id > peer.id {
                 sleep(DIAL_STAGGER).await;
             }
@@ -134,10 +147,18 @@ impl Links {
             }
             let began = Instant::now();
             if !self.state(&peer).is_open() {
-                let error = self.dial(&peer).await.err().map(|error| format!("{error:#}"));
+                let error = self
+                    .dial(&peer)
+                    .await
+                    .err()
+                    .map(|error| format!("{error:#}"));
                 self.update(&peer, |state| state.error = error);
             }
-            pause = if began.elapsed() > REDIAL_MAX { REDIAL_MIN } else { REDIAL_MAX.min(pause * 2) };
+            pause = if began.elapsed() > REDIAL_MAX {
+                REDIAL_MIN
+            } else {
+                REDIAL_MAX.min(pause * 2)
+            };
             sleep(pause).await;
         }
     }
@@ -150,9 +171,18 @@ impl Links {
             return Ok(());
         }
         let run = async |protocol: &str| {
-            let opened = timeout(HANDSHAKE_TIMEOUT, link::open_stream(sender.clone(), protocol)).await;
+            let opened = timeout(
+                HANDSHAKE_TIMEOUT,
+                link::open_stream(sender.clone(), protocol),
+            )
+            .await;
             let stream = opened.ok().context("the hub does not answer")??;
-            self.serve_stream(peer, protocol, stream.context("the hub has another version")?).await;
+            self.serve_stream(
+                peer,
+                protocol,
+                stream.context("the hub has another version")?,
+            )
+            .await;
             Ok(())
         };
         tokio::select! {
@@ -163,10 +193,17 @@ impl Links {
     }
 
     async fn serve_stream(&self, peer: &Peer, protocol: &str, stream: link::Stream) {
-        let socket = LengthDelimitedCodec::builder().max_frame_length(LINK_MESSAGE_MAX).new_framed(stream);
+        let socket = LengthDelimitedCodec::builder()
+            .max_frame_length(LINK_MESSAGE_MAX)
+            .new_framed(stream);
         let identity = Identity::Hub(peer.id.clone());
         let subject = Subject::Hub(peer.id.clone());
-        self.update(peer, |state| *state = LinkState { streams: state.streams + 1, error: None });
+        self.update(peer, |state| {
+            *state = LinkState {
+                streams: state.streams + 1,
+                error: None,
+            }
+        });
         if self.state(peer).streams == STREAM_COUNT {
             tracing::info!("linked to the hub of {}", peer.name);
         }
@@ -179,10 +216,17 @@ impl Links {
         });
         match protocol {
             TOPICS => {
-                self.engines.topics.with(|broker, now| broker.name_hub(&peer.id, &peer.name, now));
+                self.engines
+                    .topics
+                    .with(|broker, now| broker.name_hub(&peer.id, &peer.name, now));
                 self.engines.topics.serve(identity, &subject, socket).await;
             }
-            _ => self.engines.channels.serve(identity, &subject, socket).await,
+            _ => {
+                self.engines
+                    .channels
+                    .serve(identity, &subject, socket)
+                    .await
+            }
         }
     }
 

@@ -64,7 +64,13 @@ impl Names {
         journal::remove(&journal)?;
         let stored = RefCell::new(file::read(&path)?);
         let records = node.records(PREFIX).await?;
-        Ok(Self { node, records, stored, path, writing: Mutex::new(()) })
+        Ok(Self {
+            node,
+            records,
+            stored,
+            path,
+            writing: Mutex::new(()),
+        })
     }
 
     /// Claims a name for this machine, and returns its secret. A repeated call returns the same secret and adds origins.
@@ -74,14 +80,21 @@ impl Names {
             "a name has up to {NAME_MAX} letters, digits, '.', '_' and '-', starts with a letter or digit, and is not \"ws\""
         );
         let _writing = self.writing.lock().await;
-        match self.claims().into_iter().find(|claim| claim.name == name && self.is_owner(claim)) {
+        match self
+            .claims()
+            .into_iter()
+            .find(|claim| claim.name == name && self.is_owner(claim))
+        {
             Some(owner) if owner.node_id == self.node.id => {}
             Some(owner) => bail!(already_owned(&owner)),
             None => self.claim(name).await?,
         }
         let secret = {
             let tokens = &mut self.stored.borrow_mut().tokens;
-            let new = || Token { secret: HEXLOWER.encode(&sdk::random::<16>()), origins: vec![] };
+            let new = || Token {
+                secret: HEXLOWER.encode(&sdk::random::<16>()),
+                origins: vec![],
+            };
             let token = tokens.entry(name.to_owned()).or_insert_with(new);
             token.origins.retain(|origin| !origins.contains(origin));
             token.origins.extend(origins);
@@ -93,8 +106,14 @@ impl Names {
     /// Invalidates a token and releases its name.
     pub(crate) async fn revoke(&self, name: &str) -> Result<()> {
         let _writing = self.writing.lock().await;
-        let is_ours = self.claims().iter().any(|claim| claim.name == name && claim.node_id == self.node.id);
-        ensure!(is_ours, "this machine has no token for {name:?}: `hopmesh hub status` lists the names");
+        let is_ours = self
+            .claims()
+            .iter()
+            .any(|claim| claim.name == name && claim.node_id == self.node.id);
+        ensure!(
+            is_ours,
+            "this machine has no token for {name:?}: `hopmesh hub status` lists the names"
+        );
         self.release(name).await?;
         self.stored.borrow_mut().tokens.remove(name);
         self.save()
@@ -105,7 +124,8 @@ impl Names {
         let stored = self.stored.borrow();
         let is_match = |token: &Token| token.secret.as_bytes().ct_eq(secret.as_bytes()).into();
         let (name, token) = stored.tokens.iter().find(|(_, token)| is_match(token))?;
-        (stored.owners.get(name) == Some(&self.node.id)).then(|| (name.clone(), token.origins.clone()))
+        (stored.owners.get(name) == Some(&self.node.id))
+            .then(|| (name.clone(), token.origins.clone()))
     }
 
     /// Calls `apply` with the owners of all names, now and after each change.
@@ -124,9 +144,18 @@ impl Names {
     /// All claims, sorted by name and precedence.
     pub(crate) fn claims(&self) -> Vec<Claim> {
         let claim = |record: &api::Record| {
-            let name = record.name.strip_prefix(PREFIX).filter(|name| is_valid(name))?.to_owned();
+            let name = record
+                .name
+                .strip_prefix(PREFIX)
+                .filter(|name| is_valid(name))?
+                .to_owned();
             let unix_ms = str::from_utf8(&record.value).ok()?.parse().ok()?;
-            Some(Claim { name, unix_ms, node_id: record.owner_id.clone(), node: record.owner.clone() })
+            Some(Claim {
+                name,
+                unix_ms,
+                node_id: record.owner_id.clone(),
+                node: record.owner.clone(),
+            })
         };
         let mut claims: Vec<Claim> = self.records.borrow().values().filter_map(claim).collect();
         claims.sort();
@@ -138,13 +167,21 @@ impl Names {
     }
 
     async fn claim(&self, name: &str) -> Result<()> {
-        let own = self.claims().iter().filter(|claim| claim.node_id == self.node.id).count();
+        let own = self
+            .claims()
+            .iter()
+            .filter(|claim| claim.node_id == self.node.id)
+            .count();
         ensure!(
             own < NAMES_MAX,
             "this machine has {NAMES_MAX} names: release one with `hopmesh hub revoke NAME`"
         );
         let value = sdk::unix_time().as_millis().to_string().into();
-        let request = api::PutRecordRequest { name: format!("{PREFIX}{name}"), value, ttl_s: None };
+        let request = api::PutRecordRequest {
+            name: format!("{PREFIX}{name}"),
+            value,
+            ttl_s: None,
+        };
         self.node.client()?.records().put(request).await?;
         tokio::time::sleep(NAME_SETTLE).await;
         if let Some(first) = self.claims().into_iter().find(|claim| claim.name == name)
@@ -159,8 +196,17 @@ impl Names {
     /// Deletes our claim, and waits until the records show that, so that the next command does not see the claim.
     async fn release(&self, name: &str) -> Result<()> {
         let key = (format!("{PREFIX}{name}"), self.node.id.clone());
-        self.node.client()?.records().delete(api::DeleteRecordRequest { name: key.0.clone() }).await?;
-        self.records.clone().wait_for(|records| !records.contains_key(&key)).await?;
+        self.node
+            .client()?
+            .records()
+            .delete(api::DeleteRecordRequest {
+                name: key.0.clone(),
+            })
+            .await?;
+        self.records
+            .clone()
+            .wait_for(|records| !records.contains_key(&key))
+            .await?;
         Ok(())
     }
 
@@ -169,18 +215,28 @@ impl Names {
     }
 }
 
-fn choose_owners(claims: Vec<Claim>, previous: &BTreeMap<String, NodeId>) -> BTreeMap<String, NodeId> {
-    let owners =
-        claims.chunk_by(|first, second| first.name == second.name).filter_map(|rivals| match rivals {
+fn choose_owners(
+    claims: Vec<Claim>,
+    previous: &BTreeMap<String, NodeId>,
+) -> BTreeMap<String, NodeId> {
+    let owners = claims
+        .chunk_by(|first, second| first.name == second.name)
+        .filter_map(|rivals| match rivals {
             [only] => Some(only),
-            _ => rivals.iter().find(|claim| previous.get(&claim.name) == Some(&claim.node_id)),
+            _ => rivals
+                .iter()
+                .find(|claim| previous.get(&claim.name) == Some(&claim.node_id)),
         });
-    owners.map(|claim| (claim.name.clone(), claim.node_id.clone())).collect()
+    owners
+        .map(|claim| (claim.name.clone(), claim.node_id.clone()))
+        .collect()
 }
 
 /// Whether a program may have this name. The webmesh package uses "ws" for the hub, and "-" for all programs.
 fn is_valid(name: &str) -> bool {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    let is_plain = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_MAX && name != "ws"
 }
 
@@ -202,10 +258,18 @@ mod tests {
             node_id: node.into(),
             node: node.into(),
         };
-        assert!(choose_owners(vec![claim("liar", 1), claim("honest", 5)], &BTreeMap::new()).is_empty());
+        assert!(
+            choose_owners(vec![claim("liar", 1), claim("honest", 5)], &BTreeMap::new()).is_empty()
+        );
         let first = choose_owners(vec![claim("honest", 5)], &BTreeMap::new());
         assert_eq!(first["shop"], "honest");
-        assert_eq!(choose_owners(vec![claim("liar", 1), claim("honest", 5)], &first), first);
-        assert_eq!(choose_owners(vec![claim("late", 6)], &first)["shop"], "late");
+        assert_eq!(
+            choose_owners(vec![claim("liar", 1), claim("honest", 5)], &first),
+            first
+        );
+        assert_eq!(
+            choose_owners(vec![claim("late", 6)], &first)["shop"],
+            "late"
+        );
     }
 }

@@ -37,8 +37,17 @@ struct Event {
 
 impl Reports {
     pub(crate) fn add(&self, report: Report) {
-        let Report { text, detail, is_problem, count } = report;
-        let events = if is_problem { &self.problems } else { &self.notices };
+        let Report {
+            text,
+            detail,
+            is_problem,
+            count,
+        } = report;
+        let events = if is_problem {
+            &self.problems
+        } else {
+            &self.notices
+        };
         if let Some(line) = events.borrow_mut().add(text, detail, count, Instant::now()) {
             log(&line, is_problem);
             self.added.notify_one();
@@ -64,7 +73,11 @@ impl Reports {
     /// The recent problems, each as one sentence.
     pub(crate) fn problems(&self) -> Vec<String> {
         let describe = |(text, event): (&String, &Event)| {
-            let times = format!("{} ×, last {} s ago", event.count, event.last.elapsed().as_secs());
+            let times = format!(
+                "{} ×, last {} s ago",
+                event.count,
+                event.last.elapsed().as_secs()
+            );
             annotate(text, &[&times, &event.detail])
         };
         self.problems.borrow().0.iter().map(describe).collect()
@@ -72,7 +85,11 @@ impl Reports {
 
     fn log_due(&self, now: Instant) {
         for (events, is_problem) in [(&self.problems, true), (&self.notices, false)] {
-            events.borrow_mut().take_due(now).iter().for_each(|line| log(line, is_problem));
+            events
+                .borrow_mut()
+                .take_due(now)
+                .iter()
+                .for_each(|line| log(line, is_problem));
         }
     }
 }
@@ -81,8 +98,11 @@ impl Events {
     /// Returns the line to log if the event is new.
     fn add(&mut self, text: String, detail: String, count: u64, now: Instant) -> Option<String> {
         let has_room = self.0.len() < REPORTS_MAX || self.0.contains_key(&text);
-        let (text, detail) =
-            if has_room { (text, detail) } else { (OTHERS.into(), annotate(&text, &[&detail])) };
+        let (text, detail) = if has_room {
+            (text, detail)
+        } else {
+            (OTHERS.into(), annotate(&text, &[&detail]))
+        };
         if let Some(event) = self.0.get_mut(&text) {
             event.count += count;
             event.detail = detail;
@@ -91,8 +111,17 @@ impl Events {
         }
         let line = annotate(&text, &[&detail]);
         let interval = REPORT_INTERVAL_MIN;
-        self.0
-            .insert(text, Event { detail, count, logged: 1, last: now, interval, next_line: now + interval });
+        self.0.insert(
+            text,
+            Event {
+                detail,
+                count,
+                logged: 1,
+                last: now,
+                interval,
+                next_line: now + interval,
+            },
+        );
         Some(line)
     }
 
@@ -108,18 +137,31 @@ impl Events {
                 event.next_line = now + event.interval;
             }
         }
-        self.0.retain(|_, event| event.count > event.logged || now < event.last + REPORT_LIFETIME);
+        self.0
+            .retain(|_, event| event.count > event.logged || now < event.last + REPORT_LIFETIME);
         lines
     }
 }
 
 fn annotate(text: &str, notes: &[&str]) -> String {
-    let notes: Vec<_> = notes.iter().copied().filter(|note| !note.is_empty()).collect();
-    if notes.is_empty() { text.into() } else { format!("{text} ({})", notes.join("; ")) }
+    let notes: Vec<_> = notes
+        .iter()
+        .copied()
+        .filter(|note| !note.is_empty())
+        .collect();
+    if notes.is_empty() {
+        text.into()
+    } else {
+        format!("{text} ({})", notes.join("; "))
+    }
 }
 
 fn log(line: &str, is_problem: bool) {
-    if is_problem { tracing::warn!("{line}") } else { tracing::info!("{line}") }
+    if is_problem {
+        tracing::warn!("{line}")
+    } else {
+        tracing::info!("{line}")
+    }
 }
 
 #[cfg(test)]
@@ -130,12 +172,18 @@ mod tests {
     fn every_repetition_is_counted_in_a_later_line() {
         let now = Instant::now();
         let mut events = Events::default();
-        assert_eq!(events.add("lost".into(), "a".into(), 1, now).unwrap(), "lost (a)");
+        assert_eq!(
+            events.add("lost".into(), "a".into(), 1, now).unwrap(),
+            "lost (a)"
+        );
         for detail in ["b", "c"] {
             assert_eq!(events.add("lost".into(), detail.into(), 1, now), None);
         }
         assert!(events.take_due(now).is_empty());
-        assert_eq!(events.take_due(now + REPORT_LIFETIME), ["lost (2 × more; c)"]);
+        assert_eq!(
+            events.take_due(now + REPORT_LIFETIME),
+            ["lost (2 × more; c)"]
+        );
         assert!(events.0.is_empty());
     }
 
@@ -143,7 +191,8 @@ mod tests {
     fn a_flood_of_different_events_fills_neither_the_log_nor_the_memory() {
         let now = Instant::now();
         let mut events = Events::default();
-        let lines = (0..10_000).filter_map(|number| events.add(number.to_string(), String::new(), 1, now));
+        let lines =
+            (0..10_000).filter_map(|number| events.add(number.to_string(), String::new(), 1, now));
         assert_eq!(lines.count(), REPORTS_MAX + 1);
         assert_eq!(events.0.len(), REPORTS_MAX + 1);
     }

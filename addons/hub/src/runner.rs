@@ -71,7 +71,12 @@ impl<E: Engine> Runner<E> {
     ) -> Result<Self> {
         let (store, stored) = Store::open(directory, name)?;
         let seed = u64::from_le_bytes(sdk::random());
-        let start = Start { node: access.node.id.clone(), seed, unix: sdk::unix_time(), stored };
+        let start = Start {
+            node: access.node.id.clone(),
+            seed,
+            unix: sdk::unix_time(),
+            stored,
+        };
         let state = RefCell::new(State {
             engine: create(start, Instant::now()),
             commits: Commits::default(),
@@ -81,7 +86,15 @@ impl<E: Engine> Runner<E> {
             outputs: vec![],
         });
         let [rescheduled, changed, committed] = Default::default();
-        Ok(Self { state, store, access, reports, rescheduled, changed, committed })
+        Ok(Self {
+            state,
+            store,
+            access,
+            reports,
+            rescheduled,
+            changed,
+            committed,
+        })
     }
 
     /// Runs the timer and the commits. Returns if the store fails, because the hub could no longer keep the messages
@@ -108,10 +121,16 @@ impl<E: Engine> Runner<E> {
         socket: impl TryStream<Ok: Into<Bytes>> + Sink<Bytes>,
     ) {
         let mut changes = self.access.node.changes();
-        let Ok(mut grants) = self.access.grants(subject).await else { return };
+        let Ok(mut grants) = self.access.grants(subject).await else {
+            return;
+        };
         let (outbound, queue) = mpsc::unbounded_channel();
         let (is_paused, mut paused) = watch::channel(false);
-        let id = self.add(Connection { identity: identity.clone(), outbound, is_paused });
+        let id = self.add(Connection {
+            identity: identity.clone(),
+            outbound,
+            is_paused,
+        });
         // The task of this connection may be cancelled.
         let _close_on_drop = scopeguard::guard(id, |id| self.close(id));
         self.with(|engine, now| engine.handle_open(id, identity, grants.clone(), now));
@@ -120,7 +139,9 @@ impl<E: Engine> Runner<E> {
         let mut closed = paused.clone();
         let read = async {
             while paused.wait_for(|is_paused| !is_paused).await.is_ok() {
-                let Some(Ok(message)) = stream.next().await else { break };
+                let Some(Ok(message)) = stream.next().await else {
+                    break;
+                };
                 while self.state.borrow().commits.is_behind() {
                     self.committed.notified().await;
                 }
@@ -175,7 +196,10 @@ impl<E: Engine> Runner<E> {
                 self.rescheduled.notified().await;
                 continue;
             };
-            if timeout_at(timer.into(), self.rescheduled.notified()).await.is_err() {
+            if timeout_at(timer.into(), self.rescheduled.notified())
+                .await
+                .is_err()
+            {
                 self.state.borrow_mut().timer = None;
                 self.with(E::handle_timeout);
                 // An engine with more work is due again at once. Sockets get their turn first.
@@ -190,7 +214,9 @@ impl<E: Engine> Runner<E> {
             let due = self.state.borrow().commits.due(now);
             match due {
                 None => self.changed.notified().await,
-                Some(due) if due > now => drop(timeout_at(due.into(), self.changed.notified()).await),
+                Some(due) if due > now => {
+                    drop(timeout_at(due.into(), self.changed.notified()).await)
+                }
                 Some(_) => self.commit().await?,
             }
         }
@@ -234,7 +260,13 @@ impl<E: Engine> Runner<E> {
             let same = |(id, old): (&ConnectionId, &Connection)| {
                 (old.identity == connection.identity).then_some(*id)
             };
-            let old: Vec<_> = self.state.borrow().connections.iter().filter_map(same).collect();
+            let old: Vec<_> = self
+                .state
+                .borrow()
+                .connections
+                .iter()
+                .filter_map(same)
+                .collect();
             old.into_iter().for_each(|old| self.close(old));
         }
         let mut state = self.state.borrow_mut();
@@ -281,7 +313,11 @@ impl<E: Engine> State<E> {
     fn apply_outputs(&mut self) {
         for output in self.outputs.drain(..) {
             if let Output::Send(id, message) = output {
-                drop(self.connections.get(&id).map(|to| to.outbound.send(message)));
+                drop(
+                    self.connections
+                        .get(&id)
+                        .map(|to| to.outbound.send(message)),
+                );
             } else if let Output::Close(id) = output {
                 self.connections.remove(&id);
             }

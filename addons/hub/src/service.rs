@@ -63,30 +63,68 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
 impl Hub {
     async fn open(options: &Options, settings: Settings, node: Node) -> Result<Self> {
         let directory = options.create_directory(PROGRAM)?;
-        let access = Rc::new(Access { cache: GrantCache::new(node.clone()), node: node.clone() });
+        let access = Rc::new(Access {
+            cache: GrantCache::new(node.clone()),
+            node: node.clone(),
+        });
         let reports = Rc::new(Reports::default());
         let broker = |start, now| Broker::new(start, settings.broker(), now);
         let engines = Rc::new(Engines {
-            topics: Runner::open(&directory, "topics", access.clone(), reports.clone(), broker)?,
-            channels: Runner::open(&directory, "channels", access.clone(), reports.clone(), Switch::new)?,
+            topics: Runner::open(
+                &directory,
+                "topics",
+                access.clone(),
+                reports.clone(),
+                broker,
+            )?,
+            channels: Runner::open(
+                &directory,
+                "channels",
+                access.clone(),
+                reports.clone(),
+                Switch::new,
+            )?,
         });
         let names = Rc::new(Names::open(&directory, node.clone()).await?);
         let peers = Peers::new(node.clone(), PROGRAM).await?;
         let links = Rc::new(Links::new(node.id.clone(), peers, engines.clone()));
-        let clients =
-            Rc::new(Clients::new(access.clone(), engines.clone(), names.clone(), reports.clone(), &settings));
-        let lan = Rc::new(Lan::open(&directory, settings.clone(), clients.clone(), reports.clone())?);
-        Ok(Self { settings, access, engines, names, clients, lan, reports, links })
+        let clients = Rc::new(Clients::new(
+            access.clone(),
+            engines.clone(),
+            names.clone(),
+            reports.clone(),
+            &settings,
+        ));
+        let lan = Rc::new(Lan::open(
+            &directory,
+            settings.clone(),
+            clients.clone(),
+            reports.clone(),
+        )?);
+        Ok(Self {
+            settings,
+            access,
+            engines,
+            names,
+            clients,
+            lan,
+            reports,
+            links,
+        })
     }
 
     fn listen(self: &Rc<Self>, mqtt: Vec<TcpListener>, websocket: Vec<TcpListener>) {
         let hub = self.clone();
-        self.accept(mqtt, self.settings.mqtt_port, async move |stream| hub.clients.accept_mqtt(stream).await);
+        self.accept(mqtt, self.settings.mqtt_port, async move |stream| {
+            hub.clients.accept_mqtt(stream).await
+        });
         let hub = self.clone();
         let accept_websocket = async move |stream| hub.clients.accept_websocket(stream).await;
         self.accept(websocket, self.settings.websocket_port, accept_websocket);
         let links = self.links.clone();
-        self.accept(vec![], LINK_PORT, async move |stream| links.accept(stream).await);
+        self.accept(vec![], LINK_PORT, async move |stream| {
+            links.accept(stream).await
+        });
     }
 
     async fn serve(self: &Rc<Self>, options: &Options, control: &Socket) -> Result<()> {
@@ -115,7 +153,12 @@ impl Hub {
     }
 
     /// Serves the loopback listeners, and the same port of the mesh addresses.
-    fn accept(&self, local: Vec<TcpListener>, port: u16, serve: impl AsyncFn(TcpStream) + Clone + 'static) {
+    fn accept(
+        &self,
+        local: Vec<TcpListener>,
+        port: u16,
+        serve: impl AsyncFn(TcpStream) + Clone + 'static,
+    ) {
         for listener in local {
             spawn_local(sdk::accept(listener, serve.clone()));
         }
@@ -128,7 +171,9 @@ async fn explain_waiting(control: &Socket) -> ! {
     tokio::time::sleep(NODE_PATIENCE).await;
     let answer = async |_: commands::Request, mut caller: Caller| {
         caller
-            .reply::<()>(Err(anyhow!("the hub is waiting for the node: start that with `hopmesh up`")))
+            .reply::<()>(Err(anyhow!(
+                "the hub is waiting for the node: start that with `hopmesh up`"
+            )))
             .await;
     };
     sdk::control::serve(control, answer).await
@@ -136,7 +181,10 @@ async fn explain_waiting(control: &Socket) -> ! {
 
 fn bind_loopback(port: u16, setting: &str) -> Result<Vec<TcpListener>> {
     let mut listeners = vec![];
-    for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+    for address in [
+        IpAddr::from(Ipv4Addr::LOCALHOST),
+        Ipv6Addr::LOCALHOST.into(),
+    ] {
         match sdk::bind((address, port).into()) {
             Ok(listener) => listeners.push(listener),
             Err(error) if address.is_ipv6() && error.kind() != ErrorKind::AddrInUse => {}

@@ -41,14 +41,18 @@ impl Settings {
         let default = hub_broker::Settings::default();
         hub_broker::Settings {
             size_limit: self.size_limit.unwrap_or(default.size_limit),
-            disk_limit: self.disk_limit.map_or(default.disk_limit, |limit| limit / STORE_OVERHEAD),
+            disk_limit: self
+                .disk_limit
+                .map_or(default.disk_limit, |limit| limit / STORE_OVERHEAD),
         }
     }
 }
 
 fn parse_lan_address(text: &str) -> Result<IpAddr, &'static str> {
-    let address =
-        text.parse().ok().filter(|address: &IpAddr| !address.is_unspecified() && !address.is_loopback());
+    let address = text
+        .parse()
+        .ok()
+        .filter(|address: &IpAddr| !address.is_unspecified() && !address.is_loopback());
     address.ok_or("name an address of one of this machine's interfaces, such as 192.168.1.10")
 }
 
@@ -57,13 +61,19 @@ fn parse_size_limit(text: &str) -> Result<usize, String> {
     if size <= PACKET_MAX {
         Ok(size)
     } else {
-        Err(format!("hubs exchange messages of at most {}M", PACKET_MAX >> 20))
+        Err(format!(
+            "hubs exchange messages of at most {}M",
+            PACKET_MAX >> 20
+        ))
     }
 }
 
 /// Bytes, or a number with K, M or G for powers of 1,024, as in systemd's settings.
 fn parse_size(text: &str) -> Result<usize, &'static str> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let (number, unit) = text.split_at(
+        text.find(|c: char| !c.is_ascii_digit())
+            .unwrap_or(text.len()),
+    );
     let factor = match unit.trim().to_ascii_uppercase().as_str() {
         "" | "B" => Some(1),
         "K" | "KB" | "KIB" => Some(1 << 10),
@@ -72,7 +82,8 @@ fn parse_size(text: &str) -> Result<usize, &'static str> {
         _ => None,
     };
     let size = factor.and_then(|factor| number.parse::<usize>().ok()?.checked_mul(factor));
-    size.filter(|size| *size >= SIZE_MIN).ok_or("write a whole number with a unit, such as 512K, 4M or 1G")
+    size.filter(|size| *size >= SIZE_MIN)
+        .ok_or("write a whole number with a unit, such as 512K, 4M or 1G")
 }
 
 #[cfg(test)]

@@ -49,8 +49,16 @@ impl Store {
         journal::remove(&journal)?;
 
         let (commits, queue) = mpsc::channel();
-        let content = entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-        let mut writer = Writer { database, path: path.clone(), content, compacted: 0 };
+        let content = entries
+            .iter()
+            .map(|(key, value)| (key.len() + value.len()) as u64)
+            .sum();
+        let mut writer = Writer {
+            database,
+            path: path.clone(),
+            content,
+            compacted: 0,
+        };
         let store = Self { path, commits };
         let write = move || {
             for (changes, done) in queue {
@@ -72,7 +80,12 @@ impl Store {
     pub(crate) fn commit(&self, changes: Changes) -> impl Future<Output = Result<usize>> {
         let (done, result) = oneshot::channel();
         let _failed_earlier = self.commits.send((changes, done));
-        async { result.await.context("the store has failed")?.map_err(|error| explain(&self.path, &error)) }
+        async {
+            result
+                .await
+                .context("the store has failed")?
+                .map_err(|error| explain(&self.path, &error))
+        }
     }
 }
 
@@ -81,12 +94,19 @@ fn load(path: &Path, imported: Entries) -> Result<(Database, Entries), redb::Err
     // redb cannot open a file whose creation was interrupted, so the file gets its name only when it is complete.
     if !path.try_exists()? {
         let new = path.with_extension("new");
-        File::options().write(true).create(true).truncate(true).mode(durable::PRIVATE).open(&new)?;
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(durable::PRIVATE)
+            .open(&new)?;
         Database::create(&new)?.close()?;
         durable::rename(&new, path)?;
     }
-    let database =
-        Database::builder().set_cache_size(STORE_CACHE).set_check_integrity_on_open(true).open(path)?;
+    let database = Database::builder()
+        .set_cache_size(STORE_CACHE)
+        .set_check_integrity_on_open(true)
+        .open(path)?;
     let transaction = database.begin_write()?;
     let mut table = transaction.open_table(TABLE)?;
     if !imported.is_empty() {
@@ -98,7 +118,10 @@ fn load(path: &Path, imported: Entries) -> Result<(Database, Entries), redb::Err
     let mut entries = Entries::new();
     for entry in table.iter()? {
         let (key, value) = entry?;
-        entries.insert(Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(value.value()));
+        entries.insert(
+            Bytes::copy_from_slice(key.value()),
+            Bytes::copy_from_slice(value.value()),
+        );
     }
     drop(table);
     transaction.commit()?;
@@ -140,8 +163,13 @@ impl Writer {
 
     /// Queues stop growing before the disk is full, because the deletions that drain them need space too.
     fn room(&self) -> usize {
-        let Ok(disk) = rustix::fs::statvfs(&self.path) else { return usize::MAX };
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(DISK_RESERVE);
+        let Ok(disk) = rustix::fs::statvfs(&self.path) else {
+            return usize::MAX;
+        };
+        let free = disk
+            .f_bavail
+            .saturating_mul(disk.f_frsize)
+            .saturating_sub(DISK_RESERVE);
         usize::try_from(free).unwrap_or(usize::MAX) / STORE_OVERHEAD
     }
 }
@@ -149,7 +177,10 @@ impl Writer {
 fn explain(path: &Path, error: &redb::Error) -> anyhow::Error {
     let path = path.display();
     let is_unreadable = |error: &std::io::Error| {
-        matches!(error.kind(), std::io::ErrorKind::InvalidData | std::io::ErrorKind::UnexpectedEof)
+        matches!(
+            error.kind(),
+            std::io::ErrorKind::InvalidData | std::io::ErrorKind::UnexpectedEof
+        )
     };
     if matches!(error, redb::Error::Corrupted(_))
         || matches!(error, redb::Error::Io(error) if is_unreadable(error))
@@ -168,8 +199,10 @@ mod tests {
 
     use super::*;
 
-    const FROZEN: &str =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compatibility/3b3775b/member/hub/topics");
+    const FROZEN: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/compatibility/3b3775b/member/hub/topics"
+    );
 
     /// Opens a copy of a store that is still in use, as after a crash.
     fn after_crash(directory: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Result<Entries> {
@@ -184,9 +217,20 @@ mod tests {
     async fn commits_reach_the_disk_in_order_even_if_nobody_waits_for_the_first() {
         let directory = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(directory.path(), "topics").unwrap();
-        drop(store.commit([("a".into(), Some("1".into())), ("b".into(), Some("1".into()))].into()));
+        drop(
+            store.commit(
+                [
+                    ("a".into(), Some("1".into())),
+                    ("b".into(), Some("1".into())),
+                ]
+                .into(),
+            ),
+        );
         store.commit([("a".into(), None)].into()).await.unwrap();
-        assert_eq!(after_crash(directory.path(), |_| ()).unwrap(), [("b".into(), "1".into())].into());
+        assert_eq!(
+            after_crash(directory.path(), |_| ()).unwrap(),
+            [("b".into(), "1".into())].into()
+        );
     }
 
     #[tokio::test]
@@ -195,10 +239,23 @@ mod tests {
         let (store, _) = Store::open(directory.path(), "topics").unwrap();
         let allocated = || fs::metadata(&store.path).unwrap().blocks() * BLOCK;
         let keys = || (0..200).map(|number| Bytes::from(number.to_string()));
-        store.commit(keys().map(|key| (key, Some(vec![1; 100_000].into()))).collect()).await.unwrap();
-        store.commit([("last".into(), Some(vec![1; 100_000].into()))].into()).await.unwrap();
+        store
+            .commit(
+                keys()
+                    .map(|key| (key, Some(vec![1; 100_000].into())))
+                    .collect(),
+            )
+            .await
+            .unwrap();
+        store
+            .commit([("last".into(), Some(vec![1; 100_000].into()))].into())
+            .await
+            .unwrap();
         assert!(allocated() > 20_000_000);
-        store.commit(keys().map(|key| (key, None)).collect()).await.unwrap();
+        store
+            .commit(keys().map(|key| (key, None)).collect())
+            .await
+            .unwrap();
         assert!(allocated() < DISK_RESERVE, "{}", allocated());
     }
 
@@ -218,10 +275,16 @@ mod tests {
     fn a_damaged_store_gets_an_error_with_the_remedy() {
         let directory = tempfile::tempdir().unwrap();
         let _store = Store::open(directory.path(), "topics").unwrap();
-        let damages: [fn(&mut Vec<u8>); 4] =
-            [Vec::clear, |file| file.truncate(100), |file| file.fill(0), |file| file[4096..].fill(7)];
+        let damages: [fn(&mut Vec<u8>); 4] = [
+            Vec::clear,
+            |file| file.truncate(100),
+            |file| file.fill(0),
+            |file| file[4096..].fill(7),
+        ];
         for damage in damages {
-            let error = after_crash(directory.path(), damage).unwrap_err().to_string();
+            let error = after_crash(directory.path(), damage)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains("restore it from a backup"), "{error}");
         }
     }

@@ -20,11 +20,20 @@ pub(crate) enum Annotation {
 
 impl Annotation {
     pub(crate) fn get(self, connection: &Connection) -> Option<&str> {
-        connection.context.as_ref()?.extra_context.get(&self.key()).map(String::as_str)
+        connection
+            .context
+            .as_ref()?
+            .extra_context
+            .get(&self.key())
+            .map(String::as_str)
     }
 
     pub(crate) fn set(self, connection: &mut Connection, value: &str) {
-        connection.context.get_or_insert_default().extra_context.insert(self.key(), value.into());
+        connection
+            .context
+            .get_or_insert_default()
+            .extra_context
+            .insert(self.key(), value.into());
     }
 
     fn key(self) -> String {
@@ -42,7 +51,11 @@ impl Annotation {
 /// Annotates the connection of an end with this role, whose other end is on `node`. Removes the annotations that the
 /// other end has written, so that programs can trust all of them.
 pub(crate) fn describe_end(connection: &mut Connection, role: &str, node: &str) {
-    connection.context.get_or_insert_default().extra_context.retain(|key, _| !key.starts_with(PREFIX));
+    connection
+        .context
+        .get_or_insert_default()
+        .extra_context
+        .retain(|key, _| !key.starts_with(PREFIX));
     Annotation::Role.set(connection, role);
     Annotation::Node.set(connection, node);
 }
@@ -61,7 +74,12 @@ mod tests {
     fn annotations_from_the_other_end_are_removed() {
         let mut connection = Connection::default();
         Annotation::Closed.set(&mut connection, "forged");
-        connection.context.as_mut().unwrap().extra_context.insert("other".into(), "kept".into());
+        connection
+            .context
+            .as_mut()
+            .unwrap()
+            .extra_context
+            .insert("other".into(), "kept".into());
         describe_endpoint_end(&mut connection, "laptop", 1000);
         let expected = [
             ("hopmesh/client", "laptop/uid/1000"),

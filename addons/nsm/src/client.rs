@@ -111,11 +111,22 @@ enum Purpose {
 
 impl<'a> Client<'a> {
     /// `known` is the end that the client's user already has with the request's ID.
-    pub(crate) fn new(request: &'a Request, mut known: Option<Draft>, environment: Environment<'a>) -> Self {
+    pub(crate) fn new(
+        request: &'a Request,
+        mut known: Option<Draft>,
+        environment: Environment<'a>,
+    ) -> Self {
         let wanted = &request.connection;
-        let is_foreign =
-            wanted.network_service.split_once('@').is_some_and(|(_, name)| name != environment.network);
-        let mut client = Self { request, environment, state: State::Done, outputs: VecDeque::new() };
+        let is_foreign = wanted
+            .network_service
+            .split_once('@')
+            .is_some_and(|(_, name)| name != environment.network);
+        let mut client = Self {
+            request,
+            environment,
+            state: State::Done,
+            outputs: VecDeque::new(),
+        };
         if let Err(error) = device::check_size(wanted) {
             client.finish(Outcome::Refused(error));
             return client;
@@ -154,8 +165,12 @@ impl<'a> Client<'a> {
         is_unreachable: impl Fn(&str) -> bool,
         now: Instant,
     ) {
-        let State::Reading(search) = &mut self.state else { return };
-        let mut search = search.take().unwrap_or_else(|| Search::new(self.request, directory, now));
+        let State::Reading(search) = &mut self.state else {
+            return;
+        };
+        let mut search = search
+            .take()
+            .unwrap_or_else(|| Search::new(self.request, directory, now));
         search.start_round(self.request, directory, turns, is_unreachable);
         self.try_next(search, now);
     }
@@ -182,7 +197,10 @@ impl<'a> Client<'a> {
         match (mem::replace(&mut self.state, State::Done), result) {
             (State::Calling(purpose, mut draft, node), Ok(answer)) => {
                 let context = draft.state.connection.context.get_or_insert_default();
-                *context = ConnectionContext { mtu: plan::mtu(context.mtu, answer.mtu), ..answer };
+                *context = ConnectionContext {
+                    mtu: plan::mtu(context.mtu, answer.mtu),
+                    ..answer
+                };
                 self.configure(purpose, draft, &node);
             }
             // A vwire keeps its endpoint while the other manager restarts. Only an expired lease shows that it is gone.
@@ -220,13 +238,23 @@ impl<'a> Client<'a> {
     }
 
     pub(crate) fn poll_output(&mut self) -> Output {
-        let deadline = if let State::Pausing(_, until) = self.state { Some(until) } else { None };
+        let deadline = if let State::Pausing(_, until) = self.state {
+            Some(until)
+        } else {
+            None
+        };
         self.outputs.pop_front().unwrap_or(Output::Wait(deadline))
     }
 
     fn refresh(&mut self, Draft { vwire, state }: Draft) {
-        let node = Annotation::Node.get(&state.connection).unwrap_or_default().to_owned();
-        let draft = Draft { state: self.request.state_after(&vwire.id, state), vwire };
+        let node = Annotation::Node
+            .get(&state.connection)
+            .unwrap_or_default()
+            .to_owned();
+        let draft = Draft {
+            state: self.request.state_after(&vwire.id, state),
+            vwire,
+        };
         if draft.vwire.role() == WireRole::Client {
             self.call(Purpose::Refresh, draft, node);
         } else {
@@ -244,7 +272,13 @@ impl<'a> Client<'a> {
         let (id, _) = self.next_id_and_number();
         let state = self.request.initial_state(&id);
         let name = self.request.guest_name(&id);
-        self.open(Purpose::Guest, Draft { vwire: new_vwire(id, WireRole::Guest, &name), state });
+        self.open(
+            Purpose::Guest,
+            Draft {
+                vwire: new_vwire(id, WireRole::Guest, &name),
+                state,
+            },
+        );
     }
 
     fn try_next(&mut self, mut search: Search, now: Instant) {
@@ -255,12 +289,20 @@ impl<'a> Client<'a> {
         let (id, number) = self.next_id_and_number();
         let state = self.request.state_for(&id, &offer);
         let vwire = new_vwire(id, WireRole::Client, self.request.service());
-        let vwire = OpenWireRequest { peer_id: offer.node.clone(), number, is_ethernet, ..vwire };
+        let vwire = OpenWireRequest {
+            peer_id: offer.node.clone(),
+            number,
+            is_ethernet,
+            ..vwire
+        };
         self.open(Purpose::Candidate(search, offer), Draft { vwire, state });
     }
 
     fn open(&mut self, purpose: Purpose, draft: Draft) {
-        self.enter(State::Opening(purpose, draft.clone()), Output::Open(draft.into()));
+        self.enter(
+            State::Opening(purpose, draft.clone()),
+            Output::Open(draft.into()),
+        );
     }
 
     fn call(&mut self, purpose: Purpose, draft: Draft, node: String) {
@@ -282,18 +324,29 @@ impl<'a> Client<'a> {
         // NSM's client crashes without a DNS context.
         context.dns_context.get_or_insert_default();
         // That client repeats our answer in its next request, so the endpoint must not be able to edit the exclusions.
-        context.ip_context.get_or_insert_default().excluded_prefixes = self.request.excluded_prefixes(&[]);
+        context.ip_context.get_or_insert_default().excluded_prefixes =
+            self.request.excluded_prefixes(&[]);
         let is_guest = vwire.role() == WireRole::Guest;
-        let excluded =
-            if is_guest { vec![] } else { self.request.excluded_prefixes(self.environment.excluded) };
+        let excluded = if is_guest {
+            vec![]
+        } else {
+            self.request.excluded_prefixes(self.environment.excluded)
+        };
         let plan = plan::client(context, &excluded);
-        self.enter(State::Configuring(purpose), Output::Configure(state.into(), plan.into()));
+        self.enter(
+            State::Configuring(purpose),
+            Output::Configure(state.into(), plan.into()),
+        );
     }
 
     /// Gives up an end that the node has opened.
     fn abandon(&mut self, purpose: Purpose, error: Status, now: Instant) {
         let is_known = matches!(purpose, Purpose::Refresh);
-        self.outputs.push_back(if is_known { Output::CloseKnown } else { Output::Release });
+        self.outputs.push_back(if is_known {
+            Output::CloseKnown
+        } else {
+            Output::Release
+        });
         self.recover(purpose, error, now);
     }
 
@@ -323,7 +376,10 @@ impl<'a> Client<'a> {
         let next = digest(&SHA256, seed);
         seed.copy_from_slice(next.as_ref());
         let [id @ .., a, b, c, d] = *seed;
-        (id[..16].iter().map(|byte| format!("{byte:02x}")).collect(), u32::from_be_bytes([a, b, c, d]) >> 1)
+        (
+            id[..16].iter().map(|byte| format!("{byte:02x}")).collect(),
+            u32::from_be_bytes([a, b, c, d]) >> 1,
+        )
     }
 }
 

@@ -49,11 +49,18 @@ impl Directory {
     pub(crate) async fn new(records: Records, own_id: &str, policy: &Policy) -> Self {
         let mut directory = Self::default();
         for ((name, node), record) in records {
-            let Ok(registration) = Registration::decode(&*record.value) else { continue };
+            let Ok(registration) = Registration::decode(&*record.value) else {
+                continue;
+            };
             if node == own_id {
                 directory.own.insert(name.clone(), registration.clone());
             }
-            let Registration { uid, service, endpoint, version } = registration;
+            let Registration {
+                uid,
+                service,
+                endpoint,
+                version,
+            } = registration;
             let user = User { node: &node, uid };
             let owner = vec![format!("{}/uid/{uid}", record.owner)];
             if let Some(mut service) =
@@ -62,7 +69,9 @@ impl Directory {
             {
                 service.path_ids.clone_from(&owner);
                 if node == own_id && version > 0 {
-                    directory.defined_here.insert(service.name.clone(), service.clone());
+                    directory
+                        .defined_here
+                        .insert(service.name.clone(), service.clone());
                 }
                 directory.add_service(&node, version, service);
             }
@@ -78,7 +87,11 @@ impl Directory {
                 }
                 endpoint.url = format!("hopmesh://{}", record.owner);
                 endpoint.path_ids = owner;
-                directory.add_offer(Rc::new(Offer { node, uid, endpoint }));
+                directory.add_offer(Rc::new(Offer {
+                    node,
+                    uid,
+                    endpoint,
+                }));
             }
         }
         directory
@@ -87,33 +100,61 @@ impl Directory {
     /// The definition of a service. An unregistered service has no `matches`.
     pub(crate) fn service(&self, name: &str) -> NetworkService {
         let latest = self.services.get(name).map(|(_, service)| service);
-        self.defined_here.get(name).or(latest).cloned().unwrap_or_default()
+        self.defined_here
+            .get(name)
+            .or(latest)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// The version with which a definition becomes the latest one. Repeating the latest one changes no record.
     pub(crate) fn version_for(&self, service: &NetworkService) -> u64 {
-        let (version, latest) = self.services.get(&service.name).cloned().unwrap_or_default();
-        let is_new = NetworkService { path_ids: vec![], ..latest } != *service;
+        let (version, latest) = self
+            .services
+            .get(&service.name)
+            .cloned()
+            .unwrap_or_default();
+        let is_new = NetworkService {
+            path_ids: vec![],
+            ..latest
+        } != *service;
         version.saturating_add(is_new.into())
     }
 
     /// Whether vwires to a node's endpoints carry Ethernet frames. That node's own registration has priority.
     pub(crate) fn is_ethernet(&self, service: &str, node: &str) -> bool {
-        let own = self.is_ethernet.get(&(service.into(), node.into())).copied();
+        let own = self
+            .is_ethernet
+            .get(&(service.into(), node.into()))
+            .copied();
         own.unwrap_or_else(|| self.service(service).payload == ETHERNET)
     }
 
     fn add_service(&mut self, node: &str, version: u64, service: NetworkService) {
-        self.is_ethernet.insert((service.name.clone(), node.into()), service.payload == ETHERNET);
-        if self.services.get(&service.name).is_none_or(|(known, _)| version > *known) {
-            self.services.insert(service.name.clone(), (version, service));
+        self.is_ethernet.insert(
+            (service.name.clone(), node.into()),
+            service.payload == ETHERNET,
+        );
+        if self
+            .services
+            .get(&service.name)
+            .is_none_or(|(known, _)| version > *known)
+        {
+            self.services
+                .insert(service.name.clone(), (version, service));
         }
     }
 
     fn add_offer(&mut self, offer: Rc<Offer>) {
         for service in &offer.endpoint.network_service_names {
-            self.offers.entry(service.clone()).or_default().push(offer.clone());
-            self.endpoints.insert((offer.endpoint.name.clone(), offer.node.clone()), offer.clone());
+            self.offers
+                .entry(service.clone())
+                .or_default()
+                .push(offer.clone());
+            self.endpoints.insert(
+                (offer.endpoint.name.clone(), offer.node.clone()),
+                offer.clone(),
+            );
         }
     }
 }
@@ -124,10 +165,26 @@ mod tests {
 
     #[test]
     fn only_a_changed_definition_gets_a_higher_version() {
-        let service = NetworkService { name: "db".into(), ..Default::default() };
+        let service = NetworkService {
+            name: "db".into(),
+            ..Default::default()
+        };
         let mut directory = Directory::default();
-        directory.add_service("a", 3, NetworkService { path_ids: vec!["a/uid/0".into()], ..service.clone() });
+        directory.add_service(
+            "a",
+            3,
+            NetworkService {
+                path_ids: vec!["a/uid/0".into()],
+                ..service.clone()
+            },
+        );
         assert_eq!(directory.version_for(&service), 3);
-        assert_eq!(directory.version_for(&NetworkService { payload: ETHERNET.into(), ..service }), 4);
+        assert_eq!(
+            directory.version_for(&NetworkService {
+                payload: ETHERNET.into(),
+                ..service
+            }),
+            4
+        );
     }
 }

@@ -118,7 +118,11 @@ impl End {
 
     /// All keys of this end.
     pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
-        let number = Key::Number(WireRole::Client, self.vwire.peer_id.clone(), self.vwire.number);
+        let number = Key::Number(
+            WireRole::Client,
+            self.vwire.peer_id.clone(),
+            self.vwire.number,
+        );
         [Key::Id(self.vwire.id.clone()), self.key.clone()]
             .into_iter()
             .chain((self.role() == WireRole::Client).then_some(number))
@@ -179,8 +183,13 @@ pub(crate) fn new_vwire(id: String, role: WireRole, service: &str) -> OpenWireRe
 
 /// The ID in the segment before ours.
 pub(crate) fn client_id(connection: &Connection) -> String {
-    let segment = connection.path.as_ref().and_then(|path| path.path_segments.iter().nth_back(1));
-    segment.map(|segment| segment.id.clone()).unwrap_or_default()
+    let segment = connection
+        .path
+        .as_ref()
+        .and_then(|path| path.path_segments.iter().nth_back(1));
+    segment
+        .map(|segment| segment.id.clone())
+        .unwrap_or_default()
 }
 
 /// The local process to which an end or a registration belongs.
@@ -197,7 +206,11 @@ pub(crate) struct Owner {
 
 impl From<&Peer> for Owner {
     fn from(peer: &Peer) -> Self {
-        Self { uid: peer.uid, pid: peer.pid, is_operator: peer.is_operator }
+        Self {
+            uid: peer.uid,
+            pid: peer.pid,
+            is_operator: peer.is_operator,
+        }
     }
 }
 
@@ -205,9 +218,16 @@ impl Owner {
     /// The process for which a request is made. Only root and the user of the managers may name another one.
     pub(crate) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let peer = Peer::of(request)?;
-        let Some(named) = request.metadata().get_bin(HEADER) else { return Ok((&peer).into()) };
-        let named = named.to_bytes().ok().and_then(|bytes| Self::decode(bytes).ok());
-        named.filter(|_| [0, geteuid().as_raw()].contains(&peer.uid)).ok_or_else(nsm_protocol::denied)
+        let Some(named) = request.metadata().get_bin(HEADER) else {
+            return Ok((&peer).into());
+        };
+        let named = named
+            .to_bytes()
+            .ok()
+            .and_then(|bytes| Self::decode(bytes).ok());
+        named
+            .filter(|_| [0, geteuid().as_raw()].contains(&peer.uid))
+            .ok_or_else(nsm_protocol::denied)
     }
 
     /// Whether this process may close an end that belongs to `owner`.
@@ -230,7 +250,11 @@ impl Owner {
 
     /// Waits for the end of the process. If that cannot be observed, its ends and records stay until their leases expire.
     pub(crate) async fn exited(&self) {
-        match self.pid.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
+        match self
+            .pid
+            .and_then(Pid::from_raw)
+            .map(|pid| pidfd_open(pid, PidfdFlags::empty()))
+        {
             Some(Err(Errno::SRCH | Errno::INVAL)) => return,
             Some(Ok(process)) => {
                 // This type waits for any descriptor without unsafe code.

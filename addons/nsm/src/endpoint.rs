@@ -52,7 +52,9 @@ impl Endpoints {
                 let key = key(node, number);
                 let _lock = self.table.lock(&key).await;
                 if let Some(end) = self.table.get(&key) {
-                    self.table.close_locked(&end, CloseReason::ClientEndClosed).await;
+                    self.table
+                        .close_locked(&end, CloseReason::ClientEndClosed)
+                        .await;
                 }
             }
             Call::Renew(renewed) => reply.notices = self.renew(node, &renewed.numbers),
@@ -76,7 +78,16 @@ impl Endpoints {
         let wanted = &open.connection;
         let service = &wanted.network_service;
         device::check_size(wanted)?;
-        self.policy.authorize_client(User { node, uid: open.uid }, service, wanted).await?;
+        self.policy
+            .authorize_client(
+                User {
+                    node,
+                    uid: open.uid,
+                },
+                service,
+                wanted,
+            )
+            .await?;
         let (server, endpoint) = self.registered(&wanted.network_service_endpoint_name)?;
         let provider = self.policy.local_user(server.owner.uid);
         self.policy.authorize_endpoint(provider, service).await?;
@@ -86,15 +97,18 @@ impl Endpoints {
             let offers = directory.offers.get(service).into_iter().flatten();
             let mut own = offers.filter(|offer| offer.node == node && offer.uid == open.uid);
             if !own.any(|offer| selection::is_step(&definition, &wanted.labels, &offer.endpoint)) {
-                return Err(Status::not_found("only a hop of the service may use these labels: omit them"));
+                return Err(Status::not_found(
+                    "only a hop of the service may use these labels: omit them",
+                ));
             }
         }
         let is_selected = endpoint.network_service_names.contains(service)
             && selection::permits(&definition, &wanted.labels, &endpoint)
-            && (open.is_refresh || wanted.payload == payload(directory.is_ethernet(service, provider.node)));
-        is_selected
-            .then_some(server)
-            .ok_or_else(|| Status::not_found(format!("the service {service} has changed: try again")))
+            && (open.is_refresh
+                || wanted.payload == payload(directory.is_ethernet(service, provider.node)));
+        is_selected.then_some(server).ok_or_else(|| {
+            Status::not_found(format!("the service {service} has changed: try again"))
+        })
     }
 
     async fn open(&self, node: &str, open: Open, server: &Server) -> Result<Rc<End>> {
@@ -106,13 +120,30 @@ impl Endpoints {
             is_ethernet: wanted.payload == ETHERNET,
             ..new_vwire(path::new_id(), WireRole::Endpoint, &wanted.network_service)
         };
-        let connection = Connection { id: vwire.id.clone(), mechanism: None, path: None, state: 0, ..wanted };
-        let mut state =
-            EndState { connection, owner: (&server.owner).into(), peer_uid: open.uid, device: vec![] };
+        let connection = Connection {
+            id: vwire.id.clone(),
+            mechanism: None,
+            path: None,
+            state: 0,
+            ..wanted
+        };
+        let mut state = EndState {
+            connection,
+            owner: (&server.owner).into(),
+            peer_uid: open.uid,
+            device: vec![],
+        };
         let end = self.table.create(vwire, state.clone())?;
         let opened = self.table.devices.open(&end).await?;
-        let addresses = context.ip_context.as_ref().map(|ip| ip.src_ip_addrs.join(",")).unwrap_or_default();
-        let context = state.connection.context.insert(plan::for_endpoint(context, None));
+        let addresses = context
+            .ip_context
+            .as_ref()
+            .map(|ip| ip.src_ip_addrs.join(","))
+            .unwrap_or_default();
+        let context = state
+            .connection
+            .context
+            .insert(plan::for_endpoint(context, None));
         context.mtu = plan::mtu(opened.mtu, context.mtu);
         describe_endpoint_end(&mut state.connection, &opened.peer, open.uid);
         Annotation::Addresses.set(&mut state.connection, &addresses);
@@ -123,22 +154,35 @@ impl Endpoints {
         Ok(end)
     }
 
-    async fn refresh(&self, known: Option<Rc<End>>, open: Open, server: &Server) -> Result<Rc<End>> {
+    async fn refresh(
+        &self,
+        known: Option<Rc<End>>,
+        open: Open,
+        server: &Server,
+    ) -> Result<Rc<End>> {
         let wanted = open.connection;
         let is_same = |end: &Rc<End>| {
             let state = end.state.borrow();
             state.owner.uid == server.owner.uid
                 && state.peer_uid == open.uid
                 && end.vwire.service == wanted.network_service
-                && state.connection.network_service_endpoint_name == wanted.network_service_endpoint_name
+                && state.connection.network_service_endpoint_name
+                    == wanted.network_service_endpoint_name
         };
-        let end = known.filter(is_same).ok_or_else(|| Status::not_found("the wire has closed"))?;
+        let end = known
+            .filter(is_same)
+            .ok_or_else(|| Status::not_found("the wire has closed"))?;
         end.confirm();
-        let mut state = EndState { owner: (&server.owner).into(), ..end.state.borrow().clone() };
+        let mut state = EndState {
+            owner: (&server.owner).into(),
+            ..end.state.borrow().clone()
+        };
         state.connection.labels = wanted.labels;
         let context = wanted.context.unwrap_or_default();
         state.connection.context = Some(plan::for_endpoint(context, state.connection.context));
-        self.request_and_configure(&end, server, state).await.map(|()| end)
+        self.request_and_configure(&end, server, state)
+            .await
+            .map(|()| end)
     }
 
     /// Renews the vwires of a node's clients. Queued notices come first, because they have the specific reasons.
@@ -147,30 +191,49 @@ impl Endpoints {
         for &number in numbers {
             match self.table.get(&key(node, number)) {
                 Some(end) => end.confirm(),
-                None => notices
-                    .push(Notice { number, closed: Some(CloseReason::EndpointEndClosed.text().into()) }),
+                None => notices.push(Notice {
+                    number,
+                    closed: Some(CloseReason::EndpointEndClosed.text().into()),
+                }),
             }
         }
         notices
     }
 
     /// Sends a request to the endpoint, and configures its device from the answer.
-    async fn request_and_configure(&self, end: &End, server: &Server, mut state: EndState) -> Result<()> {
+    async fn request_and_configure(
+        &self,
+        end: &End,
+        server: &Server,
+        mut state: EndState,
+    ) -> Result<()> {
         let (answer, peer) = server.request(&mut state.connection).await?;
         let received = device::receive(&peer.descriptors, &answer.mechanism);
         path::verify(&peer, &answer)?;
-        let node = Annotation::Node.get(&state.connection).unwrap_or_default().to_owned();
+        let node = Annotation::Node
+            .get(&state.connection)
+            .unwrap_or_default()
+            .to_owned();
         let mut context = answer.context.unwrap_or_default();
-        context.mtu = plan::mtu(state.connection.context.unwrap_or_default().mtu, context.mtu);
+        context.mtu = plan::mtu(
+            state.connection.context.unwrap_or_default().mtu,
+            context.mtu,
+        );
         let plan = plan::endpoint(&context);
         state.connection.context = Some(context);
         state.connection.mechanism = answer.mechanism;
         state.connection.path = answer.path.or(state.connection.path);
         describe_endpoint_end(&mut state.connection, &node, state.peer_uid);
         // The endpoint now has state for this connection. If the next steps fail, Close must name that connection.
-        end.state.borrow_mut().connection.clone_from(&state.connection);
+        end.state
+            .borrow_mut()
+            .connection
+            .clone_from(&state.connection);
         let (_, namespace) = received?;
-        self.table.devices.configure(end, state, plan, &namespace).await
+        self.table
+            .devices
+            .configure(end, state, plan, &namespace)
+            .await
     }
 
     fn registered(&self, name: &str) -> Result<(Rc<Server>, NetworkServiceEndpoint)> {

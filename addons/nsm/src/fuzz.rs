@@ -17,7 +17,9 @@ pub fn message(bytes: &[u8]) -> bool {
         [1, rest @ ..] => decode(rest).map(reply).is_some(),
         [2, rest @ ..] => decode(rest).map(record).is_some(),
         [3, rest @ ..] => decode::<EndState>(rest).is_some(),
-        [4, rest @ ..] => serde_json::from_slice(rest).map(|plan| check_json(&plan)).is_ok(),
+        [4, rest @ ..] => serde_json::from_slice(rest)
+            .map(|plan| check_json(&plan))
+            .is_ok(),
         _ => false,
     }
 }
@@ -30,7 +32,9 @@ fn decode<T: Message + Default + PartialEq>(bytes: &[u8]) -> Option<T> {
 
 /// A call from a client's manager.
 fn call(envelope: Envelope) {
-    let Some(Call::Open(open)) = envelope.call else { return };
+    let Some(Call::Open(open)) = envelope.call else {
+        return;
+    };
     let mut connection = open.connection;
     let _may_be_now = nsm_protocol::path::expiry(&connection);
     check_annotations(&mut connection);
@@ -38,7 +42,11 @@ fn call(envelope: Envelope) {
     if let Ok(plan) = plan::endpoint(&context) {
         assert_eq!(
             plan,
-            Plan { mtu: plan.mtu, ignores_advertisements: true, ..Plan::default() },
+            Plan {
+                mtu: plan.mtu,
+                ignores_advertisements: true,
+                ..Plan::default()
+            },
             "a client must not configure an endpoint"
         );
     }
@@ -48,7 +56,11 @@ fn check_annotations(connection: &mut Connection) {
     annotation::describe_endpoint_end(connection, "laptop", 1000);
     assert_eq!(Annotation::Client.get(connection), Some("laptop/uid/1000"));
     for forged in [Annotation::Addresses, Annotation::Closed] {
-        assert_eq!(forged.get(connection), None, "the other end must not write annotations");
+        assert_eq!(
+            forged.get(connection),
+            None,
+            "the other end must not write annotations"
+        );
     }
 }
 
@@ -58,14 +70,29 @@ fn reply(reply: Reply) {
     let context: ConnectionContext = reply.context.unwrap_or_default();
     let _may_be_invalid = plan::endpoint(&context);
     let excluded: IpNet = "192.168.0.0/16".parse().expect("the prefix is valid");
-    let Ok(plan) = plan::client(&context, &[excluded.to_string()]) else { return };
+    let Ok(plan) = plan::client(&context, &[excluded.to_string()]) else {
+        return;
+    };
     for address in plan.addresses.iter().map(IpNet::addr) {
-        assert!(!excluded.contains(&address) && !address.is_loopback(), "{address}");
+        assert!(
+            !excluded.contains(&address) && !address.is_loopback(),
+            "{address}"
+        );
     }
-    assert!(plan.routes.iter().all(|route| !excluded.contains(&route.prefix)));
+    assert!(
+        plan.routes
+            .iter()
+            .all(|route| !excluded.contains(&route.prefix))
+    );
     for rule in &plan.rules {
-        let is_own = plan.addresses.iter().any(|own| IpNet::from(own.addr()) == rule.from);
-        assert!(is_own, "a rule must select only packets from the wire's addresses");
+        let is_own = plan
+            .addresses
+            .iter()
+            .any(|own| IpNet::from(own.addr()) == rule.from);
+        assert!(
+            is_own,
+            "a rule must select only packets from the wire's addresses"
+        );
     }
     check_json(&plan);
 }
@@ -73,14 +100,21 @@ fn reply(reply: Reply) {
 /// The root helper must read the plan that the manager has written.
 fn check_json(plan: &Plan) {
     let json = serde_json::to_vec(plan).expect("a plan can be encoded");
-    assert_eq!(serde_json::from_slice::<Plan>(&json).ok().as_ref(), Some(plan));
+    assert_eq!(
+        serde_json::from_slice::<Plan>(&json).ok().as_ref(),
+        Some(plan)
+    );
 }
 
 /// Another node's record, whose templates are expanded with a client's labels.
 fn record(registration: Registration) {
     let service = registration.service.unwrap_or_default();
     let endpoint = registration.endpoint.unwrap_or_default();
-    let labels = [("app".into(), "firewall".into()), ("zone".into(), "{{ .zone }}".into())].into();
+    let labels = [
+        ("app".into(), "firewall".into()),
+        ("zone".into(), "{{ .zone }}".into()),
+    ]
+    .into();
     assert!(selection::matches_query(&endpoint, &endpoint));
     assert!(selection::permits(&service, &labels, &endpoint) || !service.matches.is_empty());
     assert!(!selection::is_pass_through(&service, &labels) || service.matches.len() > 1);

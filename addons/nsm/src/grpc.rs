@@ -6,7 +6,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use nsm_protocol::connection::monitor_connection_server::{MonitorConnection, MonitorConnectionServer};
+use nsm_protocol::connection::monitor_connection_server::{
+    MonitorConnection, MonitorConnectionServer,
+};
 use nsm_protocol::connection::{Connection, ConnectionEvent, MonitorScopeSelector};
 use nsm_protocol::networkservice::NetworkServiceRequest;
 use nsm_protocol::networkservice::network_service_server::{self, NetworkServiceServer};
@@ -55,7 +57,13 @@ pub(crate) async fn serve(handlers: Rc<Handlers>, socket: &Socket, authority: Ar
         let operators = Quota::new(CALLS_MAX);
         let users = Quota::new(USER_CALLS_MAX);
         while let Some((caller, job)) = jobs.recv().await {
-            if let Some(permit) = if caller.is_operator { &operators } else { &users }.acquire(caller.uid) {
+            if let Some(permit) = if caller.is_operator {
+                &operators
+            } else {
+                &users
+            }
+            .acquire(caller.uid)
+            {
                 job(handlers.clone(), permit);
             }
         }
@@ -88,7 +96,11 @@ impl Api {
         })
     }
 
-    async fn unary<R: Send + 'static, T: Send + 'static, F: Future<Output = Result<T>> + 'static>(
+    async fn unary<
+        R: Send + 'static,
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + 'static,
+    >(
         &self,
         request: Request<R>,
         work: fn(Rc<Handlers>, Peer, Request<R>) -> F,
@@ -111,13 +123,18 @@ impl Api {
             work(handlers, sink)
         };
         self.spawn(caller, start).await?;
-        Ok(Response::new(Box::pin(futures_util::stream::poll_fn(move |context| messages.poll_recv(context)))))
+        Ok(Response::new(Box::pin(futures_util::stream::poll_fn(
+            move |context| messages.poll_recv(context),
+        ))))
     }
 }
 
 #[tonic::async_trait]
 impl network_service_server::NetworkService for Api {
-    async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>> {
+    async fn request(
+        &self,
+        request: Request<NetworkServiceRequest>,
+    ) -> Result<Response<Connection>> {
         let delay = sleep(REFUSAL_DELAY);
         let counted = |handlers: Rc<Handlers>, caller, request| async move {
             let result = request_vwire(handlers.clone(), caller, request).await;
@@ -145,7 +162,10 @@ async fn request_vwire(
     let (metadata, _, request) = request.into_parts();
     let mut connection = request.connection.unwrap_or_default();
     // The preferences come first: the previous mechanism of a restarted client may name a namespace that is gone.
-    let mechanisms = request.mechanism_preferences.iter().chain(&connection.mechanism);
+    let mechanisms = request
+        .mechanism_preferences
+        .iter()
+        .chain(&connection.mechanism);
     let received = device::receive(&caller.descriptors, mechanisms);
     path::enter(SEGMENT, &caller, &metadata, &mut connection)?;
     let (mechanism, namespace) = received?;
@@ -157,10 +177,17 @@ async fn request_vwire(
 }
 
 /// The kernel has identified the caller, so an expired token does not prevent this.
-async fn close_vwire(handlers: Rc<Handlers>, caller: Peer, request: Request<Connection>) -> Result<()> {
+async fn close_vwire(
+    handlers: Rc<Handlers>,
+    caller: Peer,
+    request: Request<Connection>,
+) -> Result<()> {
     let namespace = device::receive(&caller.descriptors, &request.get_ref().mechanism)
         .and_then(|(_, namespace)| namespace);
-    handlers.clients.close(Owner::of(&request)?, &request.get_ref().id, namespace).await
+    handlers
+        .clients
+        .close(Owner::of(&request)?, &request.get_ref().id, namespace)
+        .await
 }
 
 #[tonic::async_trait]
@@ -173,7 +200,8 @@ impl MonitorConnection for Api {
     ) -> Result<Response<Self::MonitorConnectionsStream>> {
         let caller = Peer::of(&request)?;
         let owner = Owner::of(&request)?;
-        let sees_all = owner.is_operator && caller.certificate.is_none() && owner == (&caller).into();
+        let sees_all =
+            owner.is_operator && caller.certificate.is_none() && owner == (&caller).into();
         let selector = request.into_inner();
         let scope = if sees_all {
             Scope::of_operator(selector, owner.uid)
@@ -183,7 +211,10 @@ impl MonitorConnection for Api {
         self.stream(caller, |handlers, sink| async move {
             let table = &handlers.clients.table;
             let ends = table.with_id(scope.id());
-            table.monitors.stream(&table.devices, scope, ends, &sink).await
+            table
+                .monitors
+                .stream(&table.devices, scope, ends, &sink)
+                .await
         })
         .await
     }
@@ -196,8 +227,14 @@ impl NetworkServiceRegistry for Api {
     async fn register(&self, request: Request<NetworkService>) -> Result<Response<NetworkService>> {
         self.unary(request, |handlers, caller, request| async move {
             let path = Registration::check(&caller, request.metadata())?;
-            let service = handlers.registry.register_service(&caller, request.into_inner()).await?;
-            Ok(path.respond(NetworkService { path_ids: path.path_ids.clone(), ..service }))
+            let service = handlers
+                .registry
+                .register_service(&caller, request.into_inner())
+                .await?;
+            Ok(path.respond(NetworkService {
+                path_ids: path.path_ids.clone(),
+                ..service
+            }))
         })
         .await
     }
@@ -207,13 +244,20 @@ impl NetworkServiceRegistry for Api {
         request: Request<registry::NetworkServiceQuery>,
     ) -> Result<Response<Self::FindStream>> {
         self.stream(Peer::of(&request)?, |handlers, sink| async move {
-            handlers.registry.find_services(request.into_inner(), &sink).await
+            handlers
+                .registry
+                .find_services(request.into_inner(), &sink)
+                .await
         })
         .await
     }
 
     async fn unregister(&self, request: Request<NetworkService>) -> Result<Response<()>> {
-        self.unary(request.map(|service| format!("{SERVICES}{}", service.name)), unregister).await
+        self.unary(
+            request.map(|service| format!("{SERVICES}{}", service.name)),
+            unregister,
+        )
+        .await
     }
 }
 
@@ -227,9 +271,14 @@ impl NetworkServiceEndpointRegistry for Api {
     ) -> Result<Response<NetworkServiceEndpoint>> {
         self.unary(request, |handlers, caller, request| async move {
             let path = Registration::check(&caller, request.metadata())?;
-            let endpoint =
-                handlers.registry.register_endpoint(&caller, request.into_inner(), path.expires).await?;
-            Ok(path.respond(NetworkServiceEndpoint { path_ids: path.path_ids.clone(), ..endpoint }))
+            let endpoint = handlers
+                .registry
+                .register_endpoint(&caller, request.into_inner(), path.expires)
+                .await?;
+            Ok(path.respond(NetworkServiceEndpoint {
+                path_ids: path.path_ids.clone(),
+                ..endpoint
+            }))
         })
         .await
     }
@@ -239,18 +288,36 @@ impl NetworkServiceEndpointRegistry for Api {
         request: Request<registry::NetworkServiceEndpointQuery>,
     ) -> Result<Response<Self::FindStream>> {
         self.stream(Peer::of(&request)?, |handlers, sink| async move {
-            handlers.registry.find_endpoints(request.into_inner(), &sink).await
+            handlers
+                .registry
+                .find_endpoints(request.into_inner(), &sink)
+                .await
         })
         .await
     }
 
     async fn unregister(&self, request: Request<NetworkServiceEndpoint>) -> Result<Response<()>> {
-        drop(inode::receive(&Peer::of(&request)?.descriptors, &request.get_ref().url));
-        self.unary(request.map(|endpoint| format!("{ENDPOINTS}{}", endpoint.name)), unregister).await
+        drop(inode::receive(
+            &Peer::of(&request)?.descriptors,
+            &request.get_ref().url,
+        ));
+        self.unary(
+            request.map(|endpoint| format!("{ENDPOINTS}{}", endpoint.name)),
+            unregister,
+        )
+        .await
     }
 }
 
-async fn unregister(handlers: Rc<Handlers>, caller: Peer, record: Request<String>) -> Result<Response<()>> {
+async fn unregister(
+    handlers: Rc<Handlers>,
+    caller: Peer,
+    record: Request<String>,
+) -> Result<Response<()>> {
     let path = Registration::check(&caller, record.metadata())?;
-    handlers.registry.unregister(&caller, record.get_ref()).await.map(|()| path.respond(()))
+    handlers
+        .registry
+        .unregister(&caller, record.get_ref())
+        .await
+        .map(|()| path.respond(()))
 }

@@ -43,14 +43,24 @@ pub(crate) async fn keep_in_node(table: &Rc<Table>) -> ! {
 
 /// Returns when the daemon stops.
 async fn follow_daemon(table: &Rc<Table>) -> Result<()> {
-    let mut changes =
-        table.devices.node.client()?.wires().watch(api::WatchWiresRequest {}).await?.into_inner();
+    let mut changes = table
+        .devices
+        .node
+        .client()?
+        .wires()
+        .watch(api::WatchWiresRequest {})
+        .await?
+        .into_inner();
     let watch = async {
         while let Some(change) = changes.message().await? {
             if let Some(reason) = change.closed
                 && let Some(vwire) = change.wire.and_then(|vwire| vwire.request)
             {
-                spawn_local(close_if_unknown(table.clone(), vwire.id, CloseReason::Reported(reason)));
+                spawn_local(close_if_unknown(
+                    table.clone(),
+                    vwire.id,
+                    CloseReason::Reported(reason),
+                ));
             }
         }
         Ok(())
@@ -58,7 +68,11 @@ async fn follow_daemon(table: &Rc<Table>) -> Result<()> {
     let renew = async {
         loop {
             let ends = table.all().into_iter().filter(|end| end.role() != GATEWAY);
-            for id in table.devices.renew(ends.map(|end| end.vwire.id.clone()).collect()).await? {
+            for id in table
+                .devices
+                .renew(ends.map(|end| end.vwire.id.clone()).collect())
+                .await?
+            {
                 spawn_local(close_if_unknown(table.clone(), id, CloseReason::DeviceLost));
             }
             sleep(RENEW_INTERVAL).await;
@@ -72,9 +86,16 @@ async fn follow_daemon(table: &Rc<Table>) -> Result<()> {
 
 /// Asks the node again under the lock, because a refresh that replaces the device closes the end and opens it again.
 async fn close_if_unknown(table: Rc<Table>, id: String, reason: CloseReason) {
-    let Some(end) = table.get(&Key::Id(id.clone())) else { return };
+    let Some(end) = table.get(&Key::Id(id.clone())) else {
+        return;
+    };
     let _lock = table.lock(&end.key).await;
-    if table.devices.renew(vec![id]).await.is_ok_and(|unknown| !unknown.is_empty()) {
+    if table
+        .devices
+        .renew(vec![id])
+        .await
+        .is_ok_and(|unknown| !unknown.is_empty())
+    {
         table.close_locked(&end, reason).await;
     }
 }
@@ -89,7 +110,11 @@ pub(crate) struct PeerLeases {
 
 impl PeerLeases {
     pub(crate) fn new(table: Rc<Table>, links: Rc<Links>) -> Self {
-        Self { table, links, renewing: RefCell::default() }
+        Self {
+            table,
+            links,
+            renewing: RefCell::default(),
+        }
     }
 
     /// Renews all vwires to a node in one call, and fetches its notices, for as long as there are any vwires.
@@ -113,7 +138,13 @@ impl PeerLeases {
     async fn renew(&self, node: &str, ends: Vec<Rc<End>>) -> Result<()> {
         let numbers = ends.iter().map(|end| end.vwire.number).collect();
         let started = Instant::now();
-        self.handle_notices(node, self.links.call(node, Call::Renew(Numbers { numbers })).await?.notices);
+        self.handle_notices(
+            node,
+            self.links
+                .call(node, Call::Renew(Numbers { numbers }))
+                .await?
+                .notices,
+        );
         ends.into_iter().for_each(|end| end.confirm());
         while started.elapsed() < RENEW_INTERVAL {
             // A hostile manager may answer at once.
@@ -128,7 +159,9 @@ impl PeerLeases {
         let mut seen = BTreeSet::new();
         for Notice { number, closed } in notices {
             if seen.insert((number, closed.is_some()))
-                && let Some(end) = self.table.get(&Key::Number(WireRole::Client, node.into(), number))
+                && let Some(end) =
+                    self.table
+                        .get(&Key::Number(WireRole::Client, node.into(), number))
             {
                 match closed {
                     Some(reason) => self.table.spawn_close(end, CloseReason::untrusted(&reason)),

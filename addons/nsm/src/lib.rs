@@ -82,7 +82,12 @@ enum Action {
     /// Run the manager in the foreground
     Run {
         /// Prefix in which no client of this machine accepts addresses or routes; a shorter route still applies
-        #[arg(long, env = "HOPMESH_NSM_EXCLUDE", value_name = "PREFIX", value_delimiter = ',')]
+        #[arg(
+            long,
+            env = "HOPMESH_NSM_EXCLUDE",
+            value_name = "PREFIX",
+            value_delimiter = ','
+        )]
         exclude: Vec<IpNet>,
     },
     /// Show the manager's sockets, its number of wires, and the endpoints of the network
@@ -95,9 +100,9 @@ pub fn main() -> ExitCode {
     sdk::run(async {
         match action {
             Action::Run { exclude } => sdk::serve(manager::run(options, exclude)).await,
-            Action::Status => timeout(CALL_TIMEOUT, status(&options))
-                .await
-                .context("the manager does not answer; check that the node runs with `hopmesh status`")?,
+            Action::Status => timeout(CALL_TIMEOUT, status(&options)).await.context(
+                "the manager does not answer; check that the node runs with `hopmesh status`",
+            )?,
         }
     })
 }
@@ -105,28 +110,53 @@ pub fn main() -> ExitCode {
 async fn status(options: &Options) -> Result<()> {
     let socket = options.socket(PROGRAM);
     let workloads = manager::workload_socket(options);
-    let channel = gateway::dial(options, options.not_running(PROGRAM)).await?.channel;
-    let mut monitor = MonitorConnectionClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
-    let mut events = monitor.monitor_connections(MonitorScopeSelector::default()).await?.into_inner();
-    let ends = events.message().await?.unwrap_or_default().connections.len();
+    let channel = gateway::dial(options, options.not_running(PROGRAM))
+        .await?
+        .channel;
+    let mut monitor =
+        MonitorConnectionClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+    let mut events = monitor
+        .monitor_connections(MonitorScopeSelector::default())
+        .await?
+        .into_inner();
+    let ends = events
+        .message()
+        .await?
+        .unwrap_or_default()
+        .connections
+        .len();
     let mut registry = NetworkServiceEndpointRegistryClient::new(channel);
-    let mut found = registry.find(NetworkServiceEndpointQuery::default()).await?.into_inner();
+    let mut found = registry
+        .find(NetworkServiceEndpointQuery::default())
+        .await?
+        .into_inner();
     let mut table = sdk::Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     row("NSM API:", format!("unix://{}", socket.display()));
     row("Workload API:", format!("unix://{}", workloads.display()));
     row("Wire ends:", ends.to_string());
     let mut endpoints = vec![];
-    while let Some(endpoint) = found.message().await?.and_then(|reply| reply.network_service_endpoint) {
+    while let Some(endpoint) = found
+        .message()
+        .await?
+        .and_then(|reply| reply.network_service_endpoint)
+    {
         let name = endpoint.name;
         let services = endpoint.network_service_names;
         let node = endpoint.url.trim_start_matches("hopmesh://");
-        row("Endpoint:", format!("{name} on {node} offers {}", excerpt(&services.join(", "))));
+        row(
+            "Endpoint:",
+            format!("{name} on {node} offers {}", excerpt(&services.join(", "))),
+        );
         endpoints.push(json!({"name": name, "node": node, "services": services}));
     }
-    let json = json!({"socket": socket, "spiffe_socket": workloads, "ends": ends, "endpoints": endpoints});
+    let json =
+        json!({"socket": socket, "spiffe_socket": workloads, "ends": ends, "endpoints": endpoints});
     if options.json {
         return print_line(json.to_string());
     }
-    table.render(options.screen()).iter().try_for_each(|line| print_line(line.to_string()))
+    table
+        .render(options.screen())
+        .iter()
+        .try_for_each(|line| print_line(line.to_string()))
 }

@@ -24,7 +24,10 @@ use crate::message::{Call, Envelope, Reply, excerpt};
 const LINK: LinkOptions = LinkOptions {
     port: LINK_PORT,
     ack_timeout: LINK_TIMEOUT,
-    keepalive: Some(Keepalive { idle: LEASE, interval: LINK_TIMEOUT }),
+    keepalive: Some(Keepalive {
+        idle: LEASE,
+        interval: LINK_TIMEOUT,
+    }),
     stream_window: None,
     connection_window: None,
 };
@@ -41,7 +44,12 @@ pub(crate) struct Links {
 impl Links {
     pub(crate) fn new(node_id: String, peers: Peers, endpoints: Rc<Endpoints>) -> Self {
         let transport = link::Links::new(peers, LINK);
-        Self { node_id, transport, endpoints, inbound_calls: Quota::new(CALLS_MAX) }
+        Self {
+            node_id,
+            transport,
+            endpoints,
+            inbound_calls: Quota::new(CALLS_MAX),
+        }
     }
 
     /// Announces this manager, and closes idle links.
@@ -68,7 +76,10 @@ impl Links {
             let request = hyper::Request::post("http://nsm/v1").body(body.into())?;
             read::<Reply>(sender.send_request(request).await?.into_body(), REPLY_MAX).await
         };
-        let timeouts = Timeouts { dial: LINK_TIMEOUT, call: CALL_TIMEOUT };
+        let timeouts = Timeouts {
+            dial: LINK_TIMEOUT,
+            call: CALL_TIMEOUT,
+        };
         match self.transport.call(node, timeouts, exchange).await {
             Ok(reply) if reply.code == 0 => Ok(reply),
             Ok(reply) => Err(Status::new(reply.code.into(), excerpt(&reply.error))),
@@ -86,11 +97,21 @@ impl Links {
         }
     }
 
-    async fn respond(self: Rc<Self>, node: String, request: link::Request) -> Result<link::Response> {
-        let permit = self.inbound_calls.acquire(node.clone()).context("too many calls")?;
-        let envelope: Envelope = timeout(CALL_TIMEOUT, read(request.into_body(), CALL_MAX)).await??;
+    async fn respond(
+        self: Rc<Self>,
+        node: String,
+        request: link::Request,
+    ) -> Result<link::Response> {
+        let permit = self
+            .inbound_calls
+            .acquire(node.clone())
+            .context("too many calls")?;
+        let envelope: Envelope =
+            timeout(CALL_TIMEOUT, read(request.into_body(), CALL_MAX)).await??;
         let reply = match envelope.call {
-            None => Err(Status::unimplemented("upgrade hopmesh-nsm on the endpoint's machine")),
+            None => Err(Status::unimplemented(
+                "upgrade hopmesh-nsm on the endpoint's machine",
+            )),
             // A poll ends with its link, so it takes no notices that it cannot deliver. Other calls must finish.
             Some(call @ Call::Poll(())) => self.endpoints.answer(&node, call).await,
             Some(call) => {
@@ -106,10 +127,18 @@ impl Links {
             error: status.message().into(),
             ..Reply::default()
         };
-        Ok(hyper::Response::new(reply.unwrap_or_else(refusal).encode_to_vec().into()))
+        Ok(hyper::Response::new(
+            reply.unwrap_or_else(refusal).encode_to_vec().into(),
+        ))
     }
 }
 
 async fn read<T: Message + Default>(body: Incoming, maximum: usize) -> Result<T> {
-    Ok(T::decode(Limited::new(body, maximum).collect().await.map_err(|error| anyhow!(error))?.to_bytes())?)
+    Ok(T::decode(
+        Limited::new(body, maximum)
+            .collect()
+            .await
+            .map_err(|error| anyhow!(error))?
+            .to_bytes(),
+    )?)
 }

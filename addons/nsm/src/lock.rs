@@ -26,11 +26,18 @@ impl Drop for Lock<'_> {
 impl Locks {
     pub(crate) async fn lock(&self, key: &Key) -> Lock<'_> {
         loop {
-            let Some(mut holder) = self.0.borrow().get(key).map(watch::Sender::subscribe) else { break };
+            let Some(mut holder) = self.0.borrow().get(key).map(watch::Sender::subscribe) else {
+                break;
+            };
             let _released = holder.changed().await;
         }
-        self.0.borrow_mut().insert(key.clone(), watch::Sender::new(()));
-        Lock { locks: self, key: key.clone() }
+        self.0
+            .borrow_mut()
+            .insert(key.clone(), watch::Sender::new(()));
+        Lock {
+            locks: self,
+            key: key.clone(),
+        }
     }
 
     /// Returns `None` if the end has another owner by then: the request of a restarted program may hold the lock.
@@ -58,6 +65,12 @@ mod tests {
         end.state.borrow_mut().owner.pid = Some(42);
         drop(request);
         assert!(cleanup.now_or_never().unwrap().is_none());
-        assert!(locks.lock_if_owned(&end, end.owner()).now_or_never().unwrap().is_some());
+        assert!(
+            locks
+                .lock_if_owned(&end, end.owner())
+                .now_or_never()
+                .unwrap()
+                .is_some()
+        );
     }
 }

@@ -50,19 +50,38 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
     // The sockets queue connections until the node runs, which may be much later.
     Notifier::from_environment().ready("listening");
     let node = Node::connect(&options).await?;
-    let status = node.client()?.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
+    let status = node
+        .client()?
+        .diagnosis()
+        .status(api::StatusRequest::default())
+        .await?
+        .into_inner();
     let node_name = status.node.unwrap_or_default().name;
-    let authority = Authority::open(&options.create_directory(PROGRAM)?, &options.network, &node_name)?;
+    let authority = Authority::open(
+        &options.create_directory(PROGRAM)?,
+        &options.network,
+        &node_name,
+    )?;
     let policy_changes = node.changes();
     let records = node.records(&format!("{PROGRAM}/")).await?;
     let peers = Peers::new(node.clone(), PROGRAM).await?;
     let (output_sender, outputs) = mpsc::unbounded_channel();
-    let manager = Rc::new(Manager::new(node.clone(), peers, options.clone(), excluded, output_sender));
+    let manager = Rc::new(Manager::new(
+        node.clone(),
+        peers,
+        options.clone(),
+        excluded,
+        output_sender,
+    ));
     spawn_local(manager.clone().handle_outputs(outputs));
     manager.read_directory(&records).await;
     lease::restore(&manager.table).await?;
     let links = manager.links.clone();
-    spawn_local(sdk::listen_on_mesh(node.clone(), LINK_PORT, async move |socket| links.accept(socket).await));
+    spawn_local(sdk::listen_on_mesh(
+        node.clone(),
+        LINK_PORT,
+        async move |socket| links.accept(socket).await,
+    ));
     tracing::info!("the manager is ready");
     let own = manager.clone();
     let report = move || report(&own.table, &own.directory.borrow(), &own.handlers);
@@ -93,11 +112,17 @@ impl Manager {
     ) -> Self {
         let directory = watch::Sender::<Directory>::default();
         let policy = Rc::new(Policy::new(node.clone(), directory.subscribe()));
-        let devices =
-            Devices { node: node.clone(), helper: nsm_helper::socket(options.state_dir.as_deref()) };
+        let devices = Devices {
+            node: node.clone(),
+            helper: nsm_helper::socket(options.state_dir.as_deref()),
+        };
         let table = Rc::new(Table::new(devices, outputs));
-        let registry =
-            Rc::new(Registry::new(node.clone(), policy.clone(), directory.subscribe(), table.clone()));
+        let registry = Rc::new(Registry::new(
+            node.clone(),
+            policy.clone(),
+            directory.subscribe(),
+            table.clone(),
+        ));
         let endpoints = Rc::new(Endpoints {
             policy: policy.clone(),
             directory: directory.subscribe(),
@@ -114,11 +139,27 @@ impl Manager {
             directory: directory.subscribe(),
             table: table.clone(),
             links: links.clone(),
-            gateway: Gateway { options, table: table.clone() },
+            gateway: Gateway {
+                options,
+                table: table.clone(),
+            },
             turns: RefCell::new(RoundRobin::new(u16::from_ne_bytes(sdk::random()))),
         };
-        let handlers = Rc::new(Handlers { clients, registry, failed_requests: 0.into() });
-        Self { node_id: node.id, directory, policy, table, endpoints, links, peer_leases, handlers }
+        let handlers = Rc::new(Handlers {
+            clients,
+            registry,
+            failed_requests: 0.into(),
+        });
+        Self {
+            node_id: node.id,
+            directory,
+            policy,
+            table,
+            endpoints,
+            links,
+            peer_leases,
+            handlers,
+        }
     }
 
     async fn handle_outputs(self: Rc<Self>, mut outputs: mpsc::UnboundedReceiver<Output>) {
@@ -138,9 +179,11 @@ impl Manager {
 
     async fn close_onward(&self, end: &End) -> tonic::Result<()> {
         match end.role() {
-            WireRole::Client => {
-                self.links.call(&end.vwire.peer_id, Call::Close(end.vwire.number)).await.map(drop)
-            }
+            WireRole::Client => self
+                .links
+                .call(&end.vwire.peer_id, Call::Close(end.vwire.number))
+                .await
+                .map(drop),
             WireRole::Endpoint => self.endpoints.close_onward(end).await,
             WireRole::Guest => Ok(()),
             GATEWAY => self.handlers.clients.gateway.close_onward(end).await,
@@ -169,6 +212,7 @@ impl Manager {
 
     async fn read_directory(&self, records: &watch::Receiver<Records>) {
         let records = records.borrow().clone();
-        self.directory.send_replace(Directory::new(records, &self.node_id, &self.policy).await);
+        self.directory
+            .send_replace(Directory::new(records, &self.node_id, &self.policy).await);
     }
 }

@@ -12,22 +12,41 @@ use crate::table::Table;
 
 pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) -> Report {
     let ends = table.all();
-    let endpoint_ends = ends.iter().filter(|end| end.role() == WireRole::Endpoint).count();
+    let endpoint_ends = ends
+        .iter()
+        .filter(|end| end.role() == WireRole::Endpoint)
+        .count();
     let services = directory.offers.len();
-    let summary = format!("{}, {} on offer", count(ends.len(), "wire end"), count(services, "service"));
-    let mut report = Report { summary, ..Report::default() };
+    let summary = format!(
+        "{}, {} on offer",
+        count(ends.len(), "wire end"),
+        count(services, "service")
+    );
+    let mut report = Report {
+        summary,
+        ..Report::default()
+    };
     if !table.devices.helper.exists() {
         let problem = "the helper that creates the devices of wires is not running: run `sudo systemctl start \
             hopmesh-wire-helper.socket`, or `sudo hopmesh-wire-helper` with the manager's --state-dir";
         report.problems.push(problem.to_owned());
     }
     for permanent in Permanent::all(&handlers.clients.gateway.options) {
-        let Permanent { id, service, interface, .. } = &permanent;
+        let Permanent {
+            id,
+            service,
+            interface,
+            ..
+        } = &permanent;
         let (kind, is_up) = match interface {
             Some(_) => ("wire", table.get(&Key::Client(id.clone(), 0)).is_some()),
-            None => {
-                ("offer", handlers.registry.endpoint(id).is_some_and(|(server, _)| server.owner.uid == 0))
-            }
+            None => (
+                "offer",
+                handlers
+                    .registry
+                    .endpoint(id)
+                    .is_some_and(|(server, _)| server.owner.uid == 0),
+            ),
         };
         if !is_up {
             let unit = permanent.unit();
@@ -37,12 +56,42 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
             ));
         }
     }
-    report.add(Gauge, "client_ends", "Ends of wires that local clients hold.", ends.len() - endpoint_ends);
-    report.add(Gauge, "endpoint_ends", "Ends of wires that local endpoints serve.", endpoint_ends);
-    report.add(Gauge, "services", "Network services that have an endpoint.", services);
-    report.add(Gauge, "endpoints", "Endpoints in the network.", directory.endpoints.len());
-    report.add(Counter, "ends_opened_total", "Ends that were opened or restored.", table.opened.get());
+    report.add(
+        Gauge,
+        "client_ends",
+        "Ends of wires that local clients hold.",
+        ends.len() - endpoint_ends,
+    );
+    report.add(
+        Gauge,
+        "endpoint_ends",
+        "Ends of wires that local endpoints serve.",
+        endpoint_ends,
+    );
+    report.add(
+        Gauge,
+        "services",
+        "Network services that have an endpoint.",
+        services,
+    );
+    report.add(
+        Gauge,
+        "endpoints",
+        "Endpoints in the network.",
+        directory.endpoints.len(),
+    );
+    report.add(
+        Counter,
+        "ends_opened_total",
+        "Ends that were opened or restored.",
+        table.opened.get(),
+    );
     let help = "Requests of local clients for a wire or its refresh that have failed.";
-    report.add(Counter, "requests_failed_total", help, handlers.failed_requests.get());
+    report.add(
+        Counter,
+        "requests_failed_total",
+        help,
+        handlers.failed_requests.get(),
+    );
     report
 }

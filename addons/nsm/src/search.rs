@@ -41,12 +41,18 @@ pub(crate) struct RoundRobin {
 impl Search {
     pub(crate) fn new(request: &Request, directory: &Directory, now: Instant) -> Self {
         let service = request.service();
-        let labels = selection::label_options(&directory.service(service), &request.connection.labels);
+        let labels =
+            selection::label_options(&directory.service(service), &request.connection.labels);
         let last_error = Status::not_found(format!(
             "no endpoint offers the service {service:?} for this client: see `hopmesh wire list`, or add one with `hopmesh wire offer{}`",
             excerpt(&labels)
         ));
-        Self { started: now, candidates: VecDeque::new(), refused: vec![], last_error }
+        Self {
+            started: now,
+            candidates: VecDeque::new(),
+            refused: vec![],
+            last_error,
+        }
     }
 
     /// Endpoints on reachable machines come first, and among them the endpoint that the request names.
@@ -61,21 +67,33 @@ impl Search {
         let service = request.service();
         let definition = directory.service(service);
         let offers = directory.offers.get(service).cloned().unwrap_or_default();
-        let mut offers = selection::candidates(&definition, &wanted.labels, offers, |offer| &offer.endpoint);
+        let mut offers =
+            selection::candidates(&definition, &wanted.labels, offers, |offer| &offer.endpoint);
         let position = turns.advance(&offers);
         let rank = |offer: &Rc<Offer>| {
-            (is_unreachable(&offer.node), offer.endpoint.name != wanted.network_service_endpoint_name)
+            (
+                is_unreachable(&offer.node),
+                offer.endpoint.name != wanted.network_service_endpoint_name,
+            )
         };
         selection::order(&mut offers, position, rank);
-        offers.retain(|offer| self.refused.iter().all(|refused| identity(refused) != identity(offer)));
-        let candidate =
-            |offer: Rc<Offer>| Candidate { is_ethernet: directory.is_ethernet(service, &offer.node), offer };
+        offers.retain(|offer| {
+            self.refused
+                .iter()
+                .all(|refused| identity(refused) != identity(offer))
+        });
+        let candidate = |offer: Rc<Offer>| Candidate {
+            is_ethernet: directory.is_ethernet(service, &offer.node),
+            offer,
+        };
         self.candidates = offers.into_iter().map(candidate).collect();
     }
 
     /// The next candidate of this round, unless the client has stopped waiting.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Candidate> {
-        self.candidates.pop_front().filter(|_| now <= self.started + CALL_TIMEOUT)
+        self.candidates
+            .pop_front()
+            .filter(|_| now <= self.started + CALL_TIMEOUT)
     }
 
     /// An endpoint that is missing or unreachable may be starting, so later rounds try it again.
@@ -94,13 +112,21 @@ impl Search {
 
 impl RoundRobin {
     pub(crate) fn new(seed: u16) -> Self {
-        Self { start: seed.into(), positions: BTreeMap::new() }
+        Self {
+            start: seed.into(),
+            positions: BTreeMap::new(),
+        }
     }
 
     fn advance(&mut self, offers: &[Rc<Offer>]) -> usize {
         let mut hasher = DefaultHasher::new();
-        offers.iter().for_each(|offer| identity(offer).hash(&mut hasher));
-        let position = self.positions.entry(hasher.finish() as u16).or_insert(self.start);
+        offers
+            .iter()
+            .for_each(|offer| identity(offer).hash(&mut hasher));
+        let position = self
+            .positions
+            .entry(hasher.finish() as u16)
+            .or_insert(self.start);
         *position = position.wrapping_add(1);
         *position
     }

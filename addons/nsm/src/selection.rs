@@ -14,11 +14,17 @@ pub(crate) fn candidates<T>(
     describe: impl Fn(&T) -> &NetworkServiceEndpoint,
 ) -> Vec<T> {
     let none = Labels::new();
-    for rule in service.matches.iter().filter(|rule| selects(&rule.source_selector, client, client)) {
+    for rule in service
+        .matches
+        .iter()
+        .filter(|rule| selects(&rule.source_selector, client, client))
+    {
         let is_routed = |endpoint: &T| {
             let labels = describe(endpoint).network_service_labels.get(&service.name);
             let labels = labels.map_or(&none, |labels| &labels.labels);
-            rule.routes.iter().any(|route| selects(&route.destination_selector, labels, client))
+            rule.routes
+                .iter()
+                .any(|route| selects(&route.destination_selector, labels, client))
         };
         if rule.fallthrough && !endpoints.iter().any(is_routed) {
             continue;
@@ -33,59 +39,109 @@ pub(crate) fn candidates<T>(
 
 /// The `--label` options that an endpoint for this client needs, for an error message.
 pub(crate) fn label_options(service: &NetworkService, client: &Labels) -> String {
-    let rule = service.matches.iter().find(|rule| selects(&rule.source_selector, client, client));
-    let labels =
-        rule.and_then(|rule| rule.routes.first()).into_iter().flat_map(|route| &route.destination_selector);
+    let rule = service
+        .matches
+        .iter()
+        .find(|rule| selects(&rule.source_selector, client, client));
+    let labels = rule
+        .and_then(|rule| rule.routes.first())
+        .into_iter()
+        .flat_map(|route| &route.destination_selector);
     labels
-        .map(|(key, value)| format!(" --label {key}={}", expand(value, client).unwrap_or_default()))
+        .map(|(key, value)| {
+            format!(
+                " --label {key}={}",
+                expand(value, client).unwrap_or_default()
+            )
+        })
         .collect()
 }
 
 /// Whether a client may use this endpoint. An endpoint chosen by fall-through stays valid when a better one appears.
-pub(crate) fn permits(service: &NetworkService, client: &Labels, endpoint: &NetworkServiceEndpoint) -> bool {
+pub(crate) fn permits(
+    service: &NetworkService,
+    client: &Labels,
+    endpoint: &NetworkServiceEndpoint,
+) -> bool {
     !candidates(service, client, vec![endpoint], |endpoint| endpoint).is_empty()
 }
 
 /// Whether the labels claim that the client is a step of the service's chain, and so would skip the steps before it.
 pub(crate) fn is_pass_through(service: &NetworkService, client: &Labels) -> bool {
     let is_step = |rule: &Match| {
-        let mut routes =
-            service.matches.iter().filter(|other| *other != rule).flat_map(|other| &other.routes);
+        let mut routes = service
+            .matches
+            .iter()
+            .filter(|other| *other != rule)
+            .flat_map(|other| &other.routes);
         !rule.source_selector.is_empty()
             && routes.any(|route| route.destination_selector == rule.source_selector)
     };
-    service.matches.iter().any(|rule| selects(&rule.source_selector, client, client) && is_step(rule))
+    service
+        .matches
+        .iter()
+        .any(|rule| selects(&rule.source_selector, client, client) && is_step(rule))
 }
 
 /// Whether the endpoint is the step of the chain that a client with these labels claims to be.
-pub(crate) fn is_step(service: &NetworkService, client: &Labels, endpoint: &NetworkServiceEndpoint) -> bool {
-    let Some(own) = endpoint.network_service_labels.get(&service.name) else { return false };
-    let mut claimed = service.matches.iter().filter(|rule| selects(&rule.source_selector, client, client));
+pub(crate) fn is_step(
+    service: &NetworkService,
+    client: &Labels,
+    endpoint: &NetworkServiceEndpoint,
+) -> bool {
+    let Some(own) = endpoint.network_service_labels.get(&service.name) else {
+        return false;
+    };
+    let mut claimed = service
+        .matches
+        .iter()
+        .filter(|rule| selects(&rule.source_selector, client, client));
     claimed.all(|rule| selects(&rule.source_selector, &own.labels, client))
 }
 
 /// Orders candidates for attempts: by rank, lowest first, and round robin among the best.
 pub(crate) fn order<T, R: Ord>(candidates: &mut [T], position: usize, rank: impl Fn(&T) -> R) {
     candidates.sort_by_key(&rank);
-    let Some(best) = candidates.first().map(&rank) else { return };
+    let Some(best) = candidates.first().map(&rank) else {
+        return;
+    };
     let equals = candidates.partition_point(|candidate| rank(candidate) == best);
     candidates[..equals].rotate_left(position % equals);
 }
 
 /// Whether `Find` returns the endpoint. Empty fields of the query match everything.
-pub(crate) fn matches_query(query: &NetworkServiceEndpoint, endpoint: &NetworkServiceEndpoint) -> bool {
+pub(crate) fn matches_query(
+    query: &NetworkServiceEndpoint,
+    endpoint: &NetworkServiceEndpoint,
+) -> bool {
     (query.name.is_empty() || query.name == endpoint.name)
         && endpoint.url.contains(&query.url)
-        && query.network_service_names.iter().all(|name| endpoint.network_service_names.contains(name))
-        && query.network_service_labels.iter().all(|(service, wanted)| {
-            let label = |key: &str| endpoint.network_service_labels.get(service)?.labels.get(key);
-            wanted.labels.iter().all(|(key, value)| label(key) == Some(value))
-        })
+        && query
+            .network_service_names
+            .iter()
+            .all(|name| endpoint.network_service_names.contains(name))
+        && query
+            .network_service_labels
+            .iter()
+            .all(|(service, wanted)| {
+                let label = |key: &str| {
+                    endpoint
+                        .network_service_labels
+                        .get(service)?
+                        .labels
+                        .get(key)
+                };
+                wanted
+                    .labels
+                    .iter()
+                    .all(|(key, value)| label(key) == Some(value))
+            })
 }
 
 fn selects(selector: &Labels, labels: &Labels, client: &Labels) -> bool {
     selector.iter().all(|(key, value)| {
-        expand(value, client).is_some_and(|value| labels.get(key).map_or("", String::as_str) == value)
+        expand(value, client)
+            .is_some_and(|value| labels.get(key).map_or("", String::as_str) == value)
     })
 }
 
@@ -120,7 +176,13 @@ mod tests {
 
     fn endpoint(text: &str) -> NetworkServiceEndpoint {
         NetworkServiceEndpoint {
-            network_service_labels: [("db".into(), NetworkServiceLabels { labels: labels(text) })].into(),
+            network_service_labels: [(
+                "db".into(),
+                NetworkServiceLabels {
+                    labels: labels(text),
+                },
+            )]
+            .into(),
             ..Default::default()
         }
     }
@@ -128,15 +190,25 @@ mod tests {
     fn service(rules: &[(&str, &str, bool)]) -> NetworkService {
         let rule = |&(source, destination, fallthrough): &(&str, &str, bool)| Match {
             source_selector: labels(source),
-            routes: vec![Destination { destination_selector: labels(destination), weight: 0 }],
+            routes: vec![Destination {
+                destination_selector: labels(destination),
+                weight: 0,
+            }],
             fallthrough,
             metadata: None,
         };
-        NetworkService { name: "db".into(), matches: rules.iter().map(rule).collect(), ..Default::default() }
+        NetworkService {
+            name: "db".into(),
+            matches: rules.iter().map(rule).collect(),
+            ..Default::default()
+        }
     }
 
     fn choose<'a>(service: &NetworkService, client: &str, endpoints: &[&'a str]) -> Vec<&'a str> {
-        let endpoints = endpoints.iter().map(|text| (*text, endpoint(text))).collect();
+        let endpoints = endpoints
+            .iter()
+            .map(|text| (*text, endpoint(text)))
+            .collect();
         candidates(service, &labels(client), endpoints, |pair| &pair.1)
             .into_iter()
             .map(|pair| pair.0)
@@ -173,12 +245,22 @@ mod tests {
     #[test]
     fn each_step_of_a_chain_selects_the_next() {
         let chain = service(&[("app=filter", "app=db", false), ("", "app=filter", false)]);
-        assert_eq!(choose(&chain, "", &["app=db", "app=filter"]), ["app=filter"]);
-        assert_eq!(choose(&chain, "app=filter", &["app=db", "app=filter"]), ["app=db"]);
-        assert!(
-            is_pass_through(&chain, &labels("app=filter,x=1")) && !is_pass_through(&chain, &labels("app=db"))
+        assert_eq!(
+            choose(&chain, "", &["app=db", "app=filter"]),
+            ["app=filter"]
         );
-        assert!(!is_pass_through(&service(&[("zone=a", "zone=a", false)]), &labels("zone=a")));
+        assert_eq!(
+            choose(&chain, "app=filter", &["app=db", "app=filter"]),
+            ["app=db"]
+        );
+        assert!(
+            is_pass_through(&chain, &labels("app=filter,x=1"))
+                && !is_pass_through(&chain, &labels("app=db"))
+        );
+        assert!(!is_pass_through(
+            &service(&[("zone=a", "zone=a", false)]),
+            &labels("zone=a")
+        ));
     }
 
     #[test]

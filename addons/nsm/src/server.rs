@@ -32,7 +32,12 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn new(owner: Peer, socket_file: OwnedFd, table: Rc<Table>) -> Self {
-        Self { owner, socket_file, table, connection: Mutex::default() }
+        Self {
+            owner,
+            socket_file,
+            table,
+            connection: Mutex::default(),
+        }
     }
 
     /// Whether the same process has registered this server with the same socket.
@@ -44,12 +49,22 @@ impl Server {
     pub(crate) async fn request(&self, connection: &mut Connection) -> Result<(Connection, Peer)> {
         self.call(async |Dialled { channel, peer }| {
             prepare(&peer, connection);
-            let kernel = Mechanism { cls: "LOCAL".into(), r#type: KERNEL.into(), ..Mechanism::default() };
+            let kernel = Mechanism {
+                cls: "LOCAL".into(),
+                r#type: KERNEL.into(),
+                ..Mechanism::default()
+            };
             let request = NetworkServiceRequest {
                 connection: Some(connection.clone()),
                 mechanism_preferences: vec![kernel],
             };
-            Ok((NetworkServiceClient::new(channel).request(request).await?.into_inner(), peer))
+            Ok((
+                NetworkServiceClient::new(channel)
+                    .request(request)
+                    .await?
+                    .into_inner(),
+                peer,
+            ))
         })
         .await
     }
@@ -57,7 +72,10 @@ impl Server {
     pub(crate) async fn close(&self, mut connection: Connection) -> Result<()> {
         self.call(async |Dialled { channel, peer }| {
             prepare(&peer, &mut connection);
-            NetworkServiceClient::new(channel).close(connection).await.map(drop)
+            NetworkServiceClient::new(channel)
+                .close(connection)
+                .await
+                .map(drop)
         })
         .await
     }
@@ -67,10 +85,14 @@ impl Server {
             // Only errors of the transport have a source.
             Ok(Err(error)) if std::error::Error::source(&error).is_some() => {
                 self.connection.lock().await.take();
-                Err(Status::unavailable("the connection to the endpoint has ended: try again"))
+                Err(Status::unavailable(
+                    "the connection to the endpoint has ended: try again",
+                ))
             }
             Ok(result) => result,
-            Err(_) => Err(Status::deadline_exceeded("the endpoint does not answer: see its log")),
+            Err(_) => Err(Status::deadline_exceeded(
+                "the endpoint does not answer: see its log",
+            )),
         }
     }
 
@@ -80,8 +102,9 @@ impl Server {
             return Ok(dialled.clone());
         }
         let dialled = nsm_protocol::dial_descriptor(&self.socket_file, &self.owner).await;
-        let dialled =
-            dialled.map_err(|error| Status::unavailable(format!("cannot reach the endpoint: {error:#}")))?;
+        let dialled = dialled.map_err(|error| {
+            Status::unavailable(format!("cannot reach the endpoint: {error:#}"))
+        })?;
         let mut monitor = JoinSet::new();
         monitor.spawn_local(forward_events(dialled.clone(), self.table.clone()));
         *connection = Some((dialled.clone(), monitor));
@@ -92,11 +115,18 @@ impl Server {
 /// Follows the events of an endpoint, if it has a monitor. They affect only the endpoints' ends of the same user.
 async fn forward_events(server: Dialled, table: Rc<Table>) -> Result<()> {
     let mut monitor = MonitorConnectionClient::new(server.channel);
-    let mut events = monitor.monitor_connections(MonitorScopeSelector::default()).await?.into_inner();
+    let mut events = monitor
+        .monitor_connections(MonitorScopeSelector::default())
+        .await?
+        .into_inner();
     while let Some(event) = events.message().await? {
         for connection in event.connections.values() {
-            let own = connection.path.as_ref().and_then(|path| path.path_segments.first());
-            if let Some(end) = table.get(&Key::Id(own.map_or(&connection.id, |own| &own.id).clone()))
+            let own = connection
+                .path
+                .as_ref()
+                .and_then(|path| path.path_segments.first());
+            if let Some(end) =
+                table.get(&Key::Id(own.map_or(&connection.id, |own| &own.id).clone()))
                 && end.role() == WireRole::Endpoint
                 && end.owner().uid == server.peer.uid
             {

@@ -28,7 +28,10 @@ pub(crate) enum Output {
     /// A client has a vwire to the node with this ID, so its lease there must be renewed.
     Renew(String),
     /// Everything beyond this end, towards the endpoint, must be closed. Dropping `done` reports the completion.
-    CloseOnward { end: Rc<End>, done: oneshot::Sender<()> },
+    CloseOnward {
+        end: Rc<End>,
+        done: oneshot::Sender<()>,
+    },
 }
 
 pub(crate) struct Table {
@@ -68,12 +71,18 @@ impl Table {
     }
 
     pub(crate) fn contains(&self, end: &End) -> bool {
-        self.index.borrow().contains_key(&Key::Id(end.vwire.id.clone()))
+        self.index
+            .borrow()
+            .contains_key(&Key::Id(end.vwire.id.clone()))
     }
 
     pub(crate) fn all(&self) -> Vec<Rc<End>> {
         let ids = ..Key::Client(String::new(), 0);
-        self.index.borrow().range(ids).map(|(_, end)| end.clone()).collect()
+        self.index
+            .borrow()
+            .range(ids)
+            .map(|(_, end)| end.clone())
+            .collect()
     }
 
     /// The ends of our clients whose endpoints are on this node.
@@ -114,9 +123,15 @@ impl Table {
     /// restarted client can refresh it.
     pub(crate) fn commit(self: &Rc<Self>, end: &Rc<End>) {
         if !self.contains(end) {
-            tracing::info!(id = end.vwire.id, service = end.vwire.service, "a wire is up");
+            tracing::info!(
+                id = end.vwire.id,
+                service = end.vwire.service,
+                "a wire is up"
+            );
             self.opened.update(|count| count + 1);
-            self.index.borrow_mut().extend(end.keys().map(|key| (key, end.clone())));
+            self.index
+                .borrow_mut()
+                .extend(end.keys().map(|key| (key, end.clone())));
         }
         end.mark_refreshed();
         let table = self.clone();
@@ -144,8 +159,13 @@ impl Table {
         if end.role() == WireRole::Endpoint {
             return self.notices.push(end, None);
         }
-        self.monitors
-            .publish_update(end, Connection { state: State::RefreshRequested.into(), ..end.connection() });
+        self.monitors.publish_update(
+            end,
+            Connection {
+                state: State::RefreshRequested.into(),
+                ..end.connection()
+            },
+        );
     }
 
     /// Passes an event from the endpoint's side on towards the client.
@@ -158,8 +178,9 @@ impl Table {
         if kind == ConnectionEventType::Delete
             || matches!(connection.state(), State::Down | State::ReselectRequested)
         {
-            let reason =
-                Annotation::Closed.get(connection).map_or(CloseReason::ByEndpoint, CloseReason::untrusted);
+            let reason = Annotation::Closed
+                .get(connection)
+                .map_or(CloseReason::ByEndpoint, CloseReason::untrusted);
             self.spawn_close(end.clone(), reason);
         } else if connection.state() == State::RefreshRequested {
             self.request_refresh(end);
@@ -181,7 +202,12 @@ impl Table {
         if !self.contains(end) {
             return;
         }
-        tracing::info!(id = end.vwire.id, service = end.vwire.service, "a wire is down: {}", reason.text());
+        tracing::info!(
+            id = end.vwire.id,
+            service = end.vwire.service,
+            "a wire is down: {}",
+            reason.text()
+        );
         for key in end.keys() {
             self.index.borrow_mut().remove(&key);
         }
@@ -196,13 +222,20 @@ impl Table {
     /// Frees the device of an end and everything towards the endpoint. After a failure, leases free the rest.
     pub(crate) async fn release(&self, end: &Rc<End>) {
         let (done, closed_onward) = oneshot::channel();
-        let _stopping = self.outputs.send(Output::CloseOnward { end: end.clone(), done });
+        let _stopping = self.outputs.send(Output::CloseOnward {
+            end: end.clone(),
+            done,
+        });
         let _expires = self.devices.close(end).await;
         let _continues = timeout(CLOSE_TIMEOUT, closed_onward).await;
     }
 
     /// The ends whose keys differ only in their last part.
     fn range(&self, key: impl Fn(u32) -> Key) -> Vec<Rc<End>> {
-        self.index.borrow().range(key(0)..=key(u32::MAX)).map(|(_, end)| end.clone()).collect()
+        self.index
+            .borrow()
+            .range(key(0)..=key(u32::MAX))
+            .map(|(_, end)| end.clone())
+            .collect()
     }
 }

@@ -65,7 +65,10 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
         for shared in agent.shares.all() {
             spawn_local(maintain(agent.clone(), shared));
         }
-        tracing::info!("the agent is ready on udp/{}", agent.network.socket.local.port());
+        tracing::info!(
+            "the agent is ready on udp/{}",
+            agent.network.socket.local.port()
+        );
         // These three parts get their own tasks, because each message wakes them and would otherwise poll all
         // other parts too.
         let gateway = spawn_local(gateway::run(agent.clone()));
@@ -111,13 +114,22 @@ impl Agent {
             }
             network => network,
         };
-        let network = network.context("cannot open the UDP port; choose another with HOPMESH_SHARE_PORT")?;
+        let network =
+            network.context("cannot open the UDP port; choose another with HOPMESH_SHARE_PORT")?;
         // The control socket queues commands until the node runs, which may be much later.
         Notifier::from_environment().ready("listening");
         let node = Node::connect(options).await?;
         shares.bind_to_node(&node.id);
         let web = Web::new(&node).await?;
-        Ok(Self { settings, directory, node, network, shares, web, registrations: Registrations::default() })
+        Ok(Self {
+            settings,
+            directory,
+            node,
+            network,
+            shares,
+            web,
+            registrations: Registrations::default(),
+        })
     }
 
     /// Whether the node is down. The agent then neither admits visitors nor relays traffic.
@@ -129,7 +141,10 @@ impl Agent {
     pub(crate) async fn node_is_down(&self) {
         loop {
             self.node.await_running(false).await;
-            if timeout(NODE_RESTART, self.node.await_running(true)).await.is_err() {
+            if timeout(NODE_RESTART, self.node.await_running(true))
+                .await
+                .is_err()
+            {
                 return;
             }
         }
@@ -141,13 +156,23 @@ impl Agent {
 
     /// Whether the member with this node ID is an admin; `None` if the node does not know.
     pub(crate) async fn is_admin(&self, id: &str) -> Option<bool> {
-        let address = self.node.grants(id).await.ok()?.addresses.into_iter().next()?;
+        let address = self
+            .node
+            .grants(id)
+            .await
+            .ok()?
+            .addresses
+            .into_iter()
+            .next()?;
         let machine = self
             .node
             .client()
             .ok()?
             .identity()
-            .who_is(api::WhoIsRequest { address, ..Default::default() })
+            .who_is(api::WhoIsRequest {
+                address,
+                ..Default::default()
+            })
             .await
             .ok()?;
         Some(machine.get_ref().roles.iter().any(|role| role == "admin"))
@@ -155,18 +180,39 @@ impl Agent {
 
     /// A link with the current location. All links of a share are equivalent.
     pub(crate) fn link(&self, share: &Share) -> Link {
-        let nodes = self.network.dht.with(|client| client.nodes()).into_iter().map(Into::into).collect();
-        Link::sign(share, &Location { nodes, ..self.location(share.rendezvous.id()) })
+        let nodes = self
+            .network
+            .dht
+            .with(|client| client.nodes())
+            .into_iter()
+            .map(Into::into)
+            .collect();
+        Link::sign(
+            share,
+            &Location {
+                nodes,
+                ..self.location(share.rendezvous.id())
+            },
+        )
     }
 
     /// The current location, without DHT nodes.
     pub(crate) fn location(&self, id: RendezvousId) -> Location {
         let direct = self.public_addresses();
-        let by_dht = self.network.dht.with(|client| client.reflexive()).map(SocketAddr::from);
-        let reflexive = by_dht.filter(|address| !is_in_mesh(address.ip())).or(self.registrations.reflexive());
+        let by_dht = self
+            .network
+            .dht
+            .with(|client| client.reflexive())
+            .map(SocketAddr::from);
+        let reflexive = by_dht
+            .filter(|address| !is_in_mesh(address.ip()))
+            .or(self.registrations.reflexive());
         Location {
             port: self.network.socket.local.port(),
-            reflexive: reflexive.into_iter().filter(|address| !direct.contains(address)).collect(),
+            reflexive: reflexive
+                .into_iter()
+                .filter(|address| !direct.contains(address))
+                .collect(),
             gateways: self.registrations.gateways(id),
             nodes: vec![],
             direct,
@@ -175,8 +221,13 @@ impl Agent {
 
     /// The socket's public addresses, IPv4 first. A firewall may still block them.
     pub(crate) fn public_addresses(&self) -> Vec<SocketAddr> {
-        let ips = self.settings.public_address.map_or_else(public_ips, |ip| vec![ip]);
-        ips.into_iter().map(|ip| (ip, self.network.socket.local.port()).into()).collect()
+        let ips = self
+            .settings
+            .public_address
+            .map_or_else(public_ips, |ip| vec![ip]);
+        ips.into_iter()
+            .map(|ip| (ip, self.network.socket.local.port()).into())
+            .collect()
     }
 
     /// Keeps this node's application record `name` equal to `value`. An empty value means no record.
@@ -188,13 +239,23 @@ impl Agent {
         loop {
             let name = name.to_owned();
             let value = value();
-            let differs = records.borrow().get(&own).map_or(&[][..], |record| &record.value) != value;
+            let differs = records
+                .borrow()
+                .get(&own)
+                .map_or(&[][..], |record| &record.value)
+                != value;
             if let Ok(client) = self.node.client() {
                 if value.is_empty() && differs {
-                    let _retried = client.records().delete(api::DeleteRecordRequest { name }).await;
+                    let _retried = client
+                        .records()
+                        .delete(api::DeleteRecordRequest { name })
+                        .await;
                 } else if !value.is_empty() && (differs || Instant::now() >= renew_at) {
-                    let request =
-                        api::PutRecordRequest { name, value, ttl_s: Some(RECORD_TTL.as_secs() as u32) };
+                    let request = api::PutRecordRequest {
+                        name,
+                        value,
+                        ttl_s: Some(RECORD_TTL.as_secs() as u32),
+                    };
                     if client.records().put(request).await.is_ok() {
                         renew_at = Instant::now() + RECORD_TTL / 2;
                     }

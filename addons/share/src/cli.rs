@@ -20,7 +20,9 @@ use crate::{PROGRAM, web};
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh share", version, arg_required_else_help = true)]
 #[command(override_usage = "hopmesh share [OPTIONS] <NAME>\n       hopmesh share <COMMAND>")]
-#[command(after_help = "Example:\n  hopmesh share web --port 8080 --for 2h\n\nVisitors use `hopmesh open`.")]
+#[command(
+    after_help = "Example:\n  hopmesh share web --port 8080 --for 2h\n\nVisitors use `hopmesh open`."
+)]
 pub struct ShareCommand {
     #[command(subcommand)]
     action: Option<Action>,
@@ -70,7 +72,9 @@ enum Action {
     /// Let this machine serve links to browsers, with a certificate from certbot
     Certificate(web::certificate::Install),
     /// Run the agent in the foreground
-    #[command(after_help = "The service reads these variables from /etc/hopmesh/share-NETWORK.env.")]
+    #[command(
+        after_help = "The service reads these variables from /etc/hopmesh/share-NETWORK.env."
+    )]
     Run(Settings),
 }
 
@@ -88,7 +92,10 @@ impl ShareCommand {
         let (json, text) = match self.action {
             Some(Action::Run(settings)) => return agent::run(options, settings).await,
             None => {
-                let uses_dht = timeout(TARGET_TIMEOUT, node_uses_dht(options)).await.ok().flatten();
+                let uses_dht = timeout(TARGET_TIMEOUT, node_uses_dht(options))
+                    .await
+                    .ok()
+                    .flatten();
                 let request = Request::Create(self.create.into_request(uses_dht)?.into());
                 let (summary, _) = call(options, PROGRAM, &request).await?;
                 (json!(summary), describe_new(&summary))
@@ -98,11 +105,18 @@ impl ShareCommand {
                 let (all, _): (Vec<Summary>, _) = call(options, PROGRAM, &Request::List).await?;
                 let text = all.iter().map(|share| describe(share, options.screen()));
                 let text = text.reduce(|text, next| format!("{text}\n\n{next}"));
-                (json!({ "shares": all }), text.unwrap_or_else(|| "Nothing is shared.".into()))
+                (
+                    json!({ "shares": all }),
+                    text.unwrap_or_else(|| "Nothing is shared.".into()),
+                )
             }
             Some(Action::Stop { name }) => {
-                let (ids, _): (Vec<String>, _) = call(options, PROGRAM, &Request::Stop(name.clone())).await?;
-                (json!({ "stopped": ids }), format!("Stopped {name} and disconnected its visitors."))
+                let (ids, _): (Vec<String>, _) =
+                    call(options, PROGRAM, &Request::Stop(name.clone())).await?;
+                (
+                    json!({ "stopped": ids }),
+                    format!("Stopped {name} and disconnected its visitors."),
+                )
             }
         };
         print_line(if options.json { json.to_string() } else { text })
@@ -113,9 +127,22 @@ impl Create {
     fn into_request(self, node_uses_dht: Option<bool>) -> Result<CreateRequest> {
         let default_lifetime_s = self.listing.is_none().then_some(LIFETIME_DEFAULT_S);
         Ok(CreateRequest {
-            name: self.name.context("name a service, as in `hopmesh share web`")?,
-            port: self.port.map(|port| (port, if self.udp { Protocol::Udp } else { Protocol::Tcp })),
-            lifetime_s: self.lifetime.map_or(default_lifetime_s, |lifetime| lifetime.0),
+            name: self
+                .name
+                .context("name a service, as in `hopmesh share web`")?,
+            port: self.port.map(|port| {
+                (
+                    port,
+                    if self.udp {
+                        Protocol::Udp
+                    } else {
+                        Protocol::Tcp
+                    },
+                )
+            }),
+            lifetime_s: self
+                .lifetime
+                .map_or(default_lifetime_s, |lifetime| lifetime.0),
             uses_max: self.uses,
             wants_https: self.https.is_some(),
             domain: self.https.flatten(),
@@ -128,27 +155,55 @@ impl Create {
 /// The command queries the node itself, because the query needs an operator and the agent is not one.
 async fn node_uses_dht(options: &Options) -> Option<bool> {
     let client = api::connect(&options.daemon_socket()).await.ok()?;
-    Some(client.diagnosis().netcheck(api::NetcheckRequest::default()).await.ok()?.into_inner().dht?.enabled)
+    Some(
+        client
+            .diagnosis()
+            .netcheck(api::NetcheckRequest::default())
+            .await
+            .ok()?
+            .into_inner()
+            .dht?
+            .enabled,
+    )
 }
 
 fn describe_new(share: &Summary) -> String {
     let mut parts = vec![];
     if std::io::stdout().is_terminal() {
         // Capital letters make the code a third smaller.
-        let code = share.url.as_deref().map_or_else(|| sdk::qr::lines(&share.link), sdk::qr::exact_lines);
+        let code = share
+            .url
+            .as_deref()
+            .map_or_else(|| sdk::qr::lines(&share.link), sdk::qr::exact_lines);
         parts.push(code.join("\n"));
     }
-    parts.push(format!("Sharing {} ({}). On any other machine, run:", share.name, terms(share)));
+    parts.push(format!(
+        "Sharing {} ({}). On any other machine, run:",
+        share.name,
+        terms(share)
+    ));
     parts.push(format!("  hopmesh open {}", share.link));
     if let Some((url, gateway)) = share.url.as_ref().zip(share.url_gateway.as_ref()) {
-        parts.push(format!("Or open this in a browser (served by {gateway}):\n\n  {url}"));
+        parts.push(format!(
+            "Or open this in a browser (served by {gateway}):\n\n  {url}"
+        ));
     }
     parts.push(format!(
         "Anyone with this link can use the service. End it with `sudo hopmesh share stop {}`.",
         share.name
     ));
-    parts.extend(share.public.iter().map(|listing| format!("The link is public, as {listing}.")));
-    parts.extend(share.problems.iter().map(|problem| format!("warning: {problem}")));
+    parts.extend(
+        share
+            .public
+            .iter()
+            .map(|listing| format!("The link is public, as {listing}.")),
+    );
+    parts.extend(
+        share
+            .problems
+            .iter()
+            .map(|problem| format!("warning: {problem}")),
+    );
     parts.join("\n\n")
 }
 
@@ -158,7 +213,10 @@ fn describe(share: &Summary, screen: Screen) -> String {
     let mut row = |what: &str, value: String| table.row([format!("  {what}"), value]);
     if share.state == ShareState::Open {
         row("link", share.link.clone());
-        share.public.iter().for_each(|listing| row("public", listing.to_string()));
+        share
+            .public
+            .iter()
+            .for_each(|listing| row("public", listing.to_string()));
         share.url.iter().for_each(|url| row("browser", url.clone()));
     }
     for visit in &share.visits {
@@ -169,11 +227,23 @@ fn describe(share: &Summary, screen: Screen) -> String {
         };
         let way = visit.way.name();
         let first = ago(visit.first_unix);
-        row("visitor", format!("{}  {}  {way}  arrived {first} ago, {state}", visit.visitor, visit.address));
+        row(
+            "visitor",
+            format!(
+                "{}  {}  {way}  arrived {first} ago, {state}",
+                visit.visitor, visit.address
+            ),
+        );
     }
-    share.problems.iter().for_each(|problem| row("problem", problem.clone()));
+    share
+        .problems
+        .iter()
+        .for_each(|problem| row("problem", problem.clone()));
     let headline = format!("{}  {}  {}", share.name, share.id, terms(share));
-    table.render(screen).iter().fold(headline, |text, line| format!("{text}\n{line}"))
+    table
+        .render(screen)
+        .iter()
+        .fold(headline, |text, line| format!("{text}\n{line}"))
 }
 
 fn terms(share: &Summary) -> String {
@@ -182,7 +252,10 @@ fn terms(share: &Summary) -> String {
         (ShareState::Stopped, _) => "stopped".into(),
         (ShareState::Open, None) => "does not expire".into(),
         (ShareState::Open, Some(time)) => {
-            format!("expires in {}", rounded_duration(time.saturating_sub(unix_time().as_secs())))
+            format!(
+                "expires in {}",
+                rounded_duration(time.saturating_sub(unix_time().as_secs()))
+            )
         }
     };
     match share.uses.zip(share.uses_max) {
@@ -193,13 +266,25 @@ fn terms(share: &Summary) -> String {
 
 fn name(text: &str) -> Result<String, &'static str> {
     let is_label = (1..64).contains(&text.len())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    is_label.then(|| text.to_owned()).ok_or("use up to 63 letters, digits and hyphens")
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_label
+        .then(|| text.to_owned())
+        .ok_or("use up to 63 letters, digits and hyphens")
 }
 
 fn lifetime(text: &str) -> Result<Lifetime, &'static str> {
-    let in_unit = |(unit, seconds)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds);
-    match [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter().find_map(in_unit) {
+    let in_unit = |(unit, seconds)| {
+        text.strip_suffix(unit)?
+            .parse::<u64>()
+            .ok()?
+            .checked_mul(seconds)
+    };
+    match [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)]
+        .into_iter()
+        .find_map(in_unit)
+    {
         Some(seconds @ 1..=LIFETIME_MAX_S) => Ok(Lifetime(Some(seconds))),
         None if text == "forever" => Ok(Lifetime(None)),
         Some(_) | None => {

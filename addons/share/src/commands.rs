@@ -83,11 +83,18 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
         (Request::Create(request), Ok(())) => caller.reply(create(agent, *request).await).await,
         (Request::Stop(name), Ok(())) => caller.reply(stop(agent, &name)).await,
         (Request::CheckDomain(domain), Ok(())) => {
-            caller.reply(owner::check_own_domain(agent, &domain).await).await
+            caller
+                .reply(owner::check_own_domain(agent, &domain).await)
+                .await
         }
         (Request::ReloadCertificate, Ok(())) => caller.reply(web::reload(agent)).await,
         (Request::List, Ok(())) => {
-            let all: Vec<_> = agent.shares.all().iter().map(|shared| summarize(agent, shared)).collect();
+            let all: Vec<_> = agent
+                .shares
+                .all()
+                .iter()
+                .map(|shared| summarize(agent, shared))
+                .collect();
             caller.reply(Ok(all)).await;
         }
     }
@@ -106,13 +113,20 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
     };
     let all = agent.shares.all();
     let is_public = request.listing.is_some();
-    let public_seed = || derive(&agent.shares.seed, format!("public {}", request.name).as_bytes());
+    let public_seed = || {
+        derive(
+            &agent.shares.seed,
+            format!("public {}", request.name).as_bytes(),
+        )
+    };
     let shared = agent.shares.add(Share {
         seed: if is_public { public_seed() } else { random() },
         secret: random(),
         rendezvous: agent.shares.choose_rendezvous(is_public),
         port: request.port.map(|(port, _)| port),
-        expires_unix: request.lifetime_s.map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
+        expires_unix: request
+            .lifetime_s
+            .map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
         uses_max: request.uses_max,
         name: request.name,
         web,
@@ -121,7 +135,10 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
         listing: request.listing,
     })?;
     // A key has one entry in the directory, so a public share replaces its predecessor.
-    for old in all.iter().filter(|old| old.share.seed == shared.share.seed && old.end().is_none()) {
+    for old in all
+        .iter()
+        .filter(|old| old.share.seed == shared.share.seed && old.end().is_none())
+    {
         agent.shares.stop(old);
     }
     spawn_local(maintain(agent.clone(), shared.clone()));
@@ -134,7 +151,9 @@ fn node_forbids_dht(agent: &Agent, request: &CreateRequest) -> Result<bool> {
     if agent.settings.no_dht || !agent.settings.bootstrap.is_default() {
         return Ok(false);
     }
-    let uses_dht = request.node_uses_dht.context("the node does not answer: run `sudo hopmesh up`")?;
+    let uses_dht = request
+        .node_uses_dht
+        .context("the node does not answer: run `sudo hopmesh up`")?;
     ensure!(
         uses_dht || request.listing.is_none(),
         "the public directory needs the DHT, but this node has `[dht] enabled = false`: enable it, or leave out --public"
@@ -144,18 +163,30 @@ fn node_forbids_dht(agent: &Agent, request: &CreateRequest) -> Result<bool> {
 
 async fn await_location(agent: &Agent, shared: &Shared) {
     let has_tried_listing = || shared.share.listing.is_none() || shared.is_listed.get().is_some();
-    let has_dht = || !agent.uses_dht(&shared.share) || (shared.has_tried_dht.get() && has_tried_listing());
+    let has_dht =
+        || !agent.uses_dht(&shared.share) || (shared.has_tried_dht.get() && has_tried_listing());
     let lacks_tunnel = || shared.share.web.is_some() && shared.tunnel.borrow().is_none();
     let lacks_gateway = || agent.registrations.is_pending(shared.rendezvous);
-    poll_while(READY_INTERVAL, || !has_dht() || lacks_tunnel() || lacks_gateway()).await;
+    poll_while(READY_INTERVAL, || {
+        !has_dht() || lacks_tunnel() || lacks_gateway()
+    })
+    .await;
 }
 
 fn stop(agent: &Agent, name: &str) -> Result<Vec<String>> {
     let mut named = agent.shares.all();
-    named.retain(|shared| shared.end().is_none() && (shared.share.name == name || shared.share.id() == name));
-    ensure!(!named.is_empty(), "{name} is not shared: see `hopmesh share list`");
+    named.retain(|shared| {
+        shared.end().is_none() && (shared.share.name == name || shared.share.id() == name)
+    });
+    ensure!(
+        !named.is_empty(),
+        "{name} is not shared: see `hopmesh share list`"
+    );
     named.iter().for_each(|shared| agent.shares.stop(shared));
-    agent.shares.save().context("the share has ended, but would return if the agent restarted now")?;
+    agent
+        .shares
+        .save()
+        .context("the share has ended, but would return if the agent restarted now")?;
     Ok(named.iter().map(|shared| shared.share.id()).collect())
 }
 
@@ -163,15 +194,25 @@ pub(crate) fn summarize(agent: &Agent, shared: &Shared) -> Summary {
     let share = &shared.share;
     let history = shared.history.borrow();
     let link = agent.link(&shared.share);
-    let ended = |reason| if reason == Refusal::Expired { ShareState::Expired } else { ShareState::Stopped };
+    let ended = |reason| {
+        if reason == Refusal::Expired {
+            ShareState::Expired
+        } else {
+            ShareState::Stopped
+        }
+    };
     let state = shared.end().map_or(ShareState::Open, ended);
     let location = &link.location;
     let mut problems = vec![];
     if state == ShareState::Open && agent.is_paused() {
-        problems.push("the link admits nobody while the node is down: run `sudo hopmesh up`".to_owned());
+        problems.push(
+            "the link admits nobody while the node is down: run `sudo hopmesh up`".to_owned(),
+        );
     }
     if state == ShareState::Open
-        && [&location.direct, &location.gateways, &location.reflexive].iter().all(|way| way.is_empty())
+        && [&location.direct, &location.gateways, &location.reflexive]
+            .iter()
+            .all(|way| way.is_empty())
     {
         let cause = if agent.uses_dht(share) {
             "is offline, blocks UDP or is behind a strict NAT"

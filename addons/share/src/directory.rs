@@ -37,8 +37,9 @@ pub(crate) fn problem(agent: &Agent, shared: &Shared) -> Option<String> {
     } else {
         "the agent keeps trying; if this lasts, check that outbound UDP is allowed"
     };
-    let is_missing =
-        shared.share.listing.is_some() && shared.end().is_none() && shared.is_listed.get() != Some(true);
+    let is_missing = shared.share.listing.is_some()
+        && shared.end().is_none()
+        && shared.is_listed.get() != Some(true);
     is_missing.then(|| format!("the share is not in the public directory yet: {cause}"))
 }
 
@@ -51,7 +52,9 @@ async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
         dht.bootstrap().await;
         // The list comes first, because its lookup yields the address and the DHT nodes for the link.
         let public = key.verifying_key().to_bytes();
-        let is_enlisted = dht.write(|client| client.enlist(topic, &public, unix_time().as_secs())).await;
+        let is_enlisted = dht
+            .write(|client| client.enlist(topic, &public, unix_time().as_secs()))
+            .await;
         // The list stays valid when the location changes.
         let keep_current = async {
             loop {
@@ -62,12 +65,17 @@ async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
                     link: agent.link(share).bytes,
                     join: listing.join.clone(),
                 };
-                let Some(item) = entry.sign(&key, topic, sequence()) else { return };
+                let Some(item) = entry.sign(&key, topic, sequence()) else {
+                    return;
+                };
                 if !is_enlisted || !dht.write(|client| client.put(item)).await {
                     return;
                 }
                 shared.is_listed.set(Some(true));
-                poll_while(CHECK_INTERVAL, || agent.location(shared.rendezvous) == location).await;
+                poll_while(CHECK_INTERVAL, || {
+                    agent.location(shared.rendezvous) == location
+                })
+                .await;
             }
         };
         if timeout(REPUBLISH, keep_current).await.is_ok() {
@@ -82,13 +90,22 @@ async fn withdraw(agent: &Agent, shared: &Shared, listing: &Listing) {
     let replaces = |other: &Shared| {
         other.end().is_none()
             && other.share.seed == shared.share.seed
-            && other.share.listing.as_ref().is_some_and(|other| other.topic == listing.topic)
+            && other
+                .share
+                .listing
+                .as_ref()
+                .is_some_and(|other| other.topic == listing.topic)
     };
     let repeat = async {
         while !agent.shares.all().iter().any(|other| replaces(other)) {
-            let tombstone = Entry::tombstone(&shared.share.key(), Topic::new(&listing.topic), sequence());
+            let tombstone =
+                Entry::tombstone(&shared.share.key(), Topic::new(&listing.topic), sequence());
             agent.network.dht.bootstrap().await;
-            let is_stored = agent.network.dht.write(|client| client.put(tombstone)).await;
+            let is_stored = agent
+                .network
+                .dht
+                .write(|client| client.put(tombstone))
+                .await;
             sleep(if is_stored { REPUBLISH } else { DHT_RETRY }).await;
         }
     };
@@ -123,25 +140,31 @@ impl std::fmt::Display for Listing {
 fn title(text: &str) -> Result<String, String> {
     let title = sdk::printable(text).trim().to_owned();
     let fits = (1..=NAME_BYTES_MAX).contains(&title.len());
-    fits.then_some(title).ok_or_else(|| format!("use 1 to {NAME_BYTES_MAX} bytes of text"))
+    fits.then_some(title)
+        .ok_or_else(|| format!("use 1 to {NAME_BYTES_MAX} bytes of text"))
 }
 
 /// A topic needs no quotes in the commands that we print.
 fn topic(text: &str) -> Result<String, String> {
-    let is_word =
-        text.starts_with(char::is_alphanumeric) && text.chars().all(|c| c.is_alphanumeric() || c == '-');
+    let is_word = text.starts_with(char::is_alphanumeric)
+        && text.chars().all(|c| c.is_alphanumeric() || c == '-');
     let topic = (is_word && text.len() <= NAME_BYTES_MAX).then(|| text.to_lowercase());
-    topic
-        .ok_or_else(|| format!("use one word of letters, digits and hyphens, at most {NAME_BYTES_MAX} bytes"))
+    topic.ok_or_else(|| {
+        format!("use one word of letters, digits and hyphens, at most {NAME_BYTES_MAX} bytes")
+    })
 }
 
 /// Finds the link of an open network in a text. The result has only letters and digits.
 fn network_link(text: &str) -> Result<String, &'static str> {
-    let invite = text.split_whitespace().find_map(|word| word.parse::<Invite>().ok());
-    let invite =
-        invite.ok_or("expected the complete link of an open network: `hopmesh network link` prints it")?;
+    let invite = text
+        .split_whitespace()
+        .find_map(|word| word.parse::<Invite>().ok());
+    let invite = invite
+        .ok_or("expected the complete link of an open network: `hopmesh network link` prints it")?;
     if invite.role != InviteRole::Public {
-        return Err("this is a private invite, which must not be published: use `hopmesh network link`");
+        return Err(
+            "this is a private invite, which must not be published: use `hopmesh network link`",
+        );
     }
     let link = Some(invite.to_string()).filter(|link| link.len() <= JOIN_BYTES_MAX);
     link.ok_or("this link has too many addresses for an entry: create it on another admin")

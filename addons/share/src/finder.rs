@@ -20,8 +20,8 @@ use sdk::TokenBucket;
 use wire::SplitMix64;
 
 use crate::limits::{
-    LOOKUP_DELAY, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT, REFERRAL_RATE, SEARCH_BURST,
-    SILENT_PATH_TIMEOUT,
+    LOOKUP_DELAY, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT, REFERRAL_RATE,
+    SEARCH_BURST, SILENT_PATH_TIMEOUT,
 };
 use crate::location::{Location, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
@@ -98,7 +98,11 @@ impl Finder {
         }
         let mut random = SplitMix64::new(seed);
         let ping = Message::new(Kind::Ping, id, random.draw());
-        let has_shortcut = location.direct.iter().chain(&location.gateways).any(SocketAddr::is_ipv4);
+        let has_shortcut = location
+            .direct
+            .iter()
+            .chain(&location.gateways)
+            .any(SocketAddr::is_ipv4);
         Self {
             ping,
             purpose,
@@ -114,7 +118,11 @@ impl Finder {
             referrals: TokenBucket::default(),
             retired: None,
             upgrade: Upgrade::new(ping, random, now),
-            dht: Schedule::new(if has_shortcut { now + LOOKUP_DELAY } else { now }),
+            dht: Schedule::new(if has_shortcut {
+                now + LOOKUP_DELAY
+            } else {
+                now
+            }),
             actions: Actions::new(),
         }
     }
@@ -129,8 +137,15 @@ impl Finder {
         self.upgrade.local = local;
     }
 
-    pub(crate) fn handle_message(&mut self, route: Route, message: Message, payload: &[u8], now: Instant) {
-        self.upgrade.handle_message(route, message, payload, &mut self.actions, now);
+    pub(crate) fn handle_message(
+        &mut self,
+        route: Route,
+        message: Message,
+        payload: &[u8],
+        now: Instant,
+    ) {
+        self.upgrade
+            .handle_message(route, message, payload, &mut self.actions, now);
         let is_answer = (message.id, message.nonce) == (self.ping.id, self.ping.nonce);
         match (message.kind, route) {
             (Kind::Punch, Route::Direct { address, .. }) => self.handle_punch(route, address, now),
@@ -166,7 +181,11 @@ impl Finder {
             self.send_pings(now);
         }
         let deadlines = [self.advance_introduction(now), self.advance_upgrade(now)];
-        let output = self.actions.pop_front().map(Output::Socket).or_else(|| self.poll_dht(now));
+        let output = self
+            .actions
+            .pop_front()
+            .map(Output::Socket)
+            .or_else(|| self.poll_dht(now));
         let deadlines = deadlines.into_iter().chain([self.dht_deadline()]).flatten();
         output.unwrap_or(Output::Wait(deadlines.fold(self.next_ping, Instant::min)))
     }
@@ -175,7 +194,9 @@ impl Finder {
         // Other holders of the link can read the mailbox, and must not attract the connection.
         // An owner whose NAT has a port per destination publishes no address.
         let known = &self.location.reflexive;
-        if self.is_searching(now) && (known.is_empty() || known.iter().any(|owner| owner.ip() == from.ip())) {
+        if self.is_searching(now)
+            && (known.is_empty() || known.iter().any(|owner| owner.ip() == from.ip()))
+        {
             self.actions.push_back(route.send(self.ping, &[]));
         }
     }
@@ -184,10 +205,19 @@ impl Finder {
         if !self.location.gateways.contains(&gateway) {
             return;
         }
-        let route = Route::Relayed { gateway, id: cookie.id, visitor: cookie.address };
-        let kind = if self.is_searching(now) { Kind::Call } else { Kind::Ping };
+        let route = Route::Relayed {
+            gateway,
+            id: cookie.id,
+            visitor: cookie.address,
+        };
+        let kind = if self.is_searching(now) {
+            Kind::Call
+        } else {
+            Kind::Ping
+        };
         self.actions.push_back(Action::Relay { gateway, cookie });
-        self.actions.push_back(route.send(Message { kind, ..self.ping }, &[]));
+        self.actions
+            .push_back(route.send(Message { kind, ..self.ping }, &[]));
         if self.path.is_none_or(|path| path.route == route) {
             self.pinged = now;
         }
@@ -202,16 +232,28 @@ impl Finder {
         {
             // The owner has opened its NAT, so our probes cannot disturb it.
             self.location.reflexive = vec![pong.address];
-            self.introduction = Some(Attempt::introduction(&self.location.reflexive, self.ping, now));
+            self.introduction = Some(Attempt::introduction(
+                &self.location.reflexive,
+                self.ping,
+                now,
+            ));
         }
         let replaces = |old: Path| match old.route {
-            Route::Relayed { gateway, .. } if !route.is_relayed() || self.retired == Some(gateway) => true,
+            Route::Relayed { gateway, .. }
+                if !route.is_relayed() || self.retired == Some(gateway) =>
+            {
+                true
+            }
             Route::Relayed { .. } | Route::Direct { .. } => old.route == route,
         };
-        if self.path.is_none_or(replaces) && self.avoided.get(&route).is_none_or(|end| *end <= now) {
+        if self.path.is_none_or(replaces) && self.avoided.get(&route).is_none_or(|end| *end <= now)
+        {
             self.answered = now;
             self.upgrade.round_trip = now.saturating_duration_since(self.pinged);
-            let path = Some(Path { route, run: pong.token });
+            let path = Some(Path {
+                route,
+                run: pong.token,
+            });
             if self.path != path {
                 self.switch(path, now);
             }
@@ -245,22 +287,46 @@ impl Finder {
             return self.confirm(direct);
         }
         // Each cookie triggers a ping through its gateway.
-        let hello = Message { kind: Kind::Hello, ..self.ping };
-        self.actions
-            .extend(self.location.gateways.iter().map(|&gateway| Route::main(gateway).send(hello, &[])));
+        let hello = Message {
+            kind: Kind::Hello,
+            ..self.ping
+        };
+        self.actions.extend(
+            self.location
+                .gateways
+                .iter()
+                .map(|&gateway| Route::main(gateway).send(hello, &[])),
+        );
         if !self.is_searching(now) {
             self.introduction = None;
             return;
         }
-        self.actions
-            .extend(self.location.direct.iter().map(|&direct| Route::main(direct).send(self.ping, &[])));
-        self.actions
-            .push_back(Action::Broadcast { port: self.location.port, datagram: self.ping.encode(&[]) });
+        self.actions.extend(
+            self.location
+                .direct
+                .iter()
+                .map(|&direct| Route::main(direct).send(self.ping, &[])),
+        );
+        self.actions.push_back(Action::Broadcast {
+            port: self.location.port,
+            datagram: self.ping.encode(&[]),
+        });
         // A probe that arrives too early can move the owner to another port.
         // Until probing is due, restart the introduction each second, so that it sends only openers.
-        if self.introduction.as_ref().is_none_or(|attempt| now < attempt.start) {
-            let start = self.dht.probe_without_punch_at.map_or(now + PUNCH_TIMEOUT, |time| time.max(now));
-            self.introduction = Some(Attempt::introduction(&self.location.reflexive, self.ping, start));
+        if self
+            .introduction
+            .as_ref()
+            .is_none_or(|attempt| now < attempt.start)
+        {
+            let start = self
+                .dht
+                .probe_without_punch_at
+                .map_or(now + PUNCH_TIMEOUT, |time| time.max(now));
+            self.introduction = Some(Attempt::introduction(
+                &self.location.reflexive,
+                self.ping,
+                start,
+            ));
         }
     }
 
@@ -277,16 +343,24 @@ impl Finder {
         if self.silent.take_if(|(_, end)| *end <= now).is_some() {
             self.upgrade.release_socket(&mut self.actions);
         }
-        self.actions.extend(self.silent.map(|(route, _)| route.send(self.ping, &[])));
+        self.actions
+            .extend(self.silent.map(|(route, _)| route.send(self.ping, &[])));
     }
 
     /// Pings a direct path. The token tells the owner that we use this path, and not another that has answered.
     fn confirm(&mut self, path: Path) {
-        self.actions.push_back(path.route.send(Message { token: path.run, ..self.ping }, &[]));
+        self.actions.push_back(path.route.send(
+            Message {
+                token: path.run,
+                ..self.ping
+            },
+            &[],
+        ));
     }
 
     fn advance_introduction(&mut self, now: Instant) -> Option<Instant> {
-        let Progress::Wait(deadline) = self.introduction.as_mut()?.advance(&mut self.actions, now) else {
+        let Progress::Wait(deadline) = self.introduction.as_mut()?.advance(&mut self.actions, now)
+        else {
             self.introduction = None;
             return None;
         };
@@ -295,10 +369,12 @@ impl Finder {
 
     fn advance_upgrade(&mut self, now: Instant) -> Option<Instant> {
         let route = self.path.filter(|_| self.purpose == Purpose::Visit)?.route;
-        self.upgrade.advance(route, &self.location.gateways, &mut self.actions, now)
+        self.upgrade
+            .advance(route, &self.location.gateways, &mut self.actions, now)
     }
 
     fn is_searching(&self, now: Instant) -> bool {
-        self.path.is_none_or(|path| path.route.is_relayed() && now < self.changed + SEARCH_BURST)
+        self.path
+            .is_none_or(|path| path.route.is_relayed() && now < self.changed + SEARCH_BURST)
     }
 }

@@ -14,8 +14,8 @@ use tokio::net::UdpSocket;
 
 use crate::agent::Agent;
 use crate::limits::{
-    COOKIE_PERIOD_S, DATAGRAM_BYTES_MAX, OTHER_PORT, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE,
-    RELAY_RATE_SOURCE, RELAY_RATE_TOTAL, RENDEZVOUS_MAX,
+    COOKIE_PERIOD_S, DATAGRAM_BYTES_MAX, OTHER_PORT, REGISTRATION_TTL, REGISTRATIONS_MAX,
+    RELAY_RATE, RELAY_RATE_SOURCE, RELAY_RATE_TOTAL, RENDEZVOUS_MAX,
 };
 use crate::link::{derive, is_signed};
 use crate::message::{Kind, Message, RendezvousId};
@@ -51,8 +51,17 @@ struct Owner {
 pub(crate) async fn run(agent: Rc<Agent>) -> Result<()> {
     let address = std::cell::Cell::new(None);
     let value = || {
-        address.set(agent.public_addresses().first().copied().filter(|_| !agent.settings.no_gateway));
-        address.get().map(|address| address.to_string().into_bytes()).unwrap_or_default()
+        address.set(
+            agent
+                .public_addresses()
+                .first()
+                .copied()
+                .filter(|_| !agent.settings.no_gateway),
+        );
+        address
+            .get()
+            .map(|address| address.to_string().into_bytes())
+            .unwrap_or_default()
     };
     let mut records = agent.node.records(OWNER_RECORD).await?;
     let socket = &agent.network.socket;
@@ -109,9 +118,15 @@ impl Gateway {
 
     fn handle_records(&mut self, records: &Records) {
         self.keys.clear();
-        for record in records.values().filter(|record| record.name == OWNER_RECORD) {
+        for record in records
+            .values()
+            .filter(|record| record.name == OWNER_RECORD)
+        {
             for key in record.value.as_chunks::<32>().0.iter().take(RENDEZVOUS_MAX) {
-                self.keys.entry(key.as_chunks().0[0]).or_default().insert(*key);
+                self.keys
+                    .entry(key.as_chunks().0[0])
+                    .or_default()
+                    .insert(*key);
             }
         }
         // A member that keeps changing its keys must not fill the table.
@@ -129,14 +144,33 @@ impl Gateway {
         if self.address.is_none() || is_alias(from) || !self.keys.contains_key(&message.id) {
             return None;
         }
-        let answer =
-            |kind, token, payload| (from, Message { kind, token, address: from, ..message }.encode(payload));
+        let answer = |kind, token, payload| {
+            (
+                from,
+                Message {
+                    kind,
+                    token,
+                    address: from,
+                    ..message
+                }
+                .encode(payload),
+            )
+        };
         let other_port = self.other_port.to_be_bytes();
         if message.kind == Kind::Hello {
-            let other_port = if payload.len() >= other_port.len() { &other_port[..] } else { &[] };
-            Some(answer(Kind::Cookie, self.cookie(message.id, from, 0, now), other_port))
+            let other_port = if payload.len() >= other_port.len() {
+                &other_port[..]
+            } else {
+                &[]
+            };
+            Some(answer(
+                Kind::Cookie,
+                self.cookie(message.id, from, 0, now),
+                other_port,
+            ))
         } else if message.kind == Kind::Register {
-            self.register(from, message, payload, now).map(|()| answer(Kind::Registered, 0, &[]))
+            self.register(from, message, payload, now)
+                .map(|()| answer(Kind::Registered, 0, &[]))
         } else if message.kind == Kind::Forward {
             self.forward(from, message, payload, now)
         } else {
@@ -147,11 +181,22 @@ impl Gateway {
     /// Answers a Hello at the other port with the sender's address, but without a cookie.
     fn reflect(&self, from: SocketAddr, datagram: &[u8]) -> Option<Vec<u8>> {
         let (hello, _) = Message::decode(datagram)?;
-        let answer = Message { kind: Kind::Cookie, token: 0, address: from, ..hello };
+        let answer = Message {
+            kind: Kind::Cookie,
+            token: 0,
+            address: from,
+            ..hello
+        };
         (hello.kind == Kind::Hello && self.keys.contains_key(&hello.id)).then(|| answer.encode(&[]))
     }
 
-    fn register(&mut self, from: SocketAddr, message: Message, payload: &[u8], now: Instant) -> Option<()> {
+    fn register(
+        &mut self,
+        from: SocketAddr,
+        message: Message,
+        payload: &[u8],
+        now: Instant,
+    ) -> Option<()> {
         let (key, signature) = payload.split_first_chunk()?;
         let is_valid = self.has_cookie(&message, from, now)
             && self.address == Some(message.address)
@@ -160,11 +205,23 @@ impl Gateway {
         if !is_valid {
             return None;
         }
-        self.owners.retain(|_, owner| now < owner.renewed + REGISTRATION_TTL);
+        self.owners
+            .retain(|_, owner| now < owner.renewed + REGISTRATION_TTL);
         self.sources.retain(|_, budget| !budget.is_full(now));
-        let budget = self.owners.remove(&message.id).map(|owner| owner.budget).unwrap_or_default();
+        let budget = self
+            .owners
+            .remove(&message.id)
+            .map(|owner| owner.budget)
+            .unwrap_or_default();
         (self.owners.len() < REGISTRATIONS_MAX).then(|| {
-            self.owners.insert(message.id, Owner { address: from, renewed: now, budget });
+            self.owners.insert(
+                message.id,
+                Owner {
+                    address: from,
+                    renewed: now,
+                    budget,
+                },
+            );
         })
     }
 
@@ -179,12 +236,21 @@ impl Gateway {
         let visitor = message.address;
         let has_cookie = self.has_cookie(&message, message.address, now);
         let owner = self.owners.get_mut(&message.id)?;
-        if !has_cookie || now >= owner.renewed + REGISTRATION_TTL || ![visitor, owner.address].contains(&from)
+        if !has_cookie
+            || now >= owner.renewed + REGISTRATION_TTL
+            || ![visitor, owner.address].contains(&from)
         {
             return None;
         }
-        let datagram = Message { kind: Kind::Deliver, ..message }.encode(payload);
-        let source = self.sources.entry(BlockSize::SUBSCRIBER.block_of(owner.address.ip())).or_default();
+        let datagram = Message {
+            kind: Kind::Deliver,
+            ..message
+        }
+        .encode(payload);
+        let source = self
+            .sources
+            .entry(BlockSize::SUBSCRIBER.block_of(owner.address.ip()))
+            .or_default();
         // Each bucket holds one second of traffic.
         let take = |bucket: &mut TokenBucket, rate| {
             bucket.take(Rate::per_second(rate, rate), datagram.len() as u64, now)
@@ -192,7 +258,14 @@ impl Gateway {
         let is_allowed = take(&mut owner.budget, RELAY_RATE)
             && take(source, RELAY_RATE_SOURCE)
             && take(&mut self.budget, RELAY_RATE_TOTAL);
-        is_allowed.then_some((if from == visitor { owner.address } else { visitor }, datagram))
+        is_allowed.then_some((
+            if from == visitor {
+                owner.address
+            } else {
+                visitor
+            },
+            datagram,
+        ))
     }
 
     fn has_cookie(&self, message: &Message, address: SocketAddr, now: Instant) -> bool {
@@ -202,7 +275,10 @@ impl Gateway {
     /// The cookie of `age` periods ago.
     fn cookie(&self, id: RendezvousId, address: SocketAddr, age: u64, now: Instant) -> u64 {
         let period = ((now - self.started).as_secs() / COOKIE_PERIOD_S).saturating_sub(age);
-        let input = Message { address, ..Message::new(Kind::Cookie, id, period) };
+        let input = Message {
+            address,
+            ..Message::new(Kind::Cookie, id, period)
+        };
         u64::from_be_bytes(derive(&self.secret, &input.encode(&[])))
     }
 }

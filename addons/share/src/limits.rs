@@ -148,7 +148,8 @@ pub(crate) const NEGOTIATION_RESERVE: u64 = 6144;
 pub(crate) const NEGOTIATION_SECOND_COST: u64 = 32;
 /// One subscriber gets a quarter of [`NEGOTIATION_RATE`], and of the time. Even if the largest attempt overdraws it,
 /// the total has a rest.
-pub(crate) const SOURCE_NEGOTIATION_RATE: Rate = Rate::per_second(NEGOTIATION_SECOND_COST / 4, 2048);
+pub(crate) const SOURCE_NEGOTIATION_RATE: Rate =
+    Rate::per_second(NEGOTIATION_SECOND_COST / 4, 2048);
 /// Probes of a visitor's negotiated attempts, whose target the owner can choose freely. The widest search can
 /// overdraw the burst, and the next offer then waits a second for every four probes of debt.
 pub(crate) const UPGRADE_RATE: Rate = Rate::per_second(4, 4096);

@@ -45,13 +45,17 @@ pub(crate) enum Protocol {
 pub(crate) enum LinkError {
     #[error("this is not a link: a link starts with {PREFIX}, and `hopmesh share` prints it")]
     Missing,
-    #[error("this is an invite to a whole network, not a link to one service: use it with `hopmesh join`")]
+    #[error(
+        "this is an invite to a whole network, not a link to one service: use it with `hopmesh join`"
+    )]
     Invite,
     #[error("this is a link for browsers: open it in one")]
     Browser,
     #[error("this link is from a newer version of Hopmesh: update this machine")]
     Version,
-    #[error("this link is incomplete or was altered: copy all of it again, or ask its owner for a new one")]
+    #[error(
+        "this link is incomplete or was altered: copy all of it again, or ask its owner for a new one"
+    )]
     Altered,
     #[error("this link expired {} ago by this machine's clock: ask its owner for a new one", rounded_duration(*.0))]
     Expired(u64),
@@ -60,7 +64,9 @@ pub(crate) enum LinkError {
 impl Link {
     pub(crate) fn sign(share: &Share, location: &Location) -> Self {
         let key = share.key();
-        let expires = share.expires_unix.map_or(0, |time| u32::try_from(time).unwrap_or(u32::MAX));
+        let expires = share
+            .expires_unix
+            .map_or(0, |time| u32::try_from(time).unwrap_or(u32::MAX));
         let mut bytes = key.verifying_key().to_bytes().to_vec();
         bytes.extend(share.secret);
         bytes.extend(share.rendezvous.id());
@@ -72,7 +78,9 @@ impl Link {
     }
 
     pub(crate) fn check_expiry(&self) -> Result<(), LinkError> {
-        let age = self.expires_unix.and_then(|time| sdk::unix_time().as_secs().checked_sub(time));
+        let age = self
+            .expires_unix
+            .and_then(|time| sdk::unix_time().as_secs().checked_sub(time));
         age.map_or(Ok(()), |age| Err(LinkError::Expired(age)))
     }
 
@@ -94,7 +102,11 @@ impl Link {
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}", BASE32_NOPAD.encode(&self.bytes).to_ascii_lowercase())
+        write!(
+            f,
+            "{PREFIX}{}",
+            BASE32_NOPAD.encode(&self.bytes).to_ascii_lowercase()
+        )
     }
 }
 
@@ -106,7 +118,8 @@ impl FromStr for Link {
     fn from_str(text: &str) -> Result<Self, LinkError> {
         let text = text.to_ascii_lowercase();
         let Some((_, rest)) = text.split_once(PREFIX) else {
-            let has_version = |name| (1..=9).any(|version| text.contains(&format!("{name}{version}")));
+            let has_version =
+                |name| (1..=9).any(|version| text.contains(&format!("{name}{version}")));
             return Err(match (has_version("hopmesh"), has_version("hopshare")) {
                 (true, _) => LinkError::Invite,
                 (false, true) => LinkError::Version,
@@ -118,7 +131,8 @@ impl FromStr for Link {
         let words = rest.split(|character: char| !character.is_ascii_alphanumeric());
         let link = words.filter(|word| !word.is_empty()).find_map(|word| {
             digits += &word.to_ascii_uppercase();
-            let digits = Some(digits.as_bytes()).filter(|digits| digits.len() <= LINK_DIGITS_MAX)?;
+            let digits =
+                Some(digits.as_bytes()).filter(|digits| digits.len() <= LINK_DIGITS_MAX)?;
             Self::decode(&BASE32_NOPAD.decode(digits).ok()?)
         });
         link.ok_or(LinkError::Altered)
@@ -138,7 +152,9 @@ pub(crate) fn derive<const N: usize>(secret: &[u8], label: &[u8]) -> [u8; N] {
 
 /// Verifies an Ed25519 signature.
 pub(crate) fn is_signed(key: &[u8; 32], message: &[u8], signature: &[u8]) -> bool {
-    let verify = || VerifyingKey::from_bytes(key)?.verify_strict(message, &Signature::from_slice(signature)?);
+    let verify = || {
+        VerifyingKey::from_bytes(key)?.verify_strict(message, &Signature::from_slice(signature)?)
+    };
     verify().is_ok()
 }
 
@@ -157,9 +173,20 @@ mod tests {
     use super::*;
 
     fn link() -> Link {
-        let share = Share { protocol: Protocol::Udp, expires_unix: Some(1000), ..crate::tests::share() };
-        let addresses = vec!["192.0.2.1:1".parse().unwrap(), "[2001:db8::1]:2".parse().unwrap()];
-        let location = Location { port: 7, gateways: addresses, ..Location::default() };
+        let share = Share {
+            protocol: Protocol::Udp,
+            expires_unix: Some(1000),
+            ..crate::tests::share()
+        };
+        let addresses = vec![
+            "192.0.2.1:1".parse().unwrap(),
+            "[2001:db8::1]:2".parse().unwrap(),
+        ];
+        let location = Location {
+            port: 7,
+            gateways: addresses,
+            ..Location::default()
+        };
         let link = Link::sign(&share, &location);
         assert_eq!((&link.location, link.protocol), (&location, Protocol::Udp));
         link
@@ -169,7 +196,10 @@ mod tests {
     fn a_link_survives_pasting() {
         let text = link().to_string();
         let (start, end) = text.split_at(70);
-        for pasted in [text.to_uppercase(), format!("Run `hopmesh open {start}\r\n> {end}` and enjoy.")] {
+        for pasted in [
+            text.to_uppercase(),
+            format!("Run `hopmesh open {start}\r\n> {end}` and enjoy."),
+        ] {
             assert!(pasted.parse() == Ok(link()), "{pasted}");
         }
     }
@@ -190,7 +220,13 @@ mod tests {
             .map(|text| text.parse::<Link>().err());
         assert_eq!(
             errors,
-            [LinkError::Invite, LinkError::Version, LinkError::Browser, LinkError::Missing].map(Some)
+            [
+                LinkError::Invite,
+                LinkError::Version,
+                LinkError::Browser,
+                LinkError::Missing
+            ]
+            .map(Some)
         );
         assert!(matches!(link().check_expiry(), Err(LinkError::Expired(_))));
     }

@@ -37,14 +37,21 @@ impl Location {
     /// Removes the addresses that lead to other programs on this machine or in its LAN.
     pub(crate) fn restrict(&mut self) {
         self.port = PORT;
-        for addresses in [&mut self.direct, &mut self.reflexive, &mut self.gateways, &mut self.nodes] {
+        for addresses in [
+            &mut self.direct,
+            &mut self.reflexive,
+            &mut self.gateways,
+            &mut self.nodes,
+        ] {
             addresses.retain(|address| is_internet(address.ip()));
         }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.port.to_be_bytes().to_vec();
-        for (role, addresses) in (0..).zip([&self.direct, &self.reflexive, &self.gateways, &self.nodes]) {
+        for (role, addresses) in
+            (0..).zip([&self.direct, &self.reflexive, &self.gateways, &self.nodes])
+        {
             for address in addresses.iter().take(ADDRESSES_MAX) {
                 bytes.push(2 * role + u8::from(address.is_ipv6()));
                 match address.ip() {
@@ -62,15 +69,27 @@ impl Location {
         let port = u16::from_be_bytes(take(rest)?);
         let mut roles = <[Vec<_>; 4]>::default();
         while let Some([tag]) = take(rest) {
-            let ip = if tag & 1 == 0 { IpAddr::from(take::<4>(rest)?) } else { take::<16>(rest)?.into() };
+            let ip = if tag & 1 == 0 {
+                IpAddr::from(take::<4>(rest)?)
+            } else {
+                take::<16>(rest)?.into()
+            };
             let address = SocketAddr::new(ip, u16::from_be_bytes(take(rest)?));
-            if let Some(role) = roles.get_mut(usize::from(tag / 2)).filter(|role| role.len() < ADDRESSES_MAX)
+            if let Some(role) = roles
+                .get_mut(usize::from(tag / 2))
+                .filter(|role| role.len() < ADDRESSES_MAX)
             {
                 role.push(address);
             }
         }
         let [direct, reflexive, gateways, nodes] = roles;
-        Some(Self { port, direct, reflexive, gateways, nodes })
+        Some(Self {
+            port,
+            direct,
+            reflexive,
+            gateways,
+            nodes,
+        })
     }
 }
 
@@ -88,7 +107,11 @@ impl Record {
         };
         let nonce = sdk::random();
         cipher(secret)
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                Aad::empty(),
+                &mut bytes,
+            )
             .expect("a record is far below the cipher's maximum");
         [&nonce[..], &bytes].concat()
     }
@@ -96,8 +119,14 @@ impl Record {
     pub(crate) fn open(secret: &[u8; 16], mut sealed: Vec<u8>) -> Option<Self> {
         let (nonce, bytes) = sealed.split_first_chunk_mut()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let bytes = cipher(secret).open_in_place(nonce, Aad::empty(), bytes).ok()?;
-        if bytes.is_empty() { Some(Self::Stopped) } else { Location::decode(bytes).map(Self::Located) }
+        let bytes = cipher(secret)
+            .open_in_place(nonce, Aad::empty(), bytes)
+            .ok()?;
+        if bytes.is_empty() {
+            Some(Self::Stopped)
+        } else {
+            Location::decode(bytes).map(Self::Located)
+        }
     }
 }
 
@@ -111,18 +140,37 @@ pub(crate) fn public_ips() -> Vec<IpAddr> {
     // Connecting a UDP socket selects a route, and sends nothing.
     let source = |(local, remote)| {
         let socket = UdpSocket::bind(local).ok()?;
-        socket.connect(remote).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
+        socket
+            .connect(remote)
+            .and_then(|()| socket.local_addr())
+            .ok()
+            .map(|address| address.ip())
     };
-    let routes = [("0.0.0.0:0", "203.0.113.1:9"), ("[::]:0", "[2001:db8:ffff::1]:9")];
-    routes.into_iter().filter_map(source).filter(|&ip| is_internet(ip) && !is_in_mesh(ip)).collect()
+    let routes = [
+        ("0.0.0.0:0", "203.0.113.1:9"),
+        ("[::]:0", "[2001:db8:ffff::1]:9"),
+    ];
+    routes
+        .into_iter()
+        .filter_map(source)
+        .filter(|&ip| is_internet(ip) && !is_in_mesh(ip))
+        .collect()
 }
 
 /// Whether `ip` is this machine's address in a Hopmesh network. With an exit, that address is the source of
 /// all traffic, so a gateway or DHT node on the exit reports it.
 pub(crate) fn is_in_mesh(ip: IpAddr) -> bool {
     let has_ip = |entry: &InterfaceAddress| {
-        let v4 = entry.address.as_ref().and_then(|it| it.as_sockaddr_in()).map(|it| IpAddr::V4(it.ip()));
-        let v6 = entry.address.as_ref().and_then(|it| it.as_sockaddr_in6()).map(|it| IpAddr::V6(it.ip()));
+        let v4 = entry
+            .address
+            .as_ref()
+            .and_then(|it| it.as_sockaddr_in())
+            .map(|it| IpAddr::V4(it.ip()));
+        let v6 = entry
+            .address
+            .as_ref()
+            .and_then(|it| it.as_sockaddr_in6())
+            .map(|it| IpAddr::V6(it.ip()));
         v4.or(v6) == Some(ip)
     };
     // The node sets this interface alias. The interface name is only a default.
@@ -130,7 +178,10 @@ pub(crate) fn is_in_mesh(ip: IpAddr) -> bool {
         let alias = std::fs::read_to_string(format!("/sys/class/net/{name}/ifalias"));
         name.starts_with("hm-") || alias.is_ok_and(|alias| alias.starts_with("hopmesh"))
     };
-    getifaddrs().is_ok_and(|all| all.filter(has_ip).any(|entry| is_mesh(&entry.interface_name)))
+    getifaddrs().is_ok_and(|all| {
+        all.filter(has_ip)
+            .any(|entry| is_mesh(&entry.interface_name))
+    })
 }
 
 /// Whether `gateway` may make us send to `address`. A host on the internet must not direct us into a local network.

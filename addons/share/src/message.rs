@@ -44,7 +44,13 @@ pub(crate) struct Message {
 
 impl Message {
     pub(crate) fn new(kind: Kind, id: RendezvousId, nonce: u64) -> Self {
-        Self { kind, id, nonce, token: 0, address: (Ipv6Addr::UNSPECIFIED, 0).into() }
+        Self {
+            kind,
+            id,
+            nonce,
+            token: 0,
+            address: (Ipv6Addr::UNSPECIFIED, 0).into(),
+        }
     }
 
     pub(crate) fn encode(&self, payload: &[u8]) -> Vec<u8> {
@@ -52,13 +58,26 @@ impl Message {
         let token = self.token.to_be_bytes();
         let ip = to_ipv6(self.address.ip()).octets();
         let port = self.address.port().to_be_bytes();
-        [&[self.kind as u8][..], &self.id, &nonce, &token, &ip, &port, payload].concat()
+        [
+            &[self.kind as u8][..],
+            &self.id,
+            &nonce,
+            &token,
+            &ip,
+            &port,
+            payload,
+        ]
+        .concat()
     }
 
     /// The header and the payload.
     pub(crate) fn decode(mut datagram: &[u8]) -> Option<(Self, &[u8])> {
-        use Kind::{Call, Cookie, Deliver, Forward, Hello, Offer, Ping, Pong, Punch, Register, Registered};
-        let kinds = [Ping, Call, Pong, Punch, Hello, Cookie, Register, Registered, Forward, Deliver, Offer];
+        use Kind::{
+            Call, Cookie, Deliver, Forward, Hello, Offer, Ping, Pong, Punch, Register, Registered,
+        };
+        let kinds = [
+            Ping, Call, Pong, Punch, Hello, Cookie, Register, Registered, Forward, Deliver, Offer,
+        ];
         let rest = &mut datagram;
         let [first] = take(rest)?;
         let message = Self {
@@ -66,7 +85,11 @@ impl Message {
             id: take(rest)?,
             nonce: u64::from_be_bytes(take(rest)?),
             token: u64::from_be_bytes(take(rest)?),
-            address: (IpAddr::from(take::<16>(rest)?).to_canonical(), u16::from_be_bytes(take(rest)?)).into(),
+            address: (
+                IpAddr::from(take::<16>(rest)?).to_canonical(),
+                u16::from_be_bytes(take(rest)?),
+            )
+                .into(),
         };
         Some((message, datagram))
     }

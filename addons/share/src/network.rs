@@ -33,9 +33,16 @@ impl Network {
         let mut config = EndpointConfig::default();
         // QUIC's fixed bit distinguishes its packets from our messages. The payload size also limits the
         // buffer for KRPC.
-        config.grease_quic_bit(false).max_udp_payload_size(DATAGRAM_BYTES_MAX).map_err(io::Error::other)?;
-        let endpoint =
-            Endpoint::new_with_abstract_socket(config, None, socket.clone(), Arc::new(TokioRuntime))?;
+        config
+            .grease_quic_bit(false)
+            .max_udp_payload_size(DATAGRAM_BYTES_MAX)
+            .map_err(io::Error::other)?;
+        let endpoint = Endpoint::new_with_abstract_socket(
+            config,
+            None,
+            socket.clone(),
+            Arc::new(TokioRuntime),
+        )?;
         let dht = Rc::new(Dht {
             client: Client::new(sdk::random()).into(),
             operations: RefCell::default(),
@@ -44,7 +51,11 @@ impl Network {
             resolved_at: Cell::default(),
         });
         spawn_local(dht.clone().run(socket.clone(), krpc));
-        Ok(Rc::new(Self { socket, endpoint, dht }))
+        Ok(Rc::new(Self {
+            socket,
+            endpoint,
+            dht,
+        }))
     }
 
     /// Closes all connections, so that their other ends need not wait for a timeout.
@@ -58,7 +69,12 @@ impl Network {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Bootstrap {
     /// DHT nodes to contact first [default: BitTorrent's well-known nodes]
-    #[arg(long = "bootstrap", env = "HOPMESH_BOOTSTRAP", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(
+        long = "bootstrap",
+        env = "HOPMESH_BOOTSTRAP",
+        value_name = "HOST:PORT",
+        value_delimiter = ','
+    )]
     #[arg(default_values = dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
     hosts: Vec<String>,
 }
@@ -89,7 +105,10 @@ pub(crate) struct Events {
 impl Dht {
     /// Resolves and adds the bootstrap nodes, unless other nodes answer. A slow name is added later.
     pub(crate) async fn bootstrap(self: &Rc<Self>) {
-        let is_recent = self.resolved_at.get().is_some_and(|time| time.elapsed() < DHT_RETRY);
+        let is_recent = self
+            .resolved_at
+            .get()
+            .is_some_and(|time| time.elapsed() < DHT_RETRY);
         if is_recent || !self.client.borrow().nodes().is_empty() {
             return;
         }
@@ -109,13 +128,23 @@ impl Dht {
         let operation = self.with(start);
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         self.operations.borrow_mut().insert(operation, sender);
-        Events { dht: self.clone(), operation, receiver }
+        Events {
+            dht: self.clone(),
+            operation,
+            receiver,
+        }
     }
 
     /// Runs a write to its end. Returns whether any node has stored it.
-    pub(crate) async fn write(self: &Rc<Self>, start: impl FnOnce(&mut Client) -> Operation) -> bool {
+    pub(crate) async fn write(
+        self: &Rc<Self>,
+        start: impl FnOnce(&mut Client) -> Operation,
+    ) -> bool {
         let mut events = self.start(start);
-        matches!(events.receiver.recv().await, Some(Event::Done { stored: 1.. }))
+        matches!(
+            events.receiver.recv().await,
+            Some(Event::Done { stored: 1.. })
+        )
     }
 
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Client) -> T) -> T {
@@ -123,7 +152,11 @@ impl Dht {
         call(&mut self.client.borrow_mut())
     }
 
-    async fn run(self: Rc<Self>, socket: Arc<Socket>, mut krpc: mpsc::Receiver<(SocketAddrV4, Vec<u8>)>) {
+    async fn run(
+        self: Rc<Self>,
+        socket: Arc<Socket>,
+        mut krpc: mpsc::Receiver<(SocketAddrV4, Vec<u8>)>,
+    ) {
         loop {
             let deadline = self.drain(&socket);
             tokio::select! {
@@ -143,12 +176,16 @@ impl Dht {
                 Output::Send { to, datagram } => socket.send(to.into(), &datagram),
                 Output::Event(operation, event) => {
                     let is_last = matches!(event, Event::Done { .. });
-                    let _full = operations.get(&operation).map(|events| events.try_send(event).is_err());
+                    let _full = operations
+                        .get(&operation)
+                        .map(|events| events.try_send(event).is_err());
                     if is_last {
                         operations.remove(&operation);
                     }
                 }
-                Output::Reflexive(address) => tracing::debug!("the DHT sees this machine at {address}"),
+                Output::Reflexive(address) => {
+                    tracing::debug!("the DHT sees this machine at {address}")
+                }
                 Output::Wait(deadline) => return deadline,
             }
         }
@@ -169,11 +206,21 @@ pub(crate) fn mailbox(id: &RendezvousId) -> dht::Id {
 
 /// The addresses that the DHT can use.
 pub(crate) fn ipv4(nodes: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddrV4> {
-    let as_ipv4 = |node| if let SocketAddr::V4(node) = node { Some(node) } else { None };
+    let as_ipv4 = |node| {
+        if let SocketAddr::V4(node) = node {
+            Some(node)
+        } else {
+            None
+        }
+    };
     nodes.into_iter().filter_map(as_ipv4).collect()
 }
 
 fn host_and_port(text: &str) -> Result<String, &'static str> {
-    let is_valid = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    is_valid.then(|| text.to_owned()).ok_or("expected a host and a port, like dht.example:6881")
+    let is_valid = text
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected a host and a port, like dht.example:6881")
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use quinn::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
 use quinn::rustls::crypto::ring::sign::any_eddsa_type;
 use quinn::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use quinn::rustls::server::{ClientHello, ResolvesServerCert};
@@ -33,7 +35,10 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
     let entry = |share: &Share| {
         let public = [PUBLIC_KEY_DER, share.key().verifying_key().as_bytes()].concat();
         let private = any_eddsa_type(&[PRIVATE_KEY_DER, &share.seed].concat().into())?;
-        Ok((server_name(&share.secret), Arc::new(CertifiedKey::new(vec![public.into()], private))))
+        Ok((
+            server_name(&share.secret),
+            Arc::new(CertifiedKey::new(vec![public.into()], private)),
+        ))
     };
     let mut tls = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -70,7 +75,10 @@ pub(crate) fn raise_limits(connection: &Connection, protocol: Protocol) {
     }
 }
 
-#[expect(deprecated, reason = "ring lacks post-quantum key exchange, as PROTOCOL.md states")]
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, as PROTOCOL.md states"
+)]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     rustls::crypto::ring::default_provider().into()
 }
@@ -118,7 +126,9 @@ impl ServerCertVerifier for Pinned {
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let is_pinned = key.strip_prefix(PUBLIC_KEY_DER) == Some(&self.0);
-        is_pinned.then(ServerCertVerified::assertion).ok_or(CertificateError::UnknownIssuer.into())
+        is_pinned
+            .then(ServerCertVerified::assertion)
+            .ok_or(CertificateError::UnknownIssuer.into())
     }
 
     fn verify_tls12_signature(
@@ -137,7 +147,9 @@ impl ServerCertVerifier for Pinned {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let is_valid = is_signed(&self.0, message, signed.signature());
-        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+        is_valid
+            .then(HandshakeSignatureValid::assertion)
+            .ok_or(CertificateError::BadSignature.into())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -156,15 +168,22 @@ mod tests {
     #[tokio::test]
     async fn a_visitor_accepts_only_the_key_of_its_link() {
         let share = crate::tests::share();
-        let other = Share { seed: [4; 32], ..share.clone() };
+        let other = Share {
+            seed: [4; 32],
+            ..share.clone()
+        };
         let config = server([&share].into_iter()).unwrap();
         let endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
         for (pinned, is_accepted) in [(&share, true), (&other, false)] {
             let config = client(pinned.key().verifying_key().to_bytes()).unwrap();
-            let connect =
-                endpoint.connect_with(config, endpoint.local_addr().unwrap(), &server_name(&share.secret));
-            let (connection, _) =
-                tokio::join!(connect.unwrap(), async { endpoint.accept().await.unwrap().await });
+            let connect = endpoint.connect_with(
+                config,
+                endpoint.local_addr().unwrap(),
+                &server_name(&share.secret),
+            );
+            let (connection, _) = tokio::join!(connect.unwrap(), async {
+                endpoint.accept().await.unwrap().await
+            });
             assert_eq!(connection.is_ok(), is_accepted);
         }
     }

@@ -71,16 +71,27 @@ impl Default for Entrance {
 
 impl Entrance {
     /// The permits for a connection and for its handshake.
-    pub(crate) fn acquire(&self, gateway: Option<SocketAddr>, from: IpAddr) -> Option<(Permit, Permit)> {
-        let source = self.sources.acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)));
-        source.zip(gateway.map_or_else(|| self.direct.acquire(()), |gateway| self.relayed.acquire(gateway)))
+    pub(crate) fn acquire(
+        &self,
+        gateway: Option<SocketAddr>,
+        from: IpAddr,
+    ) -> Option<(Permit, Permit)> {
+        let source = self
+            .sources
+            .acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)));
+        source.zip(gateway.map_or_else(
+            || self.direct.acquire(()),
+            |gateway| self.relayed.acquire(gateway),
+        ))
     }
 }
 
 async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Permit, Permit)) {
     let (_source, handshake) = permits;
     let admission = admit(&agent.shares, incoming, from, || agent.is_paused());
-    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else { return };
+    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else {
+        return;
+    };
     drop(handshake);
     let protocol = visit.shared.share.protocol;
     let visit = Rc::new(visit);
@@ -113,7 +124,13 @@ pub(crate) async fn admit(
     let shared = shared.filter(|shared| u128::from_be_bytes(shared.share.secret) == secret);
     let mut visit = shared
         .ok_or(Refusal::Unknown)
-        .and_then(|shared| if is_paused() { Err(shared.end().unwrap_or(Refusal::Busy)) } else { Ok(shared) })
+        .and_then(|shared| {
+            if is_paused() {
+                Err(shared.end().unwrap_or(Refusal::Busy))
+            } else {
+                Ok(shared)
+            }
+        })
         .and_then(|shared| shares.admit(&shared, visitor.to_be_bytes(), from, PathKind::of(path)))
         .inspect_err(|&reason| refuse(&connection, reason))?;
     visit.attach(&connection);
@@ -126,7 +143,12 @@ fn refuse(connection: &Connection, reason: Refusal) {
     connection.close((reason as u32).into(), b"");
 }
 
-async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, tasks: &mut JoinSet<()>) {
+async fn serve_tcp(
+    agent: &Agent,
+    connection: &Connection,
+    visit: &Rc<Visit>,
+    tasks: &mut JoinSet<()>,
+) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
         while tasks.try_join_next().is_some() {}
         // QUIC's limit is not enough: a stream that the visitor has ended may still have its task.
@@ -137,7 +159,9 @@ async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, ta
         let node = agent.node.clone();
         let visit = visit.clone();
         tasks.spawn_local(async move {
-            let Ok(0) = receive.read_u8().await else { return };
+            let Ok(0) = receive.read_u8().await else {
+                return;
+            };
             match visit.connect(&node).await {
                 Ok((service, _permit)) => drop(tunnel::splice(service, send, receive).await),
                 Err(error) => {
@@ -156,13 +180,24 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
     let mut large = JoinSet::new();
     while let Some((flow, payload)) = payloads.receive(&mut large).await {
         if !flows.contains(&flow) {
-            let Some(permit) = visit.reserve_socket() else { continue };
-            let Ok(service) = visit.shared.service(&agent.node).await else { continue };
-            let Ok(socket) = service.bind(visit.source).await else { continue };
+            let Some(permit) = visit.reserve_socket() else {
+                continue;
+            };
+            let Ok(service) = visit.shared.service(&agent.node).await else {
+                continue;
+            };
+            let Ok(socket) = service.bind(visit.source).await else {
+                continue;
+            };
             let socket = Rc::new(socket);
             let mut reader = JoinSet::new();
             let port = service.address.port();
-            reader.spawn_local(return_payloads(socket.clone(), port, payloads.clone(), flow));
+            reader.spawn_local(return_payloads(
+                socket.clone(),
+                port,
+                payloads.clone(),
+                flow,
+            ));
             flows.put(flow, (service.address, socket, (reader, permit)));
         }
         if let Some((service, socket, _)) = flows.get(&flow) {
@@ -176,7 +211,10 @@ async fn return_payloads(socket: Rc<UdpSocket>, port: u16, payloads: Payloads, f
     // An idle flow holds no buffer.
     while socket.readable().await.is_ok() {
         let mut payload = Vec::with_capacity(PAYLOAD_BYTES_MAX);
-        if socket.try_recv_buf_from(&mut payload).is_ok_and(|(_, from)| from.port() == port) {
+        if socket
+            .try_recv_buf_from(&mut payload)
+            .is_ok_and(|(_, from)| from.port() == port)
+        {
             payloads.send(flow, &payload);
         }
     }
@@ -186,6 +224,9 @@ async fn log_path_kind(connection: &Connection, visit: &Visit) -> ! {
     loop {
         let way = PathKind::of(connection.remote_address());
         visit.update(|entry| entry.way = way);
-        poll_while(PING_INTERVAL, || PathKind::of(connection.remote_address()) == way).await;
+        poll_while(PING_INTERVAL, || {
+            PathKind::of(connection.remote_address()) == way
+        })
+        .await;
     }
 }

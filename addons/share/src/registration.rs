@@ -36,9 +36,21 @@ pub(crate) struct Registrations {
 
 /// Announces the rendezvous keys of this owner, and keeps them registered.
 pub(crate) async fn run(agent: Rc<Agent>) -> Result<()> {
-    let value = || agent.shares.rendezvous_keys().values().flat_map(RendezvousKey::public).collect();
+    let value = || {
+        agent
+            .shares
+            .rendezvous_keys()
+            .values()
+            .flat_map(RendezvousKey::public)
+            .collect()
+    };
     let announce = agent.announce(OWNER_RECORD, value);
-    tokio::try_join!(announce, follow_gateways(&agent), agent.registrations.register(&agent)).map(drop)
+    tokio::try_join!(
+        announce,
+        follow_gateways(&agent),
+        agent.registrations.register(&agent)
+    )
+    .map(drop)
 }
 
 impl Registrations {
@@ -55,8 +67,11 @@ impl Registrations {
     /// Whether a new link should wait for a gateway, or for an admin's gateway.
     pub(crate) fn is_pending(&self, id: RendezvousId) -> bool {
         let rank = |gateways: &[SocketAddr]| gateways.first().map(|best| self.is_admin(best));
-        let is_choosing = self.candidates.borrow().is_empty() && !self.announced.borrow().is_empty();
-        !self.is_loaded.get() || is_choosing || rank(&self.gateways(id)) < rank(&self.candidates.borrow())
+        let is_choosing =
+            self.candidates.borrow().is_empty() && !self.announced.borrow().is_empty();
+        !self.is_loaded.get()
+            || is_choosing
+            || rank(&self.gateways(id)) < rank(&self.candidates.borrow())
     }
 
     fn is_admin(&self, gateway: &SocketAddr) -> bool {
@@ -65,7 +80,9 @@ impl Registrations {
 
     /// The socket's IPv4 address as a gateway has last seen it.
     pub(crate) fn reflexive(&self) -> Option<SocketAddr> {
-        self.reflexive.get().filter(|_| !self.confirmed.borrow().is_empty())
+        self.reflexive
+            .get()
+            .filter(|_| !self.confirmed.borrow().is_empty())
     }
 
     async fn register(&self, agent: &Agent) -> Result<()> {
@@ -107,12 +124,21 @@ impl Registrations {
     fn choose(&self, agent: &Agent, started: Instant) {
         let mut all: Vec<_> = self.announced.borrow().keys().copied().collect();
         let mut confirmed = self.confirmed.borrow_mut();
-        confirmed.retain(|(gateway, _), time| time.elapsed() < REGISTRATION_TTL && all.contains(gateway));
+        confirmed.retain(|(gateway, _), time| {
+            time.elapsed() < REGISTRATION_TTL && all.contains(gateway)
+        });
         all.sort_by_cached_key(|gateway| {
             let is_new = confirmed.keys().all(|key| key.0 != *gateway);
-            let turn = if is_new { started.elapsed().as_secs() / REGISTRATION_TTL.as_secs() } else { 0 };
+            let turn = if is_new {
+                started.elapsed().as_secs() / REGISTRATION_TTL.as_secs()
+            } else {
+                0
+            };
             // The order of working gateways is stable, because each change is published.
-            let order = derive::<8>(&agent.shares.seed, format!("gateway {gateway} {turn}").as_bytes());
+            let order = derive::<8>(
+                &agent.shares.seed,
+                format!("gateway {gateway} {turn}").as_bytes(),
+            );
             (gateway.is_ipv6(), !self.is_admin(gateway), is_new, order)
         });
         all.truncate(GATEWAYS_MAX);
@@ -123,25 +149,44 @@ impl Registrations {
     fn greet(&self, agent: &Agent, nonce: u64) {
         for id in agent.shares.rendezvous_keys().into_keys() {
             for &gateway in self.candidates.borrow().iter() {
-                agent.network.socket.send(gateway, &Message::new(Kind::Hello, id, nonce).encode(&[]));
+                agent
+                    .network
+                    .socket
+                    .send(gateway, &Message::new(Kind::Hello, id, nonce).encode(&[]));
             }
         }
     }
 
     fn handle(&self, agent: &Agent, gateway: SocketAddr, message: Message) {
-        let Some(key) = agent.shares.rendezvous_keys().remove(&message.id) else { return };
+        let Some(key) = agent.shares.rendezvous_keys().remove(&message.id) else {
+            return;
+        };
         if message.kind == Kind::Cookie {
             // The signature covers the gateway's address, so that one gateway cannot register as us at another.
-            let request = Message { kind: Kind::Register, address: gateway, ..message };
-            let signature = SigningKey::from_bytes(&key.0).sign(&request.encode(&[])).to_bytes();
-            agent.network.socket.send(gateway, &request.encode(&[&key.public()[..], &signature].concat()));
+            let request = Message {
+                kind: Kind::Register,
+                address: gateway,
+                ..message
+            };
+            let signature = SigningKey::from_bytes(&key.0)
+                .sign(&request.encode(&[]))
+                .to_bytes();
+            agent.network.socket.send(
+                gateway,
+                &request.encode(&[&key.public()[..], &signature].concat()),
+            );
         } else if message.kind == Kind::Registered {
             self.confirm(gateway, message);
         }
     }
 
     fn confirm(&self, gateway: SocketAddr, message: Message) {
-        if self.confirmed.borrow_mut().insert((gateway, message.id), Instant::now()).is_none() {
+        if self
+            .confirmed
+            .borrow_mut()
+            .insert((gateway, message.id), Instant::now())
+            .is_none()
+        {
             tracing::info!("registered at the gateway {gateway}");
         }
         // Some NATs use a different port for each gateway, and the location must not alternate between
@@ -150,7 +195,8 @@ impl Registrations {
             && may_refer(gateway, message.address)
             && self.gateways(message.id).first() == Some(&gateway)
         {
-            self.reflexive.set(Some(message.address).filter(|address| !is_in_mesh(address.ip())));
+            self.reflexive
+                .set(Some(message.address).filter(|address| !is_in_mesh(address.ip())));
         }
     }
 }
@@ -168,7 +214,9 @@ async fn follow_gateways(agent: &Agent) -> Result<()> {
         let mut gateways = Announced::new();
         roles.retain(|id, _| members.contains_key(id));
         for (id, address) in members {
-            if roles.get(&id).is_none_or(|(_, time)| time.elapsed() >= ROLE_TTL)
+            if roles
+                .get(&id)
+                .is_none_or(|(_, time)| time.elapsed() >= ROLE_TTL)
                 && let Some(is_admin) = agent.is_admin(&id).await
             {
                 roles.insert(id.clone(), (is_admin, Instant::now()));
@@ -182,15 +230,21 @@ async fn follow_gateways(agent: &Agent) -> Result<()> {
             announced.send_replace(gateways);
         }
         agent.registrations.is_loaded.set(true);
-        timeout(REGISTER_INTERVAL, records.changed()).await.unwrap_or(Ok(()))?;
+        timeout(REGISTER_INTERVAL, records.changed())
+            .await
+            .unwrap_or(Ok(()))?;
     }
 }
 
 /// The announced addresses by node ID.
 fn addresses(records: &Records, own_id: &str) -> BTreeMap<String, SocketAddr> {
-    let others = records.values().filter(|record| record.name == GATEWAY_RECORD && record.owner_id != own_id);
+    let others = records
+        .values()
+        .filter(|record| record.name == GATEWAY_RECORD && record.owner_id != own_id);
     let parse = |record: &api::Record| str::from_utf8(&record.value).ok()?.parse().ok();
-    others.filter_map(|record| Some((record.owner_id.clone(), parse(record)?))).collect()
+    others
+        .filter_map(|record| Some((record.owner_id.clone(), parse(record)?)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -205,7 +259,9 @@ mod tests {
         assert!(registrations.is_pending(id));
         registrations.is_loaded.set(true);
         assert!(!registrations.is_pending(id));
-        registrations.announced.send_replace([("192.0.2.1:7890".parse().unwrap(), true)].into());
+        registrations
+            .announced
+            .send_replace([("192.0.2.1:7890".parse().unwrap(), true)].into());
         assert!(registrations.is_pending(id));
     }
 
@@ -214,7 +270,13 @@ mod tests {
         let registrations = Registrations::default();
         registrations.candidates.replace(vec![GATEWAYS[0]]);
         let report = |address| {
-            registrations.confirm(GATEWAYS[0], Message { address, ..Message::new(Kind::Registered, ID, 0) });
+            registrations.confirm(
+                GATEWAYS[0],
+                Message {
+                    address,
+                    ..Message::new(Kind::Registered, ID, 0)
+                },
+            );
             registrations.reflexive()
         };
         assert_eq!(report("192.168.1.1:53".parse().unwrap()), None);

@@ -36,12 +36,21 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
     loop {
         dht.bootstrap().await;
         let record = current();
-        let item =
-            Item::sign(&share.key(), &Record::salt(&share.secret), sequence(), record.seal(&share.secret));
+        let item = Item::sign(
+            &share.key(),
+            &Record::salt(&share.secret),
+            sequence(),
+            record.seal(&share.secret),
+        );
         let put = async {
             let is_stored = dht.write(|client| client.put(item)).await;
             shared.has_tried_dht.set(true);
-            sleep(if is_stored { dht::limits::REPUBLISH } else { DHT_RETRY }).await;
+            sleep(if is_stored {
+                dht::limits::REPUBLISH
+            } else {
+                DHT_RETRY
+            })
+            .await;
         };
         tokio::select! {
             () = put => {}
@@ -53,7 +62,10 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
 /// Runs the responder, and reads the mailboxes of all shares that have not ended.
 pub(crate) async fn run(agent: Rc<Agent>) -> ! {
     let socket = &agent.network.socket;
-    let mut responder = Responder::new(u64::from_be_bytes(sdk::random()), u64::from_be_bytes(sdk::random()));
+    let mut responder = Responder::new(
+        u64::from_be_bytes(sdk::random()),
+        u64::from_be_bytes(sdk::random()),
+    );
     let mut messages = socket.messages();
     let mut changes = agent.shares.changes();
     let (sender, mut announcements) = mpsc::channel(QUEUE_MAX);
@@ -79,7 +91,11 @@ pub(crate) async fn run(agent: Rc<Agent>) -> ! {
 }
 
 /// Starts and stops the tasks that read mailboxes. Dropping a set cancels its task.
-fn update(agent: &Rc<Agent>, readers: &mut BTreeMap<RendezvousId, JoinSet<()>>, sender: &Announcements) {
+fn update(
+    agent: &Rc<Agent>,
+    readers: &mut BTreeMap<RendezvousId, JoinSet<()>>,
+    sender: &Announcements,
+) {
     let mut live = agent.shares.all();
     live.retain(|shared| shared.end().is_none() && agent.uses_dht(&shared.share));
     let ids: BTreeSet<_> = live.iter().map(|shared| shared.rendezvous).collect();
@@ -95,7 +111,8 @@ fn update(agent: &Rc<Agent>, readers: &mut BTreeMap<RendezvousId, JoinSet<()>>, 
 async fn read_mailbox(agent: Rc<Agent>, id: RendezvousId, sender: Announcements) {
     let dht = &agent.network.dht;
     dht.bootstrap().await;
-    let mut events = dht.start(|client| client.watch(mailbox(&id), unix_time().as_secs(), Instant::now()));
+    let mut events =
+        dht.start(|client| client.watch(mailbox(&id), unix_time().as_secs(), Instant::now()));
     while let Some(event) = events.receiver.recv().await {
         if let Event::Visitor(visitor) = event {
             let _agent_has_ended = sender.send((id, visitor.into())).await;
@@ -125,7 +142,10 @@ impl Owner for Agent {
     }
 
     fn local(&self) -> Local {
-        Local { port: self.network.socket.local.port(), public: self.public_addresses() }
+        Local {
+            port: self.network.socket.local.port(),
+            public: self.public_addresses(),
+        }
     }
 
     fn is_secret(&self, ip: IpAddr) -> bool {

@@ -8,21 +8,58 @@ use crate::commands::{ShareState, summarize};
 use crate::shares::PathKind;
 
 pub(crate) fn report(agent: &Agent) -> Report {
-    let mut open: Vec<_> = agent.shares.all().iter().map(|shared| summarize(agent, shared)).collect();
+    let mut open: Vec<_> = agent
+        .shares
+        .all()
+        .iter()
+        .map(|shared| summarize(agent, shared))
+        .collect();
     open.retain(|share| share.state == ShareState::Open);
-    let visits = open.iter().flat_map(|share| &share.visits).filter(|visit| visit.connections > 0);
-    let summary = format!("{}, {}", count(open.len(), "open link"), count(visits.clone().count(), "visitor"));
-    let mut report = Report { summary, ..Report::default() };
+    let visits = open
+        .iter()
+        .flat_map(|share| &share.visits)
+        .filter(|visit| visit.connections > 0);
+    let summary = format!(
+        "{}, {}",
+        count(open.len(), "open link"),
+        count(visits.clone().count(), "visitor")
+    );
+    let mut report = Report {
+        summary,
+        ..Report::default()
+    };
     for share in &open {
-        report.problems.extend(share.problems.iter().map(|problem| format!("{}: {problem}", share.name)));
+        report.problems.extend(
+            share
+                .problems
+                .iter()
+                .map(|problem| format!("{}: {problem}", share.name)),
+        );
     }
     report.add(Gauge, "links", "Shares that admit visitors.", open.len());
     for (way, name, help) in [
-        (PathKind::Direct, "direct_visitors", "Visitors that are connected directly."),
-        (PathKind::Relayed, "relayed_visitors", "Visitors that are connected through a gateway."),
-        (PathKind::Browser, "browser_visitors", "Browsers that are connected."),
+        (
+            PathKind::Direct,
+            "direct_visitors",
+            "Visitors that are connected directly.",
+        ),
+        (
+            PathKind::Relayed,
+            "relayed_visitors",
+            "Visitors that are connected through a gateway.",
+        ),
+        (
+            PathKind::Browser,
+            "browser_visitors",
+            "Browsers that are connected.",
+        ),
     ] {
-        report.add(Gauge, name, help, visits.clone().filter(|visit| visit.way == way).count());
+        report.add(
+            Gauge,
+            name,
+            help,
+            visits.clone().filter(|visit| visit.way == way).count(),
+        );
     }
     let shares = &agent.shares;
     report.add(

@@ -87,13 +87,21 @@ impl Responder {
         if matches!(message.kind, Kind::Ping | Kind::Call) && owner.knows(message.id) {
             self.answer(route, message, owner, now);
         }
-        if matches!(message.kind, Kind::Ping | Kind::Cookie | Kind::Offer) && owner.is_open(message.id) {
-            self.negotiator.handle_message(route, message, payload, owner, &mut self.actions, now);
+        if matches!(message.kind, Kind::Ping | Kind::Cookie | Kind::Offer)
+            && owner.is_open(message.id)
+        {
+            self.negotiator
+                .handle_message(route, message, payload, owner, &mut self.actions, now);
         }
     }
 
     /// Handles an address from the mailbox of an open share.
-    pub(crate) fn handle_announcement(&mut self, id: RendezvousId, visitor: SocketAddr, now: Instant) {
+    pub(crate) fn handle_announcement(
+        &mut self,
+        id: RendezvousId,
+        visitor: SocketAddr,
+        now: Instant,
+    ) {
         self.introduce(Origin::Mailbox(id), visitor, now);
     }
 
@@ -102,20 +110,34 @@ impl Responder {
         if let Some(action) = self.actions.pop_front() {
             return Output::Socket(action);
         }
-        while let Some(due) = self.introductions.first_entry().filter(|entry| entry.key().0 <= now) {
+        while let Some(due) = self
+            .introductions
+            .first_entry()
+            .filter(|entry| entry.key().0 <= now)
+        {
             let ((_, origin, visitor), attempt) = due.remove_entry();
             self.advance(origin, visitor, attempt, now);
         }
         let negotiation = self.negotiator.advance(&mut self.actions, now);
         let introduction = self.introductions.first_key_value().map(|(key, _)| key.0);
         let deadline = negotiation.into_iter().chain(introduction).min();
-        self.actions.pop_front().map_or(Output::Wait(deadline), Output::Socket)
+        self.actions
+            .pop_front()
+            .map_or(Output::Wait(deadline), Output::Socket)
     }
 
     fn answer(&mut self, route: Route, request: Message, owner: &impl Owner, now: Instant) {
-        let mut pong = Message { token: self.run, ..Message::new(Kind::Pong, request.id, request.nonce) };
+        let mut pong = Message {
+            token: self.run,
+            ..Message::new(Kind::Pong, request.id, request.nonce)
+        };
         // The holder of an ended link gets the reason on the relayed path, but not the owner's address.
-        if let (Kind::Call, Route::Relayed { gateway, visitor, .. }) = (request.kind, route)
+        if let (
+            Kind::Call,
+            Route::Relayed {
+                gateway, visitor, ..
+            },
+        ) = (request.kind, route)
             && owner.is_open(request.id)
             && may_refer(gateway, visitor)
             && self.introduce(Origin::Gateways(request.id), visitor, now)
@@ -128,21 +150,31 @@ impl Responder {
     /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT is open.
     fn introduce(&mut self, origin: Origin, visitor: SocketAddr, now: Instant) -> bool {
         let subscriber = |address: SocketAddr| BlockSize::SUBSCRIBER.block_of(address.ip());
-        let others =
-            || self.introduced.iter().filter(|(other, _)| *other == origin).map(|(_, to)| subscriber(*to));
+        let others = || {
+            self.introduced
+                .iter()
+                .filter(|(other, _)| *other == origin)
+                .map(|(_, to)| subscriber(*to))
+        };
         if others().count() < PUNCHES_MAX
             && others().filter(|&to| to == subscriber(visitor)).count() < SOURCE_PUNCHES_MAX
             && self.introduced.insert((origin, visitor))
         {
             tracing::debug!("punching towards {visitor}");
-            self.advance(origin, visitor, Attempt::introduction(&[visitor], punch(), now + PUNCH_DELAY), now);
+            self.advance(
+                origin,
+                visitor,
+                Attempt::introduction(&[visitor], punch(), now + PUNCH_DELAY),
+                now,
+            );
         }
         self.introduced.contains(&(origin, visitor))
     }
 
     fn advance(&mut self, origin: Origin, visitor: SocketAddr, mut attempt: Attempt, now: Instant) {
         if let Progress::Wait(deadline) = attempt.advance(&mut self.actions, now) {
-            self.introductions.insert((deadline, origin, visitor), attempt);
+            self.introductions
+                .insert((deadline, origin, visitor), attempt);
         } else {
             self.introduced.remove(&(origin, visitor));
         }

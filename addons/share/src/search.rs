@@ -28,7 +28,13 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) fn new(network: Rc<Network>, link: Link, purpose: Purpose) -> Self {
         let seed = u64::from_be_bytes(sdk::random());
-        let finder = Finder::new(link.rendezvous, link.location.clone(), purpose, seed, Instant::now());
+        let finder = Finder::new(
+            link.rendezvous,
+            link.location.clone(),
+            purpose,
+            seed,
+            Instant::now(),
+        );
         Self {
             network,
             link,
@@ -75,7 +81,9 @@ impl Search {
     /// Waits for a path other than `known`.
     pub(crate) async fn next_path(&self, known: Option<Path>) -> Path {
         let mut paths = self.path.subscribe();
-        let found = paths.wait_for(|path| path.is_some() && *path != known).await;
+        let found = paths
+            .wait_for(|path| path.is_some() && *path != known)
+            .await;
         let path = found.ok().and_then(|path| *path);
         path.expect("the search holds the sender, and the condition requires a path")
     }
@@ -95,7 +103,10 @@ impl Search {
             self.path.send_replace(path);
             // The machine may have moved to another network.
             let port = self.network.socket.local.port();
-            let public = public_ips().into_iter().map(|ip| (ip, port).into()).collect();
+            let public = public_ips()
+                .into_iter()
+                .map(|ip| (ip, port).into())
+                .collect();
             finder.handle_local(Local { port, public });
         }
     }
@@ -103,7 +114,10 @@ impl Search {
     async fn look_up(&self) {
         let Link { key, secret, .. } = &self.link;
         self.add_hints();
-        let mut events = self.network.dht.start(|client| client.get(key, &Record::salt(secret)));
+        let mut events = self
+            .network
+            .dht
+            .start(|client| client.get(key, &Record::salt(secret)));
         while let Some(Event::Item(item)) = events.receiver.recv().await {
             if let Some(record) = Record::open(secret, item.value) {
                 self.report(|finder, now| finder.handle_record(record, item.sequence, now));

@@ -69,15 +69,21 @@ impl Shares {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let name = path.display();
         let Stored { seed, shares, node } = match fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Stored { seed: sdk::random(), shares: vec![], node: None }
-            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Stored {
+                seed: sdk::random(),
+                shares: vec![],
+                node: None,
+            },
             bytes => serde_json::from_slice(&bytes.with_context(|| format!("cannot read {name}"))?)
                 .with_context(|| {
                     format!("{name} is damaged: restore it, or delete it to give up all links")
                 })?,
         };
-        let all = Vec::from_iter(shares.into_iter().map(|(share, history)| Shared::new(share, history)));
+        let all = Vec::from_iter(
+            shares
+                .into_iter()
+                .map(|(share, history)| Shared::new(share, history)),
+        );
         let changes = watch::Sender::new(());
         let sockets = Rc::new(Sockets::new());
         Ok(Self {
@@ -97,9 +103,11 @@ impl Shares {
     pub(crate) fn bind_to_node(&mut self, node: &str) {
         match self.node.replace(node.to_owned()) {
             Some(earlier) if earlier == node => {}
-            Some(_) => {
-                self.all().iter().filter(|shared| shared.end().is_none()).for_each(|old| self.stop(old))
-            }
+            Some(_) => self
+                .all()
+                .iter()
+                .filter(|shared| shared.end().is_none())
+                .for_each(|old| self.stop(old)),
             None => self.unsaved.notify_one(),
         }
     }
@@ -110,24 +118,35 @@ impl Shares {
     }
 
     pub(crate) fn find(&self, id: &str) -> Option<Rc<Shared>> {
-        self.all.borrow().iter().find(|shared| shared.share.id() == id).cloned()
+        self.all
+            .borrow()
+            .iter()
+            .find(|shared| shared.share.id() == id)
+            .cloned()
     }
 
     pub(crate) fn has_rendezvous(&self, id: RendezvousId) -> bool {
-        self.all.borrow().iter().any(|shared| shared.rendezvous == id)
+        self.all
+            .borrow()
+            .iter()
+            .any(|shared| shared.rendezvous == id)
     }
 
     /// Whether a share with this ID has not ended.
     pub(crate) fn is_open(&self, id: RendezvousId) -> bool {
-        self.all.borrow().iter().any(|shared| shared.rendezvous == id && shared.end().is_none())
+        self.all
+            .borrow()
+            .iter()
+            .any(|shared| shared.rendezvous == id && shared.end().is_none())
     }
 
     /// Whether the connection of an admitted visitor to a share with this ID now uses this address or alias.
     pub(crate) fn has_visitor(&self, id: RendezvousId, path: SocketAddr) -> bool {
         let uses_path = |connection: &Connection| connection.remote_address() == path;
         let all = self.all.borrow();
-        all.iter()
-            .any(|shared| shared.rendezvous == id && shared.connections.borrow().values().any(uses_path))
+        all.iter().any(|shared| {
+            shared.rendezvous == id && shared.connections.borrow().values().any(uses_path)
+        })
     }
 
     /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a
@@ -135,10 +154,16 @@ impl Shares {
     /// share.
     pub(crate) fn choose_rendezvous(&self, is_public: bool) -> RendezvousKey {
         let mut siblings = self.all();
-        siblings.retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
+        siblings
+            .retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
         let ids: BTreeSet<_> = siblings.iter().map(|other| other.rendezvous).collect();
-        let sibling = siblings.last().filter(|_| is_public || ids.len() >= PRIVATE_RENDEZVOUS_MAX);
-        sibling.map_or_else(|| RendezvousKey(sdk::random()), |sibling| sibling.share.rendezvous)
+        let sibling = siblings
+            .last()
+            .filter(|_| is_public || ids.len() >= PRIVATE_RENDEZVOUS_MAX);
+        sibling.map_or_else(
+            || RendezvousKey(sdk::random()),
+            |sibling| sibling.share.rendezvous,
+        )
     }
 
     /// The keys to register at gateways. The keys of ended shares remain for a while, so that late visitors
@@ -149,7 +174,9 @@ impl Shares {
         let mut keys = BTreeMap::new();
         all.sort_by_key(|shared| Reverse(end(shared)));
         for shared in all {
-            if keys.len() < RENDEZVOUS_MAX && now_unix().saturating_sub(end(&shared)) < ENDED_REGISTERED_S {
+            if keys.len() < RENDEZVOUS_MAX
+                && now_unix().saturating_sub(end(&shared)) < ENDED_REGISTERED_S
+            {
                 keys.insert(shared.rendezvous, shared.share.rendezvous);
             }
         }
@@ -166,19 +193,32 @@ impl Shares {
         let mut all = self.all();
         if all.len() >= SHARES_MAX {
             let ended = all.iter().position(|shared| shared.end().is_some());
-            all.remove(ended.context("this machine has too many shares: end one with `hopmesh share stop`")?);
+            all.remove(
+                ended.context(
+                    "this machine has too many shares: end one with `hopmesh share stop`",
+                )?,
+            );
         }
         all.push(shared.clone());
         let previous = self.all.replace(all);
-        self.save().inspect_err(|_| drop(self.all.replace(previous)))?;
+        self.save()
+            .inspect_err(|_| drop(self.all.replace(previous)))?;
         self.changes.send_replace(());
         Ok(shared)
     }
 
     /// Ends a share and its connections. The file is written soon afterwards, or by [`Shares::save`].
     pub(crate) fn stop(&self, shared: &Shared) {
-        shared.history.borrow_mut().ended_unix.get_or_insert(now_unix());
-        tracing::info!("the share {} of {} has ended", shared.share.id(), shared.share.name);
+        shared
+            .history
+            .borrow_mut()
+            .ended_unix
+            .get_or_insert(now_unix());
+        tracing::info!(
+            "the share {} of {} has ended",
+            shared.share.id(),
+            shared.share.name
+        );
         shared.ending.notify_waiters();
         self.changes.send_replace(());
         self.unsaved.notify_one();
@@ -186,12 +226,20 @@ impl Shares {
 
     /// Ends the share when it expires, and returns when it has been removed.
     pub(crate) async fn retire(&self, shared: &Rc<Shared>) {
-        while self.all.borrow().iter().any(|other| Rc::ptr_eq(other, shared)) {
+        while self
+            .all
+            .borrow()
+            .iter()
+            .any(|other| Rc::ptr_eq(other, shared))
+        {
             let ended = shared.history.borrow().ended_unix;
             if ended.is_none() && shared.end().is_some() {
                 self.stop(shared);
-            } else if ended.is_some_and(|time| now_unix().saturating_sub(time) >= ENDED_RETENTION_S) {
-                self.all.borrow_mut().retain(|other| !Rc::ptr_eq(other, shared));
+            } else if ended.is_some_and(|time| now_unix().saturating_sub(time) >= ENDED_RETENTION_S)
+            {
+                self.all
+                    .borrow_mut()
+                    .retain(|other| !Rc::ptr_eq(other, shared));
                 self.changes.send_replace(());
                 self.unsaved.notify_one();
             }
@@ -211,9 +259,16 @@ impl Shares {
     }
 
     pub(crate) fn save(&self) -> Result<()> {
-        let shares =
-            self.all().iter().map(|shared| (shared.share.clone(), shared.history.borrow().clone())).collect();
-        let json = serde_json::to_vec(&Stored { seed: self.seed, shares, node: self.node.clone() })?;
+        let shares = self
+            .all()
+            .iter()
+            .map(|shared| (shared.share.clone(), shared.history.borrow().clone()))
+            .collect();
+        let json = serde_json::to_vec(&Stored {
+            seed: self.seed,
+            shares,
+            node: self.node.clone(),
+        })?;
         durable::write(&self.path, &json, durable::PRIVATE)
             .with_context(|| format!("cannot write {}; check the disk", self.path.display()))
     }
@@ -221,7 +276,10 @@ impl Shares {
 
 impl Shared {
     fn new(share: Share, mut history: History) -> Rc<Self> {
-        history.visits.iter_mut().for_each(|entry| entry.connections = 0);
+        history
+            .visits
+            .iter_mut()
+            .for_each(|entry| entry.connections = 0);
         Rc::new(Self {
             rendezvous: share.rendezvous.id(),
             target: TargetCache::default(),
@@ -238,8 +296,15 @@ impl Shared {
     /// Why the share has ended, if it has.
     pub(crate) fn end(&self) -> Option<Refusal> {
         let ended = self.history.borrow().ended_unix;
-        let has_expired = self.share.expires_unix.is_some_and(|time| time <= ended.unwrap_or_else(now_unix));
-        if has_expired { Some(Refusal::Expired) } else { ended.map(|_| Refusal::Stopped) }
+        let has_expired = self
+            .share
+            .expires_unix
+            .is_some_and(|time| time <= ended.unwrap_or_else(now_unix));
+        if has_expired {
+            Some(Refusal::Expired)
+        } else {
+            ended.map(|_| Refusal::Stopped)
+        }
     }
 
     /// Waits for the stop or the expiry.
@@ -349,7 +414,11 @@ impl RendezvousKey {
 
 impl PathKind {
     pub(crate) fn of(path: SocketAddr) -> Self {
-        if crate::socket::is_relayed(path) { Self::Relayed } else { Self::Direct }
+        if crate::socket::is_relayed(path) {
+            Self::Relayed
+        } else {
+            Self::Direct
+        }
     }
 
     pub(crate) fn name(self) -> &'static str {

@@ -75,14 +75,23 @@ impl Socket {
     /// Binds a port for both IP versions, or for IPv4 on a machine without IPv6.
     pub(crate) fn bind(port: u16, krpc: mpsc::Sender<(SocketAddrV4, Vec<u8>)>) -> io::Result<Self> {
         let (socket, any) = match unbound(Domain::IPV6) {
-            Ok(socket) => socket.set_only_v6(false).map(|()| (socket, Ipv6Addr::UNSPECIFIED.into()))?,
+            Ok(socket) => socket
+                .set_only_v6(false)
+                .map(|()| (socket, Ipv6Addr::UNSPECIFIED.into()))?,
             Err(_) => (unbound(Domain::IPV4)?, Ipv4Addr::UNSPECIFIED.into()),
         };
         socket.bind(&SocketAddr::new(any, port).into())?;
         let udp = UdpSocket::from_std(socket.into())?;
         let messages = broadcast::Sender::new(QUEUE_MAX);
         let local = udp.local_addr()?;
-        Ok(Self { udp, local, paths: Mutex::default(), hasher: RandomState::new(), messages, krpc })
+        Ok(Self {
+            udp,
+            local,
+            paths: Mutex::default(),
+            hasher: RandomState::new(),
+            messages,
+            krpc,
+        })
     }
 
     pub(crate) fn messages(&self) -> Messages {
@@ -92,10 +101,16 @@ impl Socket {
     /// Carries out a task of the finder or the responder.
     pub(crate) fn perform(&self, action: Action) {
         match action {
-            Action::Send { route: Route::Direct { socket, address }, datagram, ttl: Some(ttl) } => {
+            Action::Send {
+                route: Route::Direct { socket, address },
+                datagram,
+                ttl: Some(ttl),
+            } => {
                 self.send_opener(socket, address, &datagram, ttl);
             }
-            Action::Send { route, datagram, .. } => self.send(self.path(route), &datagram),
+            Action::Send {
+                route, datagram, ..
+            } => self.send(self.path(route), &datagram),
             Action::Broadcast { port, datagram } => self.broadcast(port, &datagram),
             Action::Relay { gateway, cookie } => self.add_relayed(gateway, cookie),
             Action::Open { first, count } => self.paths().spares.open(first, count),
@@ -106,21 +121,35 @@ impl Socket {
     /// The address or alias of a route.
     pub(crate) fn path(&self, route: Route) -> SocketAddr {
         match route {
-            Route::Direct { socket, address: SocketAddr::V4(address) } if socket != SocketId::MAIN => {
-                spares::alias(socket, address)
-            }
+            Route::Direct {
+                socket,
+                address: SocketAddr::V4(address),
+            } if socket != SocketId::MAIN => spares::alias(socket, address),
             Route::Direct { address, .. } => address,
-            Route::Relayed { gateway, id, visitor } => self.alias(gateway, id, visitor),
+            Route::Relayed {
+                gateway,
+                id,
+                visitor,
+            } => self.alias(gateway, id, visitor),
         }
     }
 
     /// The route of an address or alias; `None` for a relayed path that was evicted.
     pub(crate) fn route(&self, path: SocketAddr) -> Option<Route> {
         if let Some(&(gateway, header)) = self.paths().relayed.get(&path) {
-            return Some(Route::Relayed { gateway, id: header.id, visitor: header.address });
+            return Some(Route::Relayed {
+                gateway,
+                id: header.id,
+                visitor: header.address,
+            });
         }
-        let spare = spares::resolve(path).map(|(socket, address)| Route::Direct { socket, address });
-        if is_alias(path) { spare } else { Some(Route::main(canonical(path))) }
+        let spare =
+            spares::resolve(path).map(|(socket, address)| Route::Direct { socket, address });
+        if is_alias(path) {
+            spare
+        } else {
+            Some(Route::main(canonical(path)))
+        }
     }
 
     /// Sends a datagram to an address or alias. A failure counts as packet loss, which all protocols here
@@ -133,8 +162,12 @@ impl Socket {
         let _lost = match paths.relayed.get(&to) {
             Some(&(gateway, header)) => socket.send_to(&header.encode(datagram), &gateway.into()),
             None if is_alias(to) => {
-                let Some((id, address)) = spares::resolve(to) else { return };
-                let Some(spare) = paths.spares.get(id) else { return };
+                let Some((id, address)) = spares::resolve(to) else {
+                    return;
+                };
+                let Some(spare) = paths.spares.get(id) else {
+                    return;
+                };
                 SockRef::from(spare).send_to(datagram, &address.into())
             }
             None => socket.send_to(datagram, &to.into()),
@@ -145,12 +178,27 @@ impl Socket {
     /// datagram too early may move its host to another port (docs/internals/paths.md).
     fn send_opener(&self, id: SocketId, to: SocketAddr, datagram: &[u8], ttl: u8) {
         let paths = self.paths();
-        let socket = if id == SocketId::MAIN { Some(&self.udp) } else { paths.spares.get(id) };
-        let Some(socket) = socket.map(SockRef::from) else { return };
+        let socket = if id == SocketId::MAIN {
+            Some(&self.udp)
+        } else {
+            paths.spares.get(id)
+        };
+        let Some(socket) = socket.map(SockRef::from) else {
+            return;
+        };
         // A dual-stack socket has one limit for each IP version.
-        let usual = if to.is_ipv4() { socket.ttl_v4() } else { socket.unicast_hops_v6() };
-        let set =
-            |hops| if to.is_ipv4() { socket.set_ttl_v4(hops) } else { socket.set_unicast_hops_v6(hops) };
+        let usual = if to.is_ipv4() {
+            socket.ttl_v4()
+        } else {
+            socket.unicast_hops_v6()
+        };
+        let set = |hops| {
+            if to.is_ipv4() {
+                socket.set_ttl_v4(hops)
+            } else {
+                socket.set_unicast_hops_v6(hops)
+            }
+        };
         if let Ok(usual) = usual
             && set(ttl.into()).is_ok()
         {
@@ -184,13 +232,28 @@ impl Socket {
         if relayed.len() >= RELAYED_MAX && !relayed.contains_key(&alias) {
             relayed.pop_first();
         }
-        relayed.insert(alias, (gateway, Message { kind: Kind::Forward, nonce: 0, ..header }));
+        relayed.insert(
+            alias,
+            (
+                gateway,
+                Message {
+                    kind: Kind::Forward,
+                    nonce: 0,
+                    ..header
+                },
+            ),
+        );
     }
 
     /// The address of the visitor on a path. For a relayed path, the gateway has reported it.
     pub(crate) fn visitor(&self, path: SocketAddr) -> SocketAddr {
         match self.route(path) {
-            Some(Route::Direct { address, .. } | Route::Relayed { visitor: address, .. }) => address,
+            Some(
+                Route::Direct { address, .. }
+                | Route::Relayed {
+                    visitor: address, ..
+                },
+            ) => address,
             None => path,
         }
     }
@@ -202,7 +265,11 @@ impl Socket {
 
     fn alias(&self, gateway: SocketAddr, id: RendezvousId, visitor: SocketAddr) -> SocketAddr {
         let hash = self.hasher.hash_one((gateway, id, visitor));
-        (Ipv6Addr::from_bits(ALIASES | u128::from(hash)), RELAYED_PORT).into()
+        (
+            Ipv6Addr::from_bits(ALIASES | u128::from(hash)),
+            RELAYED_PORT,
+        )
+            .into()
     }
 
     fn paths(&self) -> MutexGuard<'_, Paths> {

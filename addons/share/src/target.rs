@@ -28,24 +28,41 @@ pub(crate) struct Service {
 
 impl Shared {
     pub(crate) async fn connect(&self, node: &Node, source: Ipv4Addr) -> Result<TcpStream> {
-        match (self.service(node).await?.connect(source).await, self.share.port) {
+        match (
+            self.service(node).await?.connect(source).await,
+            self.share.port,
+        ) {
             // Development servers that listen on `localhost` often get only the IPv6 address.
-            (Err(_), Some(port)) => Service::local(Ipv6Addr::LOCALHOST.into(), port).connect(source).await,
+            (Err(_), Some(port)) => {
+                Service::local(Ipv6Addr::LOCALHOST.into(), port)
+                    .connect(source)
+                    .await
+            }
             (result, _) => result,
         }
     }
 
     pub(crate) async fn service(&self, node: &Node) -> Result<Service> {
-        let Share { name, port, protocol, .. } = &self.share;
+        let Share {
+            name,
+            port,
+            protocol,
+            ..
+        } = &self.share;
         if let Some(port) = port {
             return Ok(Service::local(Ipv4Addr::LOCALHOST.into(), *port));
         }
         let mut cache = self.target.lock().await;
         if cache.is_none_or(|(time, _)| time.elapsed() >= TARGET_TTL) {
-            let found = resolve(node, name).await.ok().filter(|(_, found)| found == protocol);
+            let found = resolve(node, name)
+                .await
+                .ok()
+                .filter(|(_, found)| found == protocol);
             *cache = Some((Instant::now(), found.map(|(address, _)| address)));
         }
-        cache.and_then(|(_, address)| address).context("the service is not published now")
+        cache
+            .and_then(|(_, address)| address)
+            .context("the service is not published now")
     }
 }
 
@@ -67,34 +84,72 @@ async fn retry<T>(mut look_up: impl AsyncFnMut() -> Result<T>) -> Result<T> {
 
 /// This node's instance of a service, preferably a healthy one.
 async fn resolve(node: &Node, name: &str) -> Result<(Service, Protocol)> {
-    let instances =
-        timeout(TARGET_TIMEOUT, instances(node, name)).await.context("the node does not answer")??;
+    let instances = timeout(TARGET_TIMEOUT, instances(node, name))
+        .await
+        .context("the node does not answer")??;
     let own = instances.iter().filter(|instance| instance.id == node.id);
-    let own = match (own.max_by_key(|instance| instance.is_healthy), instances.first()) {
+    let own = match (
+        own.max_by_key(|instance| instance.is_healthy),
+        instances.first(),
+    ) {
         (Some(own), _) => own,
-        (None, Some(other)) => bail!("{name} runs on {}: run `hopmesh share {name}` there", other.node),
+        (None, Some(other)) => bail!(
+            "{name} runs on {}: run `hopmesh share {name}` there",
+            other.node
+        ),
         (None, None) if name.parse::<u16>().is_ok() => {
-            bail!("a share needs a name: to share port {name}, run `hopmesh share app --port {name}`")
+            bail!(
+                "a share needs a name: to share port {name}, run `hopmesh share app --port {name}`"
+            )
         }
         (None, None) => bail!(
             "this machine does not publish {name}: name its local port with `hopmesh share {name} --port PORT`"
         ),
     };
-    let ip: IpAddr = own.addresses.first().context("this node has no address yet")?.parse()?;
-    let protocol = if own.protocol() == api::Protocol::Udp { Protocol::Udp } else { Protocol::Tcp };
-    Ok((Service { address: (ip, u16::try_from(own.port)?).into(), is_proxied: own.to.is_some() }, protocol))
+    let ip: IpAddr = own
+        .addresses
+        .first()
+        .context("this node has no address yet")?
+        .parse()?;
+    let protocol = if own.protocol() == api::Protocol::Udp {
+        Protocol::Udp
+    } else {
+        Protocol::Tcp
+    };
+    Ok((
+        Service {
+            address: (ip, u16::try_from(own.port)?).into(),
+            is_proxied: own.to.is_some(),
+        },
+        protocol,
+    ))
 }
 
 /// Only `List` shows whether an instance is proxied, and only `Watch` finds unhealthy instances in other shards.
 async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
-    let listed = node.client()?.services().list(api::ListServicesRequest {}).await?.into_inner();
-    if let Some(service) = listed.services.into_iter().find(|service| service.name == name) {
+    let listed = node
+        .client()?
+        .services()
+        .list(api::ListServicesRequest {})
+        .await?
+        .into_inner();
+    if let Some(service) = listed
+        .services
+        .into_iter()
+        .find(|service| service.name == name)
+    {
         return Ok(service.instances);
     }
-    let request = api::WatchRequest { name: Some(name.into()) };
+    let request = api::WatchRequest {
+        name: Some(name.into()),
+    };
     let mut stream = node.client()?.services().watch(request).await?.into_inner();
     let mut instances = vec![];
-    while let Some(change) = stream.message().await?.filter(|change| change.change() != ChangeKind::Present) {
+    while let Some(change) = stream
+        .message()
+        .await?
+        .filter(|change| change.change() != ChangeKind::Present)
+    {
         instances.extend(change.instance);
     }
     Ok(instances)
@@ -102,7 +157,10 @@ async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
 
 impl Service {
     fn local(ip: IpAddr, port: u16) -> Self {
-        Self { address: (ip, port).into(), is_proxied: false }
+        Self {
+            address: (ip, port).into(),
+            is_proxied: false,
+        }
     }
 
     /// A socket for one UDP flow. Only this machine can send to it.
@@ -115,7 +173,11 @@ impl Service {
     }
 
     async fn connect(self, source: Ipv4Addr) -> Result<TcpStream> {
-        let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        let socket = if self.address.is_ipv4() {
+            TcpSocket::new_v4()
+        } else {
+            TcpSocket::new_v6()
+        }?;
         socket.set_nodelay(true)?;
         socket.bind(self.source(source))?;
         Ok(timeout(TARGET_TIMEOUT, socket.connect(self.address)).await??)
@@ -138,7 +200,8 @@ mod tests {
     #[tokio::test]
     async fn a_service_may_appear_a_moment_after_it_was_published() {
         let mut answers = [None, Some(Protocol::Udp)].into_iter();
-        let found = retry(async || answers.next().flatten().context("the service is unknown")).await;
+        let found =
+            retry(async || answers.next().flatten().context("the service is unknown")).await;
         assert_eq!(found.unwrap(), Protocol::Udp);
     }
 }

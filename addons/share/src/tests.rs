@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use quinn::ConnectionError;
 
 use crate::limits::{
-    PRIVATE_RENDEZVOUS_MAX, RELAYED_HANDSHAKES_MAX, RENDEZVOUS_MAX, SOURCE_CONNECTIONS_MAX, VISITORS_MAX,
-    VISITS_MAX,
+    PRIVATE_RENDEZVOUS_MAX, RELAYED_HANDSHAKES_MAX, RENDEZVOUS_MAX, SOURCE_CONNECTIONS_MAX,
+    VISITORS_MAX, VISITS_MAX,
 };
 use crate::link::{Link, derive};
 use crate::location::{Location, Record};
@@ -35,24 +35,35 @@ fn host(number: u8) -> IpAddr {
 #[tokio::test]
 async fn a_wrong_secret_is_rejected_and_does_not_count_as_a_use() {
     let (_folder, shares) = shares();
-    let share = Share { uses_max: Some(1), ..share() };
+    let share = Share {
+        uses_max: Some(1),
+        ..share()
+    };
     let shared = shares.add(share.clone()).unwrap();
     let config = quic::server([&share].into_iter()).unwrap();
     let mut endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
-    endpoint.set_default_client_config(quic::client(share.key().verifying_key().to_bytes()).unwrap());
+    endpoint
+        .set_default_client_config(quic::client(share.key().verifying_key().to_bytes()).unwrap());
     for (secret, is_admitted) in [([9; 16], false), (share.secret, true)] {
         let visitor = async {
-            let connect = endpoint.connect(endpoint.local_addr().unwrap(), &quic::server_name(&share.secret));
+            let connect = endpoint.connect(
+                endpoint.local_addr().unwrap(),
+                &quic::server_name(&share.secret),
+            );
             let connection = connect.unwrap().await.unwrap();
             let (mut request, answer) = connection.open_bi().await.unwrap();
             request.write_all(&[secret, secret].concat()).await.unwrap();
             (connection, answer)
         };
-        let owner =
-            async { reception::admit(&shares, endpoint.accept().await.unwrap(), host(1), || false).await };
+        let owner = async {
+            reception::admit(&shares, endpoint.accept().await.unwrap(), host(1), || false).await
+        };
         let ((connection, _answer), admitted) = tokio::join!(visitor, owner);
         assert_eq!(admitted.is_ok(), is_admitted);
-        assert_eq!(shared.history.borrow().visits.len(), usize::from(is_admitted));
+        assert_eq!(
+            shared.history.borrow().visits.len(),
+            usize::from(is_admitted)
+        );
         if !is_admitted {
             let ConnectionError::ApplicationClosed(close) = connection.closed().await else {
                 panic!("the owner must close the connection with a reason")
@@ -67,7 +78,12 @@ fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
     let (_folder, shares) = shares();
     let shared = shares.add(share()).unwrap();
     let admit = |token: usize, from| {
-        shares.admit(&shared, (token as u128).to_be_bytes(), host(from), PathKind::Direct)
+        shares.admit(
+            &shared,
+            (token as u128).to_be_bytes(),
+            host(from),
+            PathKind::Direct,
+        )
     };
     assert!(admit(0, 1).is_ok() && (0..2 * VISITS_MAX).all(|token| admit(token, 2).is_ok()));
     let visits = shared.history.borrow().visits.clone();
@@ -80,11 +96,17 @@ fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
 fn a_gateway_that_invents_visitors_blocks_no_other_path() {
     let entrance = reception::Entrance::default();
     let [hostile, honest] = [1, 2].map(|number| Some((host(number), 1).into()));
-    let from_one: Vec<_> = (0..255).map_while(|_| entrance.acquire(hostile, host(0))).collect();
-    let from_all: Vec<_> = (1..255).map_while(|number| entrance.acquire(hostile, host(number))).collect();
+    let from_one: Vec<_> = (0..255)
+        .map_while(|_| entrance.acquire(hostile, host(0)))
+        .collect();
+    let from_all: Vec<_> = (1..255)
+        .map_while(|number| entrance.acquire(hostile, host(number)))
+        .collect();
     assert_eq!(from_one.len(), SOURCE_CONNECTIONS_MAX);
     assert_eq!(from_one.len() + from_all.len(), RELAYED_HANDSHAKES_MAX);
-    assert!(entrance.acquire(honest, host(0)).is_some() && entrance.acquire(None, host(0)).is_some());
+    assert!(
+        entrance.acquire(honest, host(0)).is_some() && entrance.acquire(None, host(0)).is_some()
+    );
 }
 
 #[tokio::test]
@@ -92,25 +114,35 @@ async fn an_admitted_visitor_counts_only_on_the_current_path_of_its_connection()
     let (_folder, shares) = shares();
     let id = shares.add(share()).unwrap().rendezvous;
     let loopback = "127.0.0.1:0".parse().unwrap();
-    let owner = quinn::Endpoint::server(quic::server([&share()].into_iter()).unwrap(), loopback).unwrap();
+    let owner =
+        quinn::Endpoint::server(quic::server([&share()].into_iter()).unwrap(), loopback).unwrap();
     let visitor = quinn::Endpoint::client(loopback).unwrap();
     let enter = async {
         let config = quic::client(share().key().verifying_key().to_bytes()).unwrap();
         let name = quic::server_name(&share().secret);
-        let connection =
-            visitor.connect_with(config, owner.local_addr().unwrap(), &name).unwrap().await.unwrap();
+        let connection = visitor
+            .connect_with(config, owner.local_addr().unwrap(), &name)
+            .unwrap()
+            .await
+            .unwrap();
         let (mut request, mut answer) = connection.open_bi().await.unwrap();
-        request.write_all(&[share().secret; 2].concat()).await.unwrap();
+        request
+            .write_all(&[share().secret; 2].concat())
+            .await
+            .unwrap();
         answer.read_exact(&mut [0]).await.unwrap();
         connection
     };
-    let admit = async { reception::admit(&shares, owner.accept().await.unwrap(), host(1), || false).await };
+    let admit =
+        async { reception::admit(&shares, owner.accept().await.unwrap(), host(1), || false).await };
     let (outer, admitted) = tokio::join!(enter, admit);
     let (inner, visit) = admitted.unwrap();
     let first = visitor.local_addr().unwrap();
     assert!(shares.has_visitor(id, first) && !shares.has_visitor([0; 8], first));
 
-    visitor.rebind(std::net::UdpSocket::bind("127.0.0.2:0").unwrap()).unwrap();
+    visitor
+        .rebind(std::net::UdpSocket::bind("127.0.0.2:0").unwrap())
+        .unwrap();
     let second = visitor.local_addr().unwrap();
     let (mut stream, _answer) = outer.open_bi().await.unwrap();
     stream.write_all(&[0]).await.unwrap();
@@ -123,7 +155,14 @@ async fn an_admitted_visitor_counts_only_on_the_current_path_of_its_connection()
 #[test]
 fn rendezvous_keys_are_limited_and_end_with_their_shares() {
     let (_folder, shares) = shares();
-    let add = || shares.add(Share { rendezvous: shares.choose_rendezvous(false), ..share() }).unwrap();
+    let add = || {
+        shares
+            .add(Share {
+                rendezvous: shares.choose_rendezvous(false),
+                ..share()
+            })
+            .unwrap()
+    };
     let first = add();
     let ended = [(); RENDEZVOUS_MAX].map(|()| {
         let shared = add();
@@ -131,11 +170,21 @@ fn rendezvous_keys_are_limited_and_end_with_their_shares() {
         shared
     });
     let open = [(); RENDEZVOUS_MAX].map(|()| add());
-    assert!(ended.iter().all(|shared| !shares.is_open(shared.rendezvous)));
+    assert!(
+        ended
+            .iter()
+            .all(|shared| !shares.is_open(shared.rendezvous))
+    );
     let keys = shares.rendezvous_keys();
     assert_eq!(keys.len(), RENDEZVOUS_MAX);
-    assert!(open.iter().chain([&first]).all(|shared| keys.contains_key(&shared.rendezvous)));
-    ended.iter().for_each(|shared| shared.history.borrow_mut().ended_unix = Some(0));
+    assert!(
+        open.iter()
+            .chain([&first])
+            .all(|shared| keys.contains_key(&shared.rendezvous))
+    );
+    ended
+        .iter()
+        .for_each(|shared| shared.history.borrow_mut().ended_unix = Some(0));
     assert_eq!(shares.rendezvous_keys().len(), PRIVATE_RENDEZVOUS_MAX);
 }
 
@@ -147,7 +196,9 @@ fn a_damaged_file_is_reported_and_kept() {
     let bytes = std::fs::read(&path).unwrap();
     for damaged in [&[], &bytes[..bytes.len() / 2], &[0; 100]] {
         std::fs::write(&path, damaged).unwrap();
-        assert!(Shares::open(path.clone()).is_err_and(|error| error.to_string().contains("is damaged")));
+        assert!(
+            Shares::open(path.clone()).is_err_and(|error| error.to_string().contains("is damaged"))
+        );
         assert_eq!(std::fs::read(&path).unwrap(), damaged);
     }
 }
@@ -155,9 +206,13 @@ fn a_damaged_file_is_reported_and_kept() {
 #[test]
 fn an_entry_cannot_direct_probes_into_the_lan() {
     let public = vec![(host(1), 53).into()];
-    for local in
-        ["127.0.0.1:53", "192.168.1.1:53", "224.0.0.251:5353", "[::ffff:10.0.0.1]:53", "[fd00::1]:53"]
-    {
+    for local in [
+        "127.0.0.1:53",
+        "192.168.1.1:53",
+        "224.0.0.251:5353",
+        "[::ffff:10.0.0.1]:53",
+        "[fd00::1]:53",
+    ] {
         let location = |port, all: Vec<_>| Location {
             port,
             direct: all.clone(),
@@ -185,11 +240,21 @@ fn parsers_survive_garbage() {
             messages += 1;
         }
         if let Some(location) = Location::decode(&bytes) {
-            assert_eq!(Location::decode(&location.encode()), Some(location), "seed {seed}");
+            assert_eq!(
+                Location::decode(&location.encode()),
+                Some(location),
+                "seed {seed}"
+            );
             locations += 1;
         }
-        for text in [data_encoding::BASE32_NOPAD.encode(&bytes), String::from_utf8_lossy(&bytes).into()] {
-            assert!(format!("hopshare1{text}").parse::<Link>().is_err(), "seed {seed}");
+        for text in [
+            data_encoding::BASE32_NOPAD.encode(&bytes),
+            String::from_utf8_lossy(&bytes).into(),
+        ] {
+            assert!(
+                format!("hopshare1{text}").parse::<Link>().is_err(),
+                "seed {seed}"
+            );
         }
         assert_eq!(Record::open(&[2; 16], bytes), None, "seed {seed}");
     }
@@ -197,5 +262,9 @@ fn parsers_survive_garbage() {
         messages > 100 && locations > 100,
         "over 100 of each must parse, but got {messages} messages and {locations} locations"
     );
-    assert!(format!("hopshare1{}", " a".repeat(100_000)).parse::<Link>().is_err());
+    assert!(
+        format!("hopshare1{}", " a".repeat(100_000))
+            .parse::<Link>()
+            .is_err()
+    );
 }

@@ -45,11 +45,18 @@ pub(crate) enum Route {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Send a datagram. A TTL makes it an opener, which expires before it reaches the other side's NAT.
-    Send { route: Route, datagram: Vec<u8>, ttl: Option<u8> },
+    Send {
+        route: Route,
+        datagram: Vec<u8>,
+        ttl: Option<u8>,
+    },
     /// Send a datagram to this port of all machines in the LAN.
     Broadcast { port: u16, datagram: Vec<u8> },
     /// Use this cookie on the route through the gateway.
-    Relay { gateway: SocketAddr, cookie: Message },
+    Relay {
+        gateway: SocketAddr,
+        cookie: Message,
+    },
     /// Open spare sockets with consecutive numbers.
     Open { first: SocketId, count: u16 },
     /// Close those of these spare sockets that are open.
@@ -68,7 +75,10 @@ pub(crate) enum Progress<T> {
 impl Route {
     /// The direct route from the main socket.
     pub(crate) fn main(address: SocketAddr) -> Self {
-        Self::Direct { socket: SocketId::MAIN, address }
+        Self::Direct {
+            socket: SocketId::MAIN,
+            address,
+        }
     }
 
     pub(crate) fn is_relayed(self) -> bool {
@@ -76,6 +86,10 @@ impl Route {
     }
 
     pub(crate) fn send(self, message: Message, payload: &[u8]) -> Action {
-        Action::Send { route: self, datagram: message.encode(payload), ttl: None }
+        Action::Send {
+            route: self,
+            datagram: message.encode(payload),
+            ttl: None,
+        }
     }
 }

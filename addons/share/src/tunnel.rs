@@ -32,7 +32,13 @@ pub(crate) async fn splice(
         match tokio::io::copy(&mut reader, &mut send).await {
             Ok(_) => Ok(send.finish()?),
             // The other end has stopped reading, but its answer or its close reason may still be in flight.
-            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<quinn::WriteError>()) => Ok(()),
+            Err(error)
+                if error
+                    .get_ref()
+                    .is_some_and(|cause| cause.is::<quinn::WriteError>()) =>
+            {
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     };
@@ -56,7 +62,10 @@ pub(crate) struct Payloads {
 
 impl Payloads {
     pub(crate) fn new(connection: Connection) -> Self {
-        Self { connection, large: Quota::new(LARGE_PAYLOADS_MAX as usize).into() }
+        Self {
+            connection,
+            large: Quota::new(LARGE_PAYLOADS_MAX as usize).into(),
+        }
     }
 
     /// Sends a payload in a datagram, or in a stream if it does not fit. Drops it if the path is congested.
@@ -68,13 +77,22 @@ impl Payloads {
         } else if let Some(permit) = self.large.acquire(()) {
             spawn_local(async move {
                 let _permit = permit;
-                connection.open_uni().await.ok()?.write_all(&bytes).await.ok()
+                connection
+                    .open_uni()
+                    .await
+                    .ok()?
+                    .write_all(&bytes)
+                    .await
+                    .ok()
             });
         }
     }
 
     /// The next payload, or `None` when the connection has ended. `large` holds the streams that are being read.
-    pub(crate) async fn receive(&self, large: &mut JoinSet<Option<Vec<u8>>>) -> Option<(u32, Bytes)> {
+    pub(crate) async fn receive(
+        &self,
+        large: &mut JoinSet<Option<Vec<u8>>>,
+    ) -> Option<(u32, Bytes)> {
         loop {
             let mut bytes = tokio::select! {
                 datagram = self.connection.read_datagram() => datagram.ok()?,

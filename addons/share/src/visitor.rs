@@ -19,8 +19,8 @@ use tokio::time::{sleep, timeout};
 use crate::directory::Known;
 use crate::finder::{Finder, Path, Purpose};
 use crate::limits::{
-    CHECK_INTERVAL, HANDSHAKE_TIMEOUT, INPUT_BYTES_MAX, INPUT_LINES_MAX, OPEN_TIMEOUT, PAYLOAD_BYTES_MAX,
-    PROBE_TIMEOUT,
+    CHECK_INTERVAL, HANDSHAKE_TIMEOUT, INPUT_BYTES_MAX, INPUT_LINES_MAX, OPEN_TIMEOUT,
+    PAYLOAD_BYTES_MAX, PROBE_TIMEOUT,
 };
 use crate::link::{Link, LinkError, Protocol, derive};
 use crate::network::{Bootstrap, Network};
@@ -57,17 +57,26 @@ impl OpenCommand {
     /// # Errors
     /// A sentence for the user.
     pub async fn run(self) -> Result<()> {
-        let link =
-            if self.link.iter().all(|word| word == "-") { read_link() } else { self.link.join(" ").parse() }?;
+        let link = if self.link.iter().all(|word| word == "-") {
+            read_link()
+        } else {
+            self.link.join(" ").parse()
+        }?;
         link.check_expiry()?;
         Known::use_key(&self.options, &link.key);
         let bound = Port::bind(link.protocol, self.port.unwrap_or(0)).await;
-        let (address, port) = bound.context("cannot listen on the local port; choose another with --port")?;
+        let (address, port) =
+            bound.context("cannot listen on the local port; choose another with --port")?;
         let network = Network::new(0, &self.bootstrap).context("cannot open a UDP socket")?;
         let seed = stored_seed(&self.options).unwrap_or_else(sdk::random);
         let token = derive(&seed, &[&link.key[..], &link.secret].concat());
         let search = Search::new(network.clone(), link, Purpose::Visit);
-        let visitor = Visitor { search, token, address, is_json: self.options.json };
+        let visitor = Visitor {
+            search,
+            token,
+            address,
+            is_json: self.options.json,
+        };
         let result = sdk::serve(visitor.run(&port)).await;
         network.close().await;
         result
@@ -82,7 +91,12 @@ fn read_link() -> Result<Link, LinkError> {
     if is_terminal {
         eprintln!("Paste the link, then press Enter twice:");
     }
-    for line in input.take(INPUT_BYTES_MAX).lines().take(INPUT_LINES_MAX).map_while(Result::ok) {
+    for line in input
+        .take(INPUT_BYTES_MAX)
+        .lines()
+        .take(INPUT_LINES_MAX)
+        .map_while(Result::ok)
+    {
         text = format!("{text}{line}\n");
         if text.parse::<Link>().is_ok() || (is_terminal && line.is_empty()) {
             break;
@@ -118,15 +132,18 @@ impl Visitor {
     }
 
     async fn stay_connected(&self, port: &Port) -> Result<()> {
-        let (mut connection, mut path) =
-            timeout(OPEN_TIMEOUT, self.connect(true)).await.ok().context(NO_ANSWER)??;
+        let (mut connection, mut path) = timeout(OPEN_TIMEOUT, self.connect(true))
+            .await
+            .ok()
+            .context(NO_ANSWER)??;
         let address = self.address;
         let place = match self.search.link.protocol {
             Protocol::Tcp => format!("{address} (for a web page: http://{address}/)"),
             Protocol::Udp => format!("{address} (UDP)"),
         };
         let way = kind(path).name();
-        let text = format!("The service is at {place}.\nThe path is {way}. Press Ctrl-C to close it.");
+        let text =
+            format!("The service is at {place}.\nThe path is {way}. Press Ctrl-C to close it.");
         self.report("open", Some(path), &text)?;
         loop {
             let mut tasks = JoinSet::new();
@@ -135,7 +152,10 @@ impl Visitor {
                 _ = port.serve(&connection, &mut tasks) => {}
                 restarted = self.follow(path) => restarted?,
             }
-            connection.close_reason().and_then(refusal).map_or(Ok(()), Err)?;
+            connection
+                .close_reason()
+                .and_then(refusal)
+                .map_or(Ok(()), Err)?;
             connection.close(0u32.into(), b"");
             drop(tasks);
             self.report("lost", None, "The connection has ended; reconnecting.")?;
@@ -155,11 +175,14 @@ impl Visitor {
                 Ok(Err(error)) => {
                     tracing::debug!("the handshake has failed: {error:#}");
                     let reason = error.downcast().ok().and_then(refusal);
-                    reason.filter(|&reason| is_first || reason != Refusal::Busy).map_or(Ok(()), Err)?;
+                    reason
+                        .filter(|&reason| is_first || reason != Refusal::Busy)
+                        .map_or(Ok(()), Err)?;
                 }
                 Err(_silent) => {}
             }
-            self.search.report(|finder, now| finder.handle_failed_handshake(path, now));
+            self.search
+                .report(|finder, now| finder.handle_failed_handshake(path, now));
         }
     }
 
@@ -167,7 +190,10 @@ impl Visitor {
         let connection = handshake(&self.search, OWNER).await?;
         quic::raise_limits(&connection, self.search.link.protocol);
         let (mut request, mut answer) = connection.open_bi().await?;
-        let is_sent = request.write_all(&[self.search.link.secret, self.token].concat()).await.is_ok();
+        let is_sent = request
+            .write_all(&[self.search.link.secret, self.token].concat())
+            .await
+            .is_ok();
         if is_sent && answer.read_u8().await.is_ok() {
             Ok(connection)
         } else {
@@ -197,8 +223,13 @@ impl Visitor {
     fn report(&self, event: &str, path: Option<Path>, text: &str) -> Result<()> {
         let protocol = self.search.link.protocol;
         let way = path.map(kind);
-        let json = json!({ "event": event, "address": self.address, "protocol": protocol, "way": way });
-        print_line(if self.is_json { json.to_string() } else { text.into() })
+        let json =
+            json!({ "event": event, "address": self.address, "protocol": protocol, "way": way });
+        print_line(if self.is_json {
+            json.to_string()
+        } else {
+            text.into()
+        })
     }
 }
 
@@ -207,10 +238,12 @@ impl Port {
     async fn bind(protocol: Protocol, port: u16) -> std::io::Result<(SocketAddr, Self)> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         match protocol {
-            Protocol::Tcp => sdk::bind(address).and_then(|tcp| Ok((tcp.local_addr()?, Self::Tcp(tcp)))),
-            Protocol::Udp => {
-                UdpSocket::bind(address).await.and_then(|udp| Ok((udp.local_addr()?, Self::Udp(udp))))
+            Protocol::Tcp => {
+                sdk::bind(address).and_then(|tcp| Ok((tcp.local_addr()?, Self::Tcp(tcp))))
             }
+            Protocol::Udp => UdpSocket::bind(address)
+                .await
+                .and_then(|udp| Ok((udp.local_addr()?, Self::Udp(udp)))),
         }
     }
 
@@ -223,7 +256,11 @@ impl Port {
     }
 }
 
-async fn serve_tcp(listener: &TcpListener, connection: &Connection, tasks: &mut JoinSet<()>) -> Option<()> {
+async fn serve_tcp(
+    listener: &TcpListener,
+    connection: &Connection,
+    tasks: &mut JoinSet<()>,
+) -> Option<()> {
     loop {
         let Ok((client, _)) = listener.accept().await else {
             sleep(CHECK_INTERVAL).await;
@@ -234,9 +271,16 @@ async fn serve_tcp(listener: &TcpListener, connection: &Connection, tasks: &mut 
         send.write_all(&[0]).await.ok()?;
         while tasks.try_join_next().is_some() {}
         tasks.spawn_local(async move {
-            let Err(error) = tunnel::splice(client, send, receive).await else { return };
-            if error.downcast::<ReadError>().is_ok_and(|error| error == ReadError::Reset(UNREACHABLE)) {
-                eprintln!("The link works, but the service does not answer or is busy: ask its owner.");
+            let Err(error) = tunnel::splice(client, send, receive).await else {
+                return;
+            };
+            if error
+                .downcast::<ReadError>()
+                .is_ok_and(|error| error == ReadError::Reset(UNREACHABLE))
+            {
+                eprintln!(
+                    "The link works, but the service does not answer or is busy: ask its owner."
+                );
             }
         });
     }
@@ -273,7 +317,13 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
 /// use nor a visit.
 pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration> {
     let search = Search::new(network.clone(), link.clone(), Purpose::Measurement);
-    let connect = async { handshake(&search, network.socket.path(search.next_path(None).await.route)).await };
+    let connect = async {
+        handshake(
+            &search,
+            network.socket.path(search.next_path(None).await.route),
+        )
+        .await
+    };
     tokio::select! {
         connection = timeout(PROBE_TIMEOUT, connect) => Some(connection.ok()?.ok()?.rtt()),
         _ = search.run() => None,
@@ -282,17 +332,34 @@ pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration
 
 async fn handshake(Search { network, link, .. }: &Search, path: SocketAddr) -> Result<Connection> {
     let name = quic::server_name(&link.secret);
-    Ok(network.endpoint.connect_with(quic::client(link.key)?, path, &name)?.await?)
+    Ok(network
+        .endpoint
+        .connect_with(quic::client(link.key)?, path, &name)?
+        .await?)
 }
 
 fn kind(path: Path) -> PathKind {
-    if path.route.is_relayed() { PathKind::Relayed } else { PathKind::Direct }
+    if path.route.is_relayed() {
+        PathKind::Relayed
+    } else {
+        PathKind::Direct
+    }
 }
 
 fn refusal(error: ConnectionError) -> Option<Refusal> {
-    let ConnectionError::ApplicationClosed(close) = error else { return None };
-    let reasons = [Refusal::Expired, Refusal::Stopped, Refusal::UsedUp, Refusal::Busy, Refusal::Unknown];
-    reasons.into_iter().find(|&reason| reason as u64 == close.error_code.into_inner())
+    let ConnectionError::ApplicationClosed(close) = error else {
+        return None;
+    };
+    let reasons = [
+        Refusal::Expired,
+        Refusal::Stopped,
+        Refusal::UsedUp,
+        Refusal::Busy,
+        Refusal::Unknown,
+    ];
+    reasons
+        .into_iter()
+        .find(|&reason| reason as u64 == close.error_code.into_inner())
 }
 
 /// The seed that identifies a later `open` as the same visitor, if this user can store one.
@@ -305,8 +372,17 @@ fn stored_seed(options: &Options) -> Option<[u8; 32]> {
 
 /// Creates this user's directory for `open` and `find`, if possible.
 pub(crate) fn state_directory(options: &Options) -> Option<PathBuf> {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let variable = |name| {
+        std::env::var_os(name)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
     let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
-    let directory = options.state_dir.clone().or_else(|| Some(base?.join("hopmesh")))?;
-    durable::create_directory(&directory, 0o700).is_ok().then_some(directory)
+    let directory = options
+        .state_dir
+        .clone()
+        .or_else(|| Some(base?.join("hopmesh")))?;
+    durable::create_directory(&directory, 0o700)
+        .is_ok()
+        .then_some(directory)
 }

@@ -32,7 +32,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::PROGRAM;
 use crate::agent::Agent;
-use crate::limits::{DOMAIN_BYTES_MAX, SHARES_MAX, WEB_PORT, WEB_RETRY_MAX, WEB_TIMEOUT, WEB_TUNNELS_MAX};
+use crate::limits::{
+    DOMAIN_BYTES_MAX, SHARES_MAX, WEB_PORT, WEB_RETRY_MAX, WEB_TIMEOUT, WEB_TUNNELS_MAX,
+};
 
 /// The record that contains the domain of a gateway.
 const DOMAIN_RECORD: &str = "share/https";
@@ -90,7 +92,10 @@ impl Web {
     }
 
     fn domain(&self) -> Option<String> {
-        self.certificate.borrow().as_ref().map(|certificate| certificate.domain.clone())
+        self.certificate
+            .borrow()
+            .as_ref()
+            .map(|certificate| certificate.domain.clone())
     }
 }
 
@@ -111,10 +116,15 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
 pub(crate) fn domain(text: &str) -> Result<String, &'static str> {
     let is_label = |label: &str| {
         label.starts_with(char::is_alphanumeric)
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    let is_valid = text.len() <= DOMAIN_BYTES_MAX && text.contains('.') && text.split('.').all(is_label);
-    is_valid.then(|| text.to_ascii_lowercase()).ok_or("expected a domain such as share.example.org")
+    let is_valid =
+        text.len() <= DOMAIN_BYTES_MAX && text.contains('.') && text.split('.').all(is_label);
+    is_valid
+        .then(|| text.to_ascii_lowercase())
+        .ok_or("expected a domain such as share.example.org")
 }
 
 /// Starts the site for browsers, and announces its domain. Without a certificate, it listens on no port and announces
@@ -151,7 +161,9 @@ pub(crate) fn reload(agent: &Rc<Agent>) -> Result<()> {
 fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
     let port = agent.settings.https_port;
     let listener = match sdk::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
-        Err(error) if error.kind() != ErrorKind::AddrInUse => sdk::bind((Ipv4Addr::UNSPECIFIED, port).into()),
+        Err(error) if error.kind() != ErrorKind::AddrInUse => {
+            sdk::bind((Ipv4Addr::UNSPECIFIED, port).into())
+        }
         listener => listener,
     };
     let listener = listener.with_context(|| {
@@ -159,10 +171,20 @@ fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
     })?;
     let mut tasks = JoinSet::new();
     let own = agent.clone();
-    tasks.spawn_local(sdk::accept(listener, async move |stream| serve_browser(&own.web, stream).await));
+    tasks.spawn_local(sdk::accept(listener, async move |stream| {
+        serve_browser(&own.web, stream).await
+    }));
     let own = agent.clone();
     let serve = async move |mut stream| {
-        let Some(node) = own.web.peers.accept(&mut stream).await.map(|(peer, _)| peer.id) else { return };
+        let Some(node) = own
+            .web
+            .peers
+            .accept(&mut stream)
+            .await
+            .map(|(peer, _)| peer.id)
+        else {
+            return;
+        };
         let _gone = serve_owner(own.clone(), node, stream).await;
     };
     tasks.spawn_local(sdk::listen_on_mesh(agent.node.clone(), WEB_PORT, serve));
@@ -170,7 +192,9 @@ fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
 }
 
 async fn serve_browser(web: &Web, stream: TcpStream) {
-    let Some(certificate) = web.certificate.borrow().clone() else { return };
+    let Some(certificate) = web.certificate.borrow().clone() else {
+        return;
+    };
     if let Err(error) = web.gateway.clone().serve_browser(stream, certificate).await {
         tracing::debug!(%error, "a browser was not served");
     }
@@ -184,27 +208,52 @@ async fn serve_owner(
 ) -> Result<()> {
     let web = &agent.web;
     let permit = web.served.acquire(node);
-    let offer =
-        permit.as_ref().context("it serves too many shares: try again later").and_then(|_| offer(&agent));
+    let offer = permit
+        .as_ref()
+        .context("it serves too many shares: try again later")
+        .and_then(|_| offer(&agent));
     control::write(&mut stream, &offer.as_ref().map_err(ToString::to_string)).await?;
     let offer = offer?;
-    let certificate = web.certificate.borrow().clone().context("the certificate was removed")?;
+    let certificate = web
+        .certificate
+        .borrow()
+        .clone()
+        .context("the certificate was removed")?;
     let (secret, stream) = timeout(WEB_TIMEOUT, receive_secret(stream, &certificate)).await??;
     let mut certificates = web.certificate.subscribe();
-    let is_same = |new: &Rc<Certificate>| new.domain == offer.domain && new.is_wildcard == offer.is_wildcard;
-    let replaced = async { drop(certificates.wait_for(|new| !new.as_ref().is_some_and(is_same)).await) };
+    let is_same =
+        |new: &Rc<Certificate>| new.domain == offer.domain && new.is_wildcard == offer.is_wildcard;
+    let replaced = async {
+        drop(
+            certificates
+                .wait_for(|new| !new.as_ref().is_some_and(is_same))
+                .await,
+        )
+    };
     web.gateway.serve_owner(secret, stream, replaced).await;
     Ok(())
 }
 
 fn offer(agent: &Agent) -> Result<Offer> {
-    let certificate = agent.web.certificate.borrow().clone().context("it no longer has a certificate")?;
-    ensure!(!certificate.is_expired(), "its certificate has expired: run `sudo certbot renew` there");
+    let certificate = agent
+        .web
+        .certificate
+        .borrow()
+        .clone()
+        .context("it no longer has a certificate")?;
+    ensure!(
+        !certificate.is_expired(),
+        "its certificate has expired: run `sudo certbot renew` there"
+    );
     Ok(Offer {
         domain: certificate.domain.clone(),
         is_wildcard: certificate.is_wildcard,
         port: agent.settings.https_port,
-        addresses: agent.public_addresses().iter().map(|address| address.ip()).collect(),
+        addresses: agent
+            .public_addresses()
+            .iter()
+            .map(|address| address.ip())
+            .collect(),
         has_proof: true,
     })
 }

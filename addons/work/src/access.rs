@@ -38,7 +38,10 @@ pub(crate) struct Access {
 
 impl Access {
     pub(crate) fn new(node: Node) -> Self {
-        Self { cache: GrantCache::new(node), nodes: RefCell::default() }
+        Self {
+            cache: GrantCache::new(node),
+            nodes: RefCell::default(),
+        }
     }
 
     /// Loads the current grants of these nodes, and forgets other nodes.
@@ -59,20 +62,28 @@ impl Access {
         let applies = |grant: &api::Grant| {
             grant.action == action && hub::covers(&grant.pattern, name) && grant.uid.is_none()
         };
-        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(applies))
+        self.nodes
+            .borrow()
+            .get(node)
+            .is_some_and(|node| node.grants.iter().any(applies))
     }
 
     /// Whether a node may do one of these actions with some name.
     pub(crate) fn has_any(&self, node: &str, actions: &[&str]) -> bool {
         let applies = |grant: &api::Grant| actions.contains(&grant.action.as_str());
-        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(applies))
+        self.nodes
+            .borrow()
+            .get(node)
+            .is_some_and(|node| node.grants.iter().any(applies))
     }
 
     pub(crate) fn require(&self, node: &str, action: &str, name: &str) -> Result<(), Error> {
         let text = format!(
             "the access policy does not grant {action}:{name} to this machine: an admin can add a rule with `hopmesh policy edit`"
         );
-        self.allows(node, action, name).then_some(()).ok_or(Error::Forbidden(text))
+        self.allows(node, action, name)
+            .then_some(())
+            .ok_or(Error::Forbidden(text))
     }
 
     pub(crate) fn addresses(&self, node: &str) -> Vec<IpAddr> {

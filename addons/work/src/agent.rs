@@ -91,8 +91,17 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let for_links = agent.clone();
     let for_commands = agent.clone();
     let serve_link = async move |socket| calls::serve(for_links.clone(), socket).await;
-    spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, serve_link));
-    spawn_local(work_kube::serve(agent.clone(), agent.kube_store.clone(), kubectl, secret));
+    spawn_local(sdk::listen_on_mesh(
+        agent.node.clone(),
+        LINK_PORT,
+        serve_link,
+    ));
+    spawn_local(work_kube::serve(
+        agent.clone(),
+        agent.kube_store.clone(),
+        kubectl,
+        secret,
+    ));
     spawn_local(mirror::follow_runner(agent.clone()));
     spawn_local(crate::internet::follow_offer(agent.clone()));
     spawn_local(offer::survey(agent.clone()));
@@ -101,7 +110,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     spawn_local(offer::renew(agent.clone()));
     spawn_local(reconciler.run());
     tracing::info!("the agent is ready");
-    let answer = async move |request, caller| commands::answer(&for_commands, request, caller).await;
+    let answer =
+        async move |request, caller| commands::answer(&for_commands, request, caller).await;
     tokio::select! {
         failure = agent.node.replaced() => failure,
         never = agent.links.peers().announce() => never,
@@ -113,7 +123,10 @@ impl Agent {
     async fn open(options: &Options) -> Result<Self> {
         let directory = options.create_directory(PROGRAM)?;
         let node = Node::connect(options).await?;
-        let new = Settings { disk: u64::from_be_bytes(sdk::random()), ..Settings::default() };
+        let new = Settings {
+            disk: u64::from_be_bytes(sdk::random()),
+            ..Settings::default()
+        };
         let state = watch::Sender::default();
         let kube_store = Rc::new(work_kube::Store::new(state.subscribe()));
 
@@ -124,7 +137,9 @@ impl Agent {
             mirror: watch::Sender::default(),
             access: Access::new(node.clone()),
             links: Links::new(Peers::new(node.clone(), PROGRAM).await?, LINK),
-            runner: Runner { network: options.network.clone() },
+            runner: Runner {
+                network: options.network.clone(),
+            },
             services: Services::new(),
             store: watch::Sender::new(Store::open(&directory)?),
             survey: watch::Sender::default(),
@@ -147,10 +162,11 @@ impl Agent {
     fn listen_for_kubectl(&self) -> Result<TcpListener> {
         let old = self.settings.borrow().kube_port;
         let bind = |port| sdk::bind((Ipv4Addr::LOCALHOST, port).into());
-        let warn =
-            |error: &_| tracing::warn!(%error, "cannot use port {old}: run `hopmesh work kubeconfig` again");
-        let listener =
-            bind(old).inspect_err(warn).or_else(|_| bind(0)).context("cannot listen on loopback")?;
+        let warn = |error: &_| tracing::warn!(%error, "cannot use port {old}: run `hopmesh work kubeconfig` again");
+        let listener = bind(old)
+            .inspect_err(warn)
+            .or_else(|_| bind(0))
+            .context("cannot listen on loopback")?;
         let port = listener.local_addr()?.port();
         if port != old {
             let secret = HEXLOWER.encode(&sdk::random::<16>());
@@ -165,7 +181,10 @@ impl Agent {
     pub(crate) fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<()> {
         let mut settings = self.settings.borrow().clone();
         change(&mut settings);
-        store::write(&self.directory.join(SETTINGS), &serde_json::to_vec(&settings)?)?;
+        store::write(
+            &self.directory.join(SETTINGS),
+            &serde_json::to_vec(&settings)?,
+        )?;
         self.settings.send_replace(settings);
         self.wake.notify_one();
         Ok(())
@@ -185,8 +204,8 @@ mod tests {
 
     #[test]
     fn reads_the_offer_and_workload_of_the_oldest_version() {
-        let directory =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compatibility/3b3775b/host/work");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../tests/compatibility/3b3775b/host/work");
         let settings: Settings = store::read(&directory.join(SETTINGS)).unwrap().unwrap();
         let offer = settings.offer.unwrap();
         assert_eq!((offer.memory_bytes, offer.millicpus), (4 << 30, 2000));
@@ -198,6 +217,12 @@ mod tests {
         assert_eq!(version.workload().unwrap().etcd_members, 3);
         assert_eq!(version.manifest.encode(), version.text);
         assert!(store.submitted.contains(&key));
-        assert!(version.head.founders.iter().any(|founder| founder.disk == settings.disk));
+        assert!(
+            version
+                .head
+                .founders
+                .iter()
+                .any(|founder| founder.disk == settings.disk)
+        );
     }
 }

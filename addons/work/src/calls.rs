@@ -21,7 +21,8 @@ use work_placement::{Head, Rollout};
 use crate::access::{DEPLOY, HOST, scope};
 use crate::agent::Agent;
 use crate::limits::{
-    CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX, STREAM_WINDOW,
+    CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX,
+    STREAM_WINDOW,
 };
 use crate::objects::workload_key;
 use crate::pod;
@@ -33,7 +34,10 @@ pub(crate) const LINK: LinkOptions = LinkOptions {
     port: LINK_PORT,
     ack_timeout: LINK_IDLE.saturating_mul(2),
     // A quiet `logs -f` must end when the other machine is gone.
-    keepalive: Some(Keepalive { idle: LINK_IDLE, interval: DIAL_TIMEOUT }),
+    keepalive: Some(Keepalive {
+        idle: LINK_IDLE,
+        interval: DIAL_TIMEOUT,
+    }),
     stream_window: Some(STREAM_WINDOW),
     connection_window: Some(LINK_STREAMS_MAX * STREAM_WINDOW),
 };
@@ -85,7 +89,12 @@ impl Cluster for Agent {
     }
 
     async fn restart(&self, replica: &Replica) -> Result<(), Error> {
-        self.call_holder(replica, Call::Restart(replica.workload.clone(), replica.ordinal)).await.map(drop)
+        self.call_holder(
+            replica,
+            Call::Restart(replica.workload.clone(), replica.ordinal),
+        )
+        .await
+        .map(drop)
     }
 
     async fn attach(&self, replica: &Replica, request: Attach) -> Result<Stream, Error> {
@@ -97,10 +106,22 @@ impl Cluster for Agent {
 
 impl Agent {
     async fn call_holder(&self, replica: &Replica, call: Call) -> Answer {
-        self.access.require(&self.node.id, DEPLOY, owner(&replica.workload))?;
-        let is_holder = |machine: &&work_model::Machine| replica.node.as_ref() == Some(&machine.name);
-        let holder = self.state.borrow().machines.iter().find(is_holder).map(|machine| machine.id.clone());
-        self.call(&holder.ok_or_else(|| not_running(&replica.workload, replica.ordinal))?, call).await
+        self.access
+            .require(&self.node.id, DEPLOY, owner(&replica.workload))?;
+        let is_holder =
+            |machine: &&work_model::Machine| replica.node.as_ref() == Some(&machine.name);
+        let holder = self
+            .state
+            .borrow()
+            .machines
+            .iter()
+            .find(is_holder)
+            .map(|machine| machine.id.clone());
+        self.call(
+            &holder.ok_or_else(|| not_running(&replica.workload, replica.ordinal))?,
+            call,
+        )
+        .await
     }
 
     /// Calls the agent of any node, including this one.
@@ -109,8 +130,9 @@ impl Agent {
             return self.answer_call(node, call).await;
         }
         let peer = self.links.peers().find(node);
-        let peer = peer
-            .ok_or_else(|| Error::Unavailable("the agent of that machine does not run: start it".into()))?;
+        let peer = peer.ok_or_else(|| {
+            Error::Unavailable("the agent of that machine does not run: start it".into())
+        })?;
         self.call_peer(&peer, &call).await
     }
 
@@ -123,25 +145,40 @@ impl Agent {
             let reply: Result<String, Error> = read(&mut stream, REPLY_MAX).await?;
             Ok(reply.map(|reply| (reply, Some(stream))))
         };
-        let timeouts = Timeouts { dial: DIAL_TIMEOUT, call: CALL_TIMEOUT };
-        self.links.call(&peer.id, timeouts, exchange).await.map_err(|error| {
-            self.links.close(&peer.id);
-            let name = &peer.name;
-            Error::Unavailable(format!(
-                "the agent of {name} does not answer ({error}): try `hopmesh ping {name}`"
-            ))
-        })?
+        let timeouts = Timeouts {
+            dial: DIAL_TIMEOUT,
+            call: CALL_TIMEOUT,
+        };
+        self.links
+            .call(&peer.id, timeouts, exchange)
+            .await
+            .map_err(|error| {
+                self.links.close(&peer.id);
+                let name = &peer.name;
+                Error::Unavailable(format!(
+                    "the agent of {name} does not answer ({error}): try `hopmesh ping {name}`"
+                ))
+            })?
     }
 
     async fn answer_call(&self, caller: &str, call: Call) -> Answer {
         self.load_grants().await.map_err(unavailable)?;
         let require_reader = |key: &Key| {
-            let text = format!("the access policy does not let this machine read {}: ask an admin", key.name);
-            self.may_read(caller, key).then_some(()).ok_or(Error::Forbidden(text))
+            let text = format!(
+                "the access policy does not let this machine read {}: ask an admin",
+                key.name
+            );
+            self.may_read(caller, key)
+                .then_some(())
+                .ok_or(Error::Forbidden(text))
         };
         let find = |workload: &str, ordinal| {
             self.access.require(caller, DEPLOY, owner(workload))?;
-            let pod = self.pods.borrow().get(&pod::name(workload, ordinal)).cloned();
+            let pod = self
+                .pods
+                .borrow()
+                .get(&pod::name(workload, ordinal))
+                .cloned();
             pod.ok_or_else(|| not_running(workload, ordinal))
         };
         let mut reply = String::new();
@@ -149,33 +186,60 @@ impl Agent {
         match call {
             Call::Fetch(key) => {
                 require_reader(&key)?;
-                let text = self.store.borrow().current(&key).map(|version| version.text.clone());
-                reply = text.ok_or_else(|| Error::Unavailable("switch on a machine that has it".into()))?;
+                let text = self
+                    .store
+                    .borrow()
+                    .current(&key)
+                    .map(|version| version.text.clone());
+                reply = text
+                    .ok_or_else(|| Error::Unavailable("switch on a machine that has it".into()))?;
             }
             Call::Confirm(key, head) => {
                 require_reader(&key)?;
-                drop(self.store.subscribe().wait_for(|store| self.is_complete(store, &key, &head)).await);
+                drop(
+                    self.store
+                        .subscribe()
+                        .wait_for(|store| self.is_complete(store, &key, &head))
+                        .await,
+                );
                 reply = self.store.borrow().heads[&key].author.clone();
             }
             Call::Explain(workload) => {
                 require_reader(&workload_key(owner(&workload)))?;
-                let problem =
-                    self.survey.borrow().checks.get(&workload).and_then(|check| check.problem.clone());
+                let problem = self
+                    .survey
+                    .borrow()
+                    .checks
+                    .get(&workload)
+                    .and_then(|check| check.problem.clone());
                 reply = problem.unwrap_or_default();
             }
             Call::Restart(workload, ordinal) => {
                 find(&workload, ordinal)?.give(pod::Order::Stop);
                 // Deleting a pod is the way to push a StatefulSet past a stuck update.
-                let rollout = self.network.borrow().view.workloads.get(&workload).map(|spec| spec.rollout);
+                let rollout = self
+                    .network
+                    .borrow()
+                    .view
+                    .workloads
+                    .get(&workload)
+                    .map(|spec| spec.rollout);
                 if rollout == Some(Rollout::Descending) {
                     self.fallbacks.borrow_mut().forget(&workload);
                 }
             }
-            Call::Volumes => reply = serde_json::json!(self.local_volumes(caller).await?).to_string(),
+            Call::Volumes => {
+                reply = serde_json::json!(self.local_volumes(caller).await?).to_string()
+            }
             Call::DeleteVolume(label) => self.delete_local_volume(caller, &label).await?,
             Call::Attach(workload, ordinal, request) => {
                 let pod = find(&workload, ordinal)?;
-                stream = Some(self.runner.attach(&pod.name, request).await.map_err(unavailable)?);
+                stream = Some(
+                    self.runner
+                        .attach(&pod.name, request)
+                        .await
+                        .map_err(unavailable)?,
+                );
             }
         }
         Ok((reply, stream))
@@ -184,15 +248,25 @@ impl Agent {
     /// A host may read a secret only once a workload imports it, so its copy of the workload includes the imports.
     fn is_complete(&self, store: &Store, key: &Key, head: &Head) -> bool {
         let is_host = self.access.allows(&self.node.id, HOST, &key.name);
-        let imports =
-            store.current(key).filter(|_| is_host).into_iter().flat_map(|version| version.imports());
-        store.heads.get(key).is_some_and(|known| work_placement::winner([known, head]) == Some(known))
-            && imports.chain([key]).all(|key| !store.exists(key) || store.current(key).is_some())
+        let imports = store
+            .current(key)
+            .filter(|_| is_host)
+            .into_iter()
+            .flat_map(|version| version.imports());
+        store
+            .heads
+            .get(key)
+            .is_some_and(|known| work_placement::winner([known, head]) == Some(known))
+            && imports
+                .chain([key])
+                .all(|key| !store.exists(key) || store.current(key).is_some())
     }
 }
 
 fn not_running(workload: &str, ordinal: u32) -> Error {
-    Error::Unavailable(format!("{ordinal}.{workload} is not running: see `hopmesh work why {workload}`"))
+    Error::Unavailable(format!(
+        "{ordinal}.{workload} is not running: see `hopmesh work why {workload}`"
+    ))
 }
 
 pub(crate) fn unavailable(error: impl Into<anyhow::Error>) -> Error {
@@ -208,12 +282,18 @@ pub(crate) async fn serve(agent: Rc<Agent>, socket: TcpStream) {
 
 async fn serve_call(agent: Rc<Agent>, peer: Peer, mut stream: Stream) -> Result<()> {
     let exchange = async {
-        let answer = agent.answer_call(&peer.id, read(&mut stream, CALL_MAX).await?).await;
+        let answer = agent
+            .answer_call(&peer.id, read(&mut stream, CALL_MAX).await?)
+            .await;
         write(&mut stream, &answer.as_ref().map(|(reply, _)| reply)).await?;
         anyhow::Ok(answer.ok().and_then(|(_, replica)| replica))
     };
     let replica = timeout(CALL_TIMEOUT, exchange).await??;
-    splice(stream, replica.unwrap_or_else(|| Box::new(tokio::io::empty()))).await;
+    splice(
+        stream,
+        replica.unwrap_or_else(|| Box::new(tokio::io::empty())),
+    )
+    .await;
     Ok(())
 }
 

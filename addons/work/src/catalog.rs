@@ -7,7 +7,8 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use api::{ViewRecord, ViewRecordKind};
 use work_model::{
-    API_SERVICE, CLUSTER_DOMAIN, Content, Key, Labels, Port, PortOptions, ServiceOptions, cluster_address,
+    API_SERVICE, CLUSTER_DOMAIN, Content, Key, Labels, Port, PortOptions, ServiceOptions,
+    cluster_address,
 };
 use work_runtime::Route;
 
@@ -44,14 +45,23 @@ pub(crate) fn build<'a>(
     objects: impl Iterator<Item = (&'a Key, &'a Content)>,
     instances: &Instances,
 ) -> Vec<Service> {
-    let mut services: Vec<_> = objects.filter_map(|(key, content)| Service::new(key, content)).collect();
+    let mut services: Vec<_> = objects
+        .filter_map(|(key, content)| Service::new(key, content))
+        .collect();
     let mut users = BTreeMap::<_, usize>::new();
-    services.iter().for_each(|service| *users.entry(service.address).or_default() += 1);
+    services
+        .iter()
+        .for_each(|service| *users.entry(service.address).or_default() += 1);
     for service in &mut services {
         // Two sides of a partition can create services with the same address. Neither may get the other's clients.
         service.address = service.address.filter(|_| users[&service.address] == 1);
-        let instances = instances.get(&service.name).into_iter().flat_map(BTreeMap::values);
-        service.endpoints = instances.filter_map(|instance| service.endpoint(instance)).collect();
+        let instances = instances
+            .get(&service.name)
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        service.endpoints = instances
+            .filter_map(|instance| service.endpoint(instance))
+            .collect();
     }
     services
 }
@@ -62,14 +72,26 @@ pub(crate) fn search_domain() -> String {
 }
 
 pub(crate) fn records(services: &[Service]) -> Vec<ViewRecord> {
-    let version = record(format!("dns-version.{CLUSTER_DOMAIN}"), ViewRecordKind::Text, SPECIFICATION);
-    let mut records: Vec<_> =
-        services.iter().chain([&Service::api()]).flat_map(Service::records).chain([version]).collect();
+    let version = record(
+        format!("dns-version.{CLUSTER_DOMAIN}"),
+        ViewRecordKind::Text,
+        SPECIFICATION,
+    );
+    let mut records: Vec<_> = services
+        .iter()
+        .chain([&Service::api()])
+        .flat_map(Service::records)
+        .chain([version])
+        .collect();
     // Addresses come first, so they are the last to be cut off.
-    records.sort_by(|a, b| (a.kind, &a.name, &a.value, a.port).cmp(&(b.kind, &b.name, &b.value, b.port)));
+    records.sort_by(|a, b| {
+        (a.kind, &a.name, &a.value, a.port).cmp(&(b.kind, &b.name, &b.value, b.port))
+    });
     records.dedup();
     if records.len() > CLUSTER_RECORDS_MAX {
-        tracing::warn!("the services need more than {CLUSTER_RECORDS_MAX} DNS records: delete some");
+        tracing::warn!(
+            "the services need more than {CLUSTER_RECORDS_MAX} DNS records: delete some"
+        );
         records.truncate(CLUSTER_RECORDS_MAX);
     }
     records
@@ -77,13 +99,26 @@ pub(crate) fn records(services: &[Service]) -> Vec<ViewRecord> {
 
 /// The variables with which Kubernetes describes the services of a namespace.
 pub(crate) fn variables(services: &[Service], namespace: &str) -> BTreeMap<String, String> {
-    let local = services.iter().filter(|service| Key::split(&service.name).1 == namespace);
-    local.filter_map(Service::variables).take(LINKED_SERVICES_MAX).flatten().collect()
+    let local = services
+        .iter()
+        .filter(|service| Key::split(&service.name).1 == namespace);
+    local
+        .filter_map(Service::variables)
+        .take(LINKED_SERVICES_MAX)
+        .flatten()
+        .collect()
 }
 
 impl Service {
     pub(crate) fn new(key: &Key, content: &Content) -> Option<Self> {
-        let Content::Service { selector, ports, options } = content else { return None };
+        let Content::Service {
+            selector,
+            ports,
+            options,
+        } = content
+        else {
+            return None;
+        };
         let has_address = options.has_cluster_address && options.external_name.is_none();
         Some(Self {
             name: key.name.clone(),
@@ -97,12 +132,21 @@ impl Service {
 
     /// The Kubernetes API. It has no endpoints, because each pod has its own.
     pub(crate) fn api() -> Self {
-        let https = Port { number: 443, is_udp: false };
-        let ports = vec![PortOptions { name: "https".into(), ..PortOptions::default() }];
+        let https = Port {
+            number: 443,
+            is_udp: false,
+        };
+        let ports = vec![PortOptions {
+            name: "https".into(),
+            ..PortOptions::default()
+        }];
         Self {
             name: API_SERVICE.into(),
             ports: vec![(https, https.number)],
-            options: ServiceOptions { ports, ..ServiceOptions::default() },
+            options: ServiceOptions {
+                ports,
+                ..ServiceOptions::default()
+            },
             address: Some(cluster_address(API_SERVICE)),
             ..Self::default()
         }
@@ -115,15 +159,23 @@ impl Service {
 
     /// The endpoints of the port at this index.
     pub(crate) fn targets(&self, index: usize) -> Vec<SocketAddrV4> {
-        let target =
-            |endpoint: &Endpoint| Some(SocketAddrV4::new(endpoint.address, endpoint.targets[index]?));
+        let target = |endpoint: &Endpoint| {
+            Some(SocketAddrV4::new(
+                endpoint.address,
+                endpoint.targets[index]?,
+            ))
+        };
         self.endpoints.iter().filter_map(target).collect()
     }
 
     pub(crate) fn routes(&self) -> impl Iterator<Item = Route> {
         let ports = self.ports.iter().enumerate();
         ports.filter_map(|(index, (port, _))| {
-            Some(Route { address: self.address?, port: *port, targets: self.targets(index) })
+            Some(Route {
+                address: self.address?,
+                port: *port,
+                targets: self.targets(index),
+            })
         })
     }
 
@@ -131,7 +183,13 @@ impl Service {
     pub(crate) fn node_ports(&self) -> impl Iterator<Item = (Port, usize)> {
         let ports = self.ports.iter().zip(&self.options.ports).enumerate();
         ports.filter_map(|(index, ((port, _), options))| {
-            Some((Port { number: options.node_port?, ..*port }, index))
+            Some((
+                Port {
+                    number: options.node_port?,
+                    ..*port
+                },
+                index,
+            ))
         })
     }
 
@@ -139,10 +197,17 @@ impl Service {
     pub(crate) fn conflict(&self, other: &Self) -> Option<String> {
         let name = &other.name;
         if self.address.is_some() && self.address == other.address {
-            return Some(format!("the service {name} has the cluster address of this name: choose another"));
+            return Some(format!(
+                "the service {name} has the cluster address of this name: choose another"
+            ));
         }
-        let (port, _) = self.node_ports().find(|(port, _)| other.node_ports().any(|used| used.0 == *port))?;
-        Some(format!("the service {name} has the node port {}: choose another", port.number))
+        let (port, _) = self
+            .node_ports()
+            .find(|(port, _)| other.node_ports().any(|used| used.0 == *port))?;
+        Some(format!(
+            "the service {name} has the node port {}: choose another",
+            port.number
+        ))
     }
 
     fn endpoint(&self, instance: &api::Instance) -> Option<Endpoint> {
@@ -172,14 +237,27 @@ impl Service {
         }
         let mut records = vec![];
         if let Some(address) = self.address {
-            let ports: Vec<_> = self.ports.iter().map(|(port, _)| Some(port.number)).collect();
+            let ports: Vec<_> = self
+                .ports
+                .iter()
+                .map(|(port, _)| Some(port.number))
+                .collect();
             records.extend(self.server_records(&domain, &domain, address, &ports));
         }
         for endpoint in &self.endpoints {
             let host = format!("{}.{domain}", endpoint.host);
-            records.push(record(host.clone(), ViewRecordKind::Address, endpoint.address));
+            records.push(record(
+                host.clone(),
+                ViewRecordKind::Address,
+                endpoint.address,
+            ));
             if self.address.is_none() {
-                records.extend(self.server_records(&domain, &host, endpoint.address, &endpoint.targets));
+                records.extend(self.server_records(
+                    &domain,
+                    &host,
+                    endpoint.address,
+                    &endpoint.targets,
+                ));
             }
         }
         records
@@ -193,7 +271,10 @@ impl Service {
         address: Ipv4Addr,
         numbers: &[Option<u16>],
     ) -> Vec<ViewRecord> {
-        let reverse = format!("{}.in-addr.arpa", Ipv4Addr::from_bits(address.to_bits().swap_bytes()));
+        let reverse = format!(
+            "{}.in-addr.arpa",
+            Ipv4Addr::from_bits(address.to_bits().swap_bytes())
+        );
         let mut records = vec![
             record(domain.into(), ViewRecordKind::Address, address),
             record(reverse, ViewRecordKind::Pointer, host),
@@ -201,7 +282,9 @@ impl Service {
         for (index, number) in numbers.iter().enumerate() {
             let Some(number) = number else { continue };
             let protocol = protocol(self.ports[index].0);
-            let named = self.port_name(index).map(|name| format!("_{name}._{protocol}.{domain}"));
+            let named = self
+                .port_name(index)
+                .map(|name| format!("_{name}._{protocol}.{domain}"));
             // Programs such as peer-finder ask for the SRV records of the service itself, which CoreDNS answers.
             for name in named.into_iter().chain([domain.into()]) {
                 records.push(ViewRecord {
@@ -225,24 +308,44 @@ impl Service {
         for (index, (port, _)) in self.ports.iter().enumerate() {
             let number = port.number.to_string();
             let link = format!("port-{number}-{}", protocol(*port));
-            variables
-                .extend(self.port_name(index).map(|name| (format!("service-port-{name}"), number.clone())));
+            variables.extend(
+                self.port_name(index)
+                    .map(|name| (format!("service-port-{name}"), number.clone())),
+            );
             variables.push((format!("{link}-proto"), protocol(*port).into()));
             variables.push((format!("{link}-port"), number));
             variables.push((format!("{link}-addr"), address.to_string()));
             variables.push((link, url(*port)));
         }
-        let name = |suffix| format!("{}-{suffix}", Key::split(&self.name).0).to_uppercase().replace('-', "_");
-        Some(variables.into_iter().map(|(suffix, value)| (name(suffix), value)).collect())
+        let name = |suffix| {
+            format!("{}-{suffix}", Key::split(&self.name).0)
+                .to_uppercase()
+                .replace('-', "_")
+        };
+        Some(
+            variables
+                .into_iter()
+                .map(|(suffix, value)| (name(suffix), value))
+                .collect(),
+        )
     }
 
     fn port_name(&self, index: usize) -> Option<&String> {
-        self.options.ports.get(index).map(|options| &options.name).filter(|name| !name.is_empty())
+        self.options
+            .ports
+            .get(index)
+            .map(|options| &options.name)
+            .filter(|name| !name.is_empty())
     }
 }
 
 fn record(name: String, kind: ViewRecordKind, value: impl ToString) -> ViewRecord {
-    ViewRecord { name, kind: kind.into(), value: value.to_string(), port: 0 }
+    ViewRecord {
+        name,
+        kind: kind.into(),
+        value: value.to_string(),
+        port: 0,
+    }
 }
 
 fn protocol(port: Port) -> &'static str {

@@ -131,25 +131,50 @@ impl WorkCommand {
             Command::Agent => return sdk::serve(agent::run(options)).await,
             Command::Logs(logs) => return logs.run(options).await,
             Command::Exec(exec) => return exec.run(options).await,
-            Command::Run { name, definition } => Request::Run(name, definition.into_workload(None)?.into()),
-            Command::On { topic, name, definition } => {
+            Command::Run { name, definition } => {
+                Request::Run(name, definition.into_workload(None)?.into())
+            }
+            Command::On {
+                topic,
+                name,
+                definition,
+            } => {
                 let name = name.unwrap_or_else(|| name_for(&topic));
                 Request::Run(name, definition.into_workload(Some(topic))?.into())
             }
             Command::Up(project) => project.up()?,
-            Command::Down { project, volumes } => {
-                project.down(if volumes { Volumes::Delete } else { Volumes::Keep })?
-            }
+            Command::Down { project, volumes } => project.down(if volumes {
+                Volumes::Delete
+            } else {
+                Volumes::Keep
+            })?,
             Command::List => Request::List(options.screen()),
             Command::Scale { name, replicas } => Request::Scale(name, replicas),
             Command::Restart { name } => Request::Restart(name),
             Command::Volumes { delete: None, .. } => Request::Volumes(options.screen()),
-            Command::Volumes { delete: Some(name), machine } => Request::DeleteVolume { name, machine },
+            Command::Volumes {
+                delete: Some(name),
+                machine,
+            } => Request::DeleteVolume { name, machine },
             Command::Stop { name } => Request::Stop(name),
-            Command::Drain { node, undo } => Request::Drain { node, is_drained: !undo },
+            Command::Drain { node, undo } => Request::Drain {
+                node,
+                is_drained: !undo,
+            },
             Command::Why { name } => Request::Why(name, options.screen()),
-            Command::Offer { memory, cpus, disk, label, no_internet, .. } => {
-                let internet = if no_internet { Internet::Denied } else { Internet::Direct };
+            Command::Offer {
+                memory,
+                cpus,
+                disk,
+                label,
+                no_internet,
+                ..
+            } => {
+                let internet = if no_internet {
+                    Internet::Denied
+                } else {
+                    Internet::Direct
+                };
                 let labels = label.into_iter().collect();
                 let offer = |(memory_bytes, millicpus)| Offer {
                     memory_bytes,
@@ -163,12 +188,22 @@ impl WorkCommand {
             Command::Kubeconfig => Request::Kubeconfig,
         };
         let (Report { text, json }, _) = control::call(options, PROGRAM, &request).await?;
-        print_line(if options.json { json.to_string() } else { text.trim_end().into() })
+        print_line(if options.json {
+            json.to_string()
+        } else {
+            text.trim_end().into()
+        })
     }
 }
 
 fn name_for(topic: &str) -> String {
-    let text = format!("on/{topic}").to_lowercase().replace('+', "any").replace('#', "all");
+    let text = format!("on/{topic}")
+        .to_lowercase()
+        .replace('+', "any")
+        .replace('#', "all");
     let parts = text.split(|character: char| !character.is_ascii_alphanumeric());
-    parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-")
+    parts
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join("-")
 }

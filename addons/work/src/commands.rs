@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use work_consensus::owner;
 use work_model::{
-    Attach, Cluster, Content, Internet, Key, Kind, Labels, Machine, Manifest, Mode, Offer, Phase, Replica,
-    State, Workload,
+    Attach, Cluster, Content, Internet, Key, Kind, Labels, Machine, Manifest, Mode, Offer, Phase,
+    Replica, State, Workload,
 };
 use work_placement::{Head, Obstacle, Verdict};
 
@@ -72,7 +72,9 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
         Request::Restart(name) => restart(agent, &name).await,
         Request::Stop(name) => stop(agent, &name).await,
         Request::Volumes(screen) => Ok(volumes::list(agent, screen).await),
-        Request::DeleteVolume { name, machine } => volumes::delete(agent, &name, machine.as_deref()).await,
+        Request::DeleteVolume { name, machine } => {
+            volumes::delete(agent, &name, machine.as_deref()).await
+        }
         Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,
         Request::Why(name, screen) => why(agent, &name, screen).await,
         Request::Offer(share) => offer(agent, share).await,
@@ -92,31 +94,63 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
 async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<Report> {
     // This label lets a service select the workload, as after `kubectl create deployment`.
     workload.template.labels.insert("app".into(), name.into());
-    let manifest = Manifest { content: Content::Workload(workload), kubernetes: None };
-    let has_offers = agent.state.borrow().machines.iter().any(|machine| machine.offer.is_some());
+    let manifest = Manifest {
+        content: Content::Workload(workload),
+        kubernetes: None,
+    };
+    let has_offers = agent
+        .state
+        .borrow()
+        .machines
+        .iter()
+        .any(|machine| machine.offer.is_some());
     let next = if has_offers {
         "`hopmesh work list` shows its replicas"
     } else {
         "it starts when a machine runs `hopmesh work offer`"
     };
-    submit(agent, workload_key(name), Some(manifest), format!("Submitted {name}; {next}.")).await
+    submit(
+        agent,
+        workload_key(name),
+        Some(manifest),
+        format!("Submitted {name}; {next}."),
+    )
+    .await
 }
 
 async fn scale(agent: &Agent, name: &str, replicas: u32) -> Result<Report> {
     let (key, manifest) = edit(agent, name, |workload| {
-        ensure!(workload.mode == Mode::Replicated, "{name} is a job or a daemon: change it in its file");
+        ensure!(
+            workload.mode == Mode::Replicated,
+            "{name} is a job or a daemon: change it in its file"
+        );
         workload.replicas = replicas;
         Ok(())
     })?;
-    submit(agent, key, Some(manifest), format!("Scaled {name} to {replicas}.")).await
+    submit(
+        agent,
+        key,
+        Some(manifest),
+        format!("Scaled {name} to {replicas}."),
+    )
+    .await
 }
 
 async fn restart(agent: &Agent, name: &str) -> Result<Report> {
     let (key, manifest) = edit(agent, name, |workload| {
-        workload.template.annotations.insert(RESTARTED_AT.into(), jiff::Timestamp::now().to_string());
+        workload
+            .template
+            .annotations
+            .insert(RESTARTED_AT.into(), jiff::Timestamp::now().to_string());
         Ok(())
     })?;
-    submit(agent, key, Some(manifest), format!("Replacing the replicas of {name}.")).await
+    submit(
+        agent,
+        key,
+        Some(manifest),
+        format!("Replacing the replicas of {name}."),
+    )
+    .await
 }
 
 fn edit(
@@ -126,8 +160,9 @@ fn edit(
 ) -> Result<(Key, Manifest)> {
     let key = agent.require_workload(name)?;
     agent.access.require(&agent.node.id, DEPLOY, name)?;
-    let mut manifest =
-        agent.manifest(&key).with_context(|| format!("the manifest of {name} has not arrived: try again"))?;
+    let mut manifest = agent
+        .manifest(&key)
+        .with_context(|| format!("the manifest of {name} has not arrived: try again"))?;
     if let Content::Workload(workload) = &mut manifest.content {
         change(workload)?;
     }
@@ -135,33 +170,72 @@ fn edit(
 }
 
 async fn stop(agent: &Agent, name: &str) -> Result<Report> {
-    submit(agent, agent.require_workload(name)?, None, format!("Deleted {name}; its replicas are stopping."))
-        .await
+    submit(
+        agent,
+        agent.require_workload(name)?,
+        None,
+        format!("Deleted {name}; its replicas are stopping."),
+    )
+    .await
 }
 
 async fn drain(agent: &Agent, node: &str, is_drained: bool) -> Result<Report> {
-    let key = Key { kind: Kind::Node, name: node.into() };
-    let is_known = agent.state.borrow().machines.iter().any(|machine| machine.name == node);
+    let key = Key {
+        kind: Kind::Node,
+        name: node.into(),
+    };
+    let is_known = agent
+        .state
+        .borrow()
+        .machines
+        .iter()
+        .any(|machine| machine.name == node);
     let (labels, kubernetes) = match agent.manifest(&key) {
-        Some(Manifest { content: Content::Node { labels, .. }, kubernetes }) => (labels, kubernetes),
+        Some(Manifest {
+            content: Content::Node { labels, .. },
+            kubernetes,
+        }) => (labels, kubernetes),
         _ if is_known => (Labels::new(), None),
         _ => bail!("{node} has no agent: `hopmesh work list` shows the machines"),
     };
-    let content = Content::Node { is_cordoned: is_drained, is_drained, labels };
+    let content = Content::Node {
+        is_cordoned: is_drained,
+        is_drained,
+        labels,
+    };
     let text = if is_drained {
-        format!("Draining {node} until `hopmesh work drain {node} --undo`. Replicas with volumes stay.")
+        format!(
+            "Draining {node} until `hopmesh work drain {node} --undo`. Replicas with volumes stay."
+        )
     } else {
         format!("{node} takes replicas again.")
     };
-    submit(agent, key, Some(Manifest { content, kubernetes }), text).await
+    submit(
+        agent,
+        key,
+        Some(Manifest {
+            content,
+            kubernetes,
+        }),
+        text,
+    )
+    .await
 }
 
-async fn submit(agent: &Agent, key: Key, manifest: Option<Manifest>, mut text: String) -> Result<Report> {
+async fn submit(
+    agent: &Agent,
+    key: Key,
+    manifest: Option<Manifest>,
+    mut text: String,
+) -> Result<Report> {
     let copies = agent.submit(&key, manifest).await?;
     if copies.is_empty() {
         text += "\nNo other machine has this change yet: keep this one on.";
     }
-    Ok(Report { text, json: json!({"name": key.name, "copies": copies}) })
+    Ok(Report {
+        text,
+        json: json!({"name": key.name, "copies": copies}),
+    })
 }
 
 async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
@@ -172,7 +246,10 @@ async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
             "the label `node` is always the machine's name: choose another"
         );
         validation::check_labels(&offer.labels)?;
-        agent.runner.call::<()>(work_runtime::Request::Limit(offer.clone())).await?;
+        agent
+            .runner
+            .call::<()>(work_runtime::Request::Limit(offer.clone()))
+            .await?;
         if !agent.access.has_any(&agent.node.id, &[HOST]) {
             let name = agent.mirror.borrow().node_name.clone();
             text += &format!(
@@ -180,17 +257,30 @@ async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
             );
         }
         if let Err(error) = agent.reserve_addresses().await {
-            text += &format!("\nIts replicas cannot get addresses yet: {}", error_text(&error));
+            text += &format!(
+                "\nIts replicas cannot get addresses yet: {}",
+                error_text(&error)
+            );
         }
     }
     agent.change_settings(|settings| settings.offer.clone_from(&offer))?;
-    Ok(Report { text, json: json!({"offer": offer}) })
+    Ok(Report {
+        text,
+        json: json!({"offer": offer}),
+    })
 }
 
 fn kubeconfig(agent: &Agent) -> Report {
     let settings = agent.settings.borrow();
-    let text = work_kube::kubeconfig(&agent.options.network, settings.kube_port, &settings.kube_secret);
-    Report { json: json!({"kubeconfig": text}), text }
+    let text = work_kube::kubeconfig(
+        &agent.options.network,
+        settings.kube_port,
+        &settings.kube_secret,
+    );
+    Report {
+        json: json!({"kubeconfig": text}),
+        text,
+    }
 }
 
 fn find(agent: &Agent, name: &str) -> Result<Report> {
@@ -202,8 +292,14 @@ fn find(agent: &Agent, name: &str) -> Result<Report> {
             name == replica.workload || name == format!("{}.{}", replica.ordinal, replica.workload);
         is_named && !matches!(replica.phase, Phase::Pending | Phase::Lost)
     });
-    ensure!(!replicas.is_empty(), "{name} is not running: see `hopmesh work why {workload}`");
-    Ok(Report { text: String::new(), json: json!(replicas) })
+    ensure!(
+        !replicas.is_empty(),
+        "{name} is not running: see `hopmesh work why {workload}`"
+    );
+    Ok(Report {
+        text: String::new(),
+        json: json!(replicas),
+    })
 }
 
 fn list(agent: &Agent, screen: Screen) -> Report {
@@ -212,7 +308,9 @@ fn list(agent: &Agent, screen: Screen) -> Report {
     let mut rows = vec![];
     let mut workloads = vec![];
     for (Key { name, .. }, object) in &state.objects {
-        let Content::Workload(workload) = &object.manifest.content else { continue };
+        let Content::Workload(workload) = &object.manifest.content else {
+            continue;
+        };
         let replicas = || state.replicas.iter().filter(|one| one.workload == *name);
         let count = |phase| replicas().filter(|one| one.phase == phase).count();
         let ready = count(Phase::Ready);
@@ -221,7 +319,11 @@ fn list(agent: &Agent, screen: Screen) -> Report {
             Mode::Daemon => format!("{ready}/{}", replicas().count()),
             Mode::Job(_) if count(Phase::Failed) > 0 => "failed".into(),
             Mode::Job(_) if count(Phase::Succeeded) > 0 => {
-                format!("{}/{} succeeded", count(Phase::Succeeded), workload.replicas)
+                format!(
+                    "{}/{} succeeded",
+                    count(Phase::Succeeded),
+                    workload.replicas
+                )
             }
             Mode::Job(job) => format!("{ready}/{}", workload.replicas.min(job.parallelism)),
             Mode::Scheduled(_, schedule) => format!("at {}", schedule.cron),
@@ -237,11 +339,21 @@ fn list(agent: &Agent, screen: Screen) -> Report {
         ""
     };
     let machine = |one: &Machine| {
-        let offer = if one.is_alive { share(one.offer.as_ref()) } else { String::new() };
+        let offer = if one.is_alive {
+            share(one.offer.as_ref())
+        } else {
+            String::new()
+        };
         [one.name.clone(), condition(state, one).into(), offer]
     };
-    let machines = table(screen, ["MACHINE", "STATE", "OFFER"], state.machines.iter().map(machine).collect());
-    let problem_rows = problems.iter().map(|(name, text)| [name.clone(), text.clone()]);
+    let machines = table(
+        screen,
+        ["MACHINE", "STATE", "OFFER"],
+        state.machines.iter().map(machine).collect(),
+    );
+    let problem_rows = problems
+        .iter()
+        .map(|(name, text)| [name.clone(), text.clone()]);
     let details = table(screen, ["WORKLOAD", "PROBLEM"], problem_rows.collect())
         + &replica_table(screen, &state.replicas);
     Report {
@@ -258,33 +370,58 @@ fn problems(agent: &Agent) -> BTreeMap<String, String> {
     let is_shown = |(key, head): &(&Key, &Head)| {
         key.kind == Kind::Workload && !head.is_gone() && agent.may_read(&agent.node.id, key)
     };
-    for (key, head) in store.heads.iter().filter(is_shown).filter(|(key, _)| store.current(key).is_none()) {
-        let author =
-            state.machines.iter().find(|one| one.id == head.author).map_or("its author", |one| &one.name);
-        problems
-            .insert(key.name.clone(), format!("waiting for the manifest from {author}: see the agent's log"));
+    for (key, head) in store
+        .heads
+        .iter()
+        .filter(is_shown)
+        .filter(|(key, _)| store.current(key).is_none())
+    {
+        let author = state
+            .machines
+            .iter()
+            .find(|one| one.id == head.author)
+            .map_or("its author", |one| &one.name);
+        problems.insert(
+            key.name.clone(),
+            format!("waiting for the manifest from {author}: see the agent's log"),
+        );
     }
     for (key, _) in agent.orphans().iter().filter(is_shown) {
-        problems
-            .insert(key.name.clone(), "its author may no longer deploy it: stop it, or run it again".into());
+        problems.insert(
+            key.name.clone(),
+            "its author may no longer deploy it: stop it, or run it again".into(),
+        );
     }
     problems
 }
 
 fn condition(state: &State, machine: &Machine) -> &'static str {
-    let settings = state.objects.get(&Key { kind: Kind::Node, name: machine.name.clone() });
+    let settings = state.objects.get(&Key {
+        kind: Kind::Node,
+        name: machine.name.clone(),
+    });
     match settings.map(|object| &object.manifest.content) {
         _ if !machine.is_alive => "silent",
-        Some(Content::Node { is_drained: true, .. }) => "drained",
-        Some(Content::Node { is_cordoned: true, .. }) => "cordoned",
+        Some(Content::Node {
+            is_drained: true, ..
+        }) => "drained",
+        Some(Content::Node {
+            is_cordoned: true, ..
+        }) => "cordoned",
         _ if machine.offer.is_none() => "-",
         _ => "ready",
     }
 }
 
 fn share(offer: Option<&Offer>) -> String {
-    let Some(offer) = offer else { return "nothing".into() };
-    let mut amounts = format!("{} MiB, {} CPUs", offer.memory_bytes >> 20, f64::from(offer.millicpus) / 1e3);
+    let Some(offer) = offer else {
+        return "nothing".into();
+    };
+    let mut amounts = format!(
+        "{} MiB, {} CPUs",
+        offer.memory_bytes >> 20,
+        f64::from(offer.millicpus) / 1e3
+    );
     if offer.disk_bytes > 0 {
         amounts += &format!(", {} MiB of disk", offer.disk_bytes >> 20);
     }
@@ -293,29 +430,47 @@ fn share(offer: Option<&Offer>) -> String {
         Internet::Denied => amounts += ", no internet",
         Internet::ThroughExit => {}
     }
-    offer.labels.iter().fold(amounts, |text, (key, value)| format!("{text}, {key}={value}"))
+    offer.labels.iter().fold(amounts, |text, (key, value)| {
+        format!("{text}, {key}={value}")
+    })
 }
 
 async fn why(agent: &Agent, name: &str, screen: Screen) -> Result<Report> {
     agent.require_workload(owner(name))?;
     let verdicts = work_placement::why(&agent.network.borrow().view, name);
-    ensure!(!verdicts.is_empty(), "this machine lacks the manifest of {name}: ask on one that may deploy it");
-    let obstacles = join_all(verdicts.iter().map(|verdict| obstacle(agent, name, verdict))).await;
+    ensure!(
+        !verdicts.is_empty(),
+        "this machine lacks the manifest of {name}: ask on one that may deploy it"
+    );
+    let obstacles = join_all(
+        verdicts
+            .iter()
+            .map(|verdict| obstacle(agent, name, verdict)),
+    )
+    .await;
     let mut rows = vec![];
     let mut machines = vec![];
     for (verdict, obstacle) in verdicts.into_iter().zip(obstacles) {
-        machines.push(json!({"name": verdict.name, "ordinals": verdict.ordinals, "obstacle": obstacle}));
+        machines.push(
+            json!({"name": verdict.name, "ordinals": verdict.ordinals, "obstacle": obstacle}),
+        );
         let answer = obstacle.map_or("yes".into(), |obstacle| format!("no: it {obstacle}"));
         rows.push([verdict.name, verdict.ordinals.len().to_string(), answer]);
     }
     let mut replicas = agent.state.borrow().replicas.clone();
     replicas.retain(|one| [&one.workload, owner(&one.workload)].contains(&name));
-    for vacant in replicas.iter_mut().filter(|one| one.node.is_none() && one.workload == name) {
+    for vacant in replicas
+        .iter_mut()
+        .filter(|one| one.node.is_none() && one.workload == name)
+    {
         vacant.problem = None;
     }
-    let text =
-        replica_table(screen, &replicas) + &table(screen, ["MACHINE", "REPLICAS", "CAN TAKE ANOTHER"], rows);
-    Ok(Report { text, json: json!({"replicas": replicas, "machines": machines}) })
+    let text = replica_table(screen, &replicas)
+        + &table(screen, ["MACHINE", "REPLICAS", "CAN TAKE ANOTHER"], rows);
+    Ok(Report {
+        text,
+        json: json!({"replicas": replicas, "machines": machines}),
+    })
 }
 
 /// Only a machine itself knows why it cannot start a workload.
@@ -326,7 +481,11 @@ async fn obstacle(agent: &Agent, name: &str, verdict: &Verdict) -> Option<String
     }
     let answer = agent.call(&verdict.node, Call::Explain(name.into())).await;
     let reason = answer.map_or_else(|error| error.to_string(), |(reason, _)| reason);
-    Some(if reason.is_empty() { "is still checking it".into() } else { format!("cannot start it: {reason}") })
+    Some(if reason.is_empty() {
+        "is still checking it".into()
+    } else {
+        format!("cannot start it: {reason}")
+    })
 }
 
 /// The replicas, and then their problems, which would push the state off a narrow screen.
@@ -335,19 +494,35 @@ fn replica_table(screen: Screen, replicas: &[Replica]) -> String {
     let row = |one: &Replica| {
         [
             name(one),
-            format!("{:?}{}", one.phase, if one.is_current { "" } else { ", outdated" }).to_lowercase(),
+            format!(
+                "{:?}{}",
+                one.phase,
+                if one.is_current { "" } else { ", outdated" }
+            )
+            .to_lowercase(),
             one.node.clone().unwrap_or("-".into()),
-            one.addresses.first().map_or("-".into(), ToString::to_string),
+            one.addresses
+                .first()
+                .map_or("-".into(), ToString::to_string),
             one.restarts.to_string(),
         ]
     };
-    let problems = replicas.iter().filter_map(|one| Some([name(one), one.problem.clone()?]));
-    table(screen, ["REPLICA", "STATE", "MACHINE", "ADDRESS", "RESTARTS"], replicas.iter().map(row).collect())
-        + &table(screen, ["REPLICA", "PROBLEM"], problems.collect())
+    let problems = replicas
+        .iter()
+        .filter_map(|one| Some([name(one), one.problem.clone()?]));
+    table(
+        screen,
+        ["REPLICA", "STATE", "MACHINE", "ADDRESS", "RESTARTS"],
+        replicas.iter().map(row).collect(),
+    ) + &table(screen, ["REPLICA", "PROBLEM"], problems.collect())
 }
 
 /// A table and an empty line, or nothing if there are no rows.
-pub(crate) fn table<const N: usize>(screen: Screen, headings: [&str; N], rows: Vec<[String; N]>) -> String {
+pub(crate) fn table<const N: usize>(
+    screen: Screen,
+    headings: [&str; N],
+    rows: Vec<[String; N]>,
+) -> String {
     if rows.is_empty() {
         return String::new();
     }
@@ -356,7 +531,12 @@ pub(crate) fn table<const N: usize>(screen: Screen, headings: [&str; N], rows: V
         // A problem may have several lines, whose words must stay apart.
         table.row(row.map(|cell| sdk::printable(&cell)));
     }
-    table.render(screen).iter().map(|line| format!("{line}\n")).collect::<String>() + "\n"
+    table
+        .render(screen)
+        .iter()
+        .map(|line| format!("{line}\n"))
+        .collect::<String>()
+        + "\n"
 }
 
 #[cfg(test)]
@@ -382,6 +562,15 @@ REPLICA             PROBLEM
 0.invoice-renderer  port 8080 does not accept connections
 
 ";
-        assert_eq!(replica_table(Screen { columns: 80, ..Screen::default() }, &[replica]), expected);
+        assert_eq!(
+            replica_table(
+                Screen {
+                    columns: 80,
+                    ..Screen::default()
+                },
+                &[replica]
+            ),
+            expected
+        );
     }
 }

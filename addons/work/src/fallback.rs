@@ -27,14 +27,26 @@ impl Fallbacks {
         durable::create_directory(&directory, 0o700)?;
         let load = |file: fs::DirEntry| {
             let (head, workload): (Head, Workload) = store::read(&file.path()).ok()??;
-            Some((file.file_name().into_string().ok()?, Rc::new(Program::new(&head, &workload))))
+            Some((
+                file.file_name().into_string().ok()?,
+                Rc::new(Program::new(&head, &workload)),
+            ))
         };
-        let programs = fs::read_dir(&directory)?.flatten().filter_map(load).collect();
-        Ok(Self { directory, programs })
+        let programs = fs::read_dir(&directory)?
+            .flatten()
+            .filter_map(load)
+            .collect();
+        Ok(Self {
+            directory,
+            programs,
+        })
     }
 
     pub(crate) fn get(&self, workload: &str, uid: u64) -> Option<Rc<Program>> {
-        self.programs.get(workload).filter(|program| program.head.uid == uid).cloned()
+        self.programs
+            .get(workload)
+            .filter(|program| program.head.uid == uid)
+            .cloned()
     }
 
     pub(crate) fn forget(&mut self, workload: &str) {
@@ -48,15 +60,21 @@ impl Fallbacks {
             (slot.uid, slot.revision) == (program.head.uid, program.revision)
         };
         let is_unused = |name: &String, program: &mut Rc<Program>| {
-            !slots.iter().any(|slot| slot.workload == *name && runs(slot, program))
+            !slots
+                .iter()
+                .any(|slot| slot.workload == *name && runs(slot, program))
         };
         for (name, _) in self.programs.extract_if(.., is_unused) {
             let _forgotten_again_after_a_restart = fs::remove_file(self.directory.join(name));
         }
         for slot in slots.iter().filter(|slot| slot.state == SlotState::Ready) {
             let name = &slot.workload;
-            let is_new = |program: &&Rc<Program>| runs(slot, program) && !self.programs.contains_key(name);
-            let Some(program) = current.get(name).filter(is_new).filter(|one| one.workload.job().is_none())
+            let is_new =
+                |program: &&Rc<Program>| runs(slot, program) && !self.programs.contains_key(name);
+            let Some(program) = current
+                .get(name)
+                .filter(is_new)
+                .filter(|one| one.workload.job().is_none())
             else {
                 continue;
             };

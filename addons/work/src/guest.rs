@@ -39,11 +39,20 @@ pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
     let id = vwire_id(pod);
     let is_attached = |vwire: &Wire| !vwire.interface.is_empty() && !vwire.addresses.is_empty();
     let mut mirror = agent.mirror.subscribe();
-    Ok(mirror.wait_for(|mirror| mirror.vwires.get(&id).is_some_and(is_attached)).await?.vwires[&id].clone())
+    Ok(mirror
+        .wait_for(|mirror| mirror.vwires.get(&id).is_some_and(is_attached))
+        .await?
+        .vwires[&id]
+        .clone())
 }
 
 /// Restores the wire, the firewall and the names whenever they are missing or outdated. Returns only after a failure.
-pub(crate) async fn keep(agent: &Agent, pod: &Pod, server: &ApiServer, succeeded: impl Fn()) -> Result<()> {
+pub(crate) async fn keep(
+    agent: &Agent,
+    pod: &Pod,
+    server: &ApiServer,
+    succeeded: impl Fn(),
+) -> Result<()> {
     let guest = pod.context.guest.as_ref().unwrap_or(&pod.name);
     let mut mirror = agent.mirror.subscribe();
     let mut catalog = agent.services.changes();
@@ -53,8 +62,11 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, server: &ApiServer, succeeded
     let mut published = vec![];
     let mut epoch = 0;
     loop {
-        let is_missing =
-            mirror.borrow().vwires.get(&vwire_id(&pod.name)).is_none_or(|vwire| vwire.interface.is_empty());
+        let is_missing = mirror
+            .borrow()
+            .vwires
+            .get(&vwire_id(&pod.name))
+            .is_none_or(|vwire| vwire.interface.is_empty());
         if is_missing || epoch != mirror.borrow().epoch {
             published = vec![];
             epoch = mirror.borrow().epoch;
@@ -62,15 +74,33 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, server: &ApiServer, succeeded
         }
         server.start(agent, pod).await?;
         let services = firewall.update(agent, pod).await?;
-        let instances = names::instances(&pod.context, guest, *exposure.borrow_and_update(), &services);
-        for instance in instances.iter().filter(|instance| !published.contains(*instance)) {
-            match agent.node.client()?.services().publish(instance.clone()).await {
+        let instances = names::instances(
+            &pod.context,
+            guest,
+            *exposure.borrow_and_update(),
+            &services,
+        );
+        for instance in instances
+            .iter()
+            .filter(|instance| !published.contains(*instance))
+        {
+            match agent
+                .node
+                .client()?
+                .services()
+                .publish(instance.clone())
+                .await
+            {
                 // A service whose name is taken must not make the replica unready.
                 Err(error)
                     if instance.name != pod.context.slot.workload
                         && error.code() == Code::FailedPrecondition =>
                 {
-                    tracing::warn!("cannot publish the service {}: {}", instance.name, error.message());
+                    tracing::warn!(
+                        "cannot publish the service {}: {}",
+                        instance.name,
+                        error.message()
+                    );
                 }
                 result => drop(result?),
             }
@@ -97,8 +127,13 @@ async fn connect(
     let _permit = agent.vwire_calls.acquire().await;
     let client = agent.node.client()?;
     let id = vwire_id(&pod.name);
-    let known =
-        client.wires().list(api::ListWiresRequest { id: id.clone() }).await?.into_inner().message().await?;
+    let known = client
+        .wires()
+        .list(api::ListWiresRequest { id: id.clone() })
+        .await?
+        .into_inner()
+        .message()
+        .await?;
     let vwire = match known {
         Some(vwire) if !vwire.interface.is_empty() => return Ok(()),
         Some(vwire) if !vwire.addresses.is_empty() => vwire,
@@ -110,7 +145,15 @@ async fn connect(
     server.start(agent, pod).await?;
     let descriptor = Some(client.send_descriptor(device));
     let internet = crate::internet::access(agent);
-    client.wires().attach(api::AttachWireRequest { id, descriptor, context: vec![], internet }).await?;
+    client
+        .wires()
+        .attach(api::AttachWireRequest {
+            id,
+            descriptor,
+            context: vec![],
+            internet,
+        })
+        .await?;
     Ok(())
 }
 
@@ -120,20 +163,30 @@ impl Firewall {
         let services = agent.services.current().await;
         let isolation = agent.isolation(&pod.context);
         if self.isolation.as_ref() != Some(&isolation) {
-            agent.change_firewall(&pod.name, Action::Isolate(isolation.clone())).await?;
+            agent
+                .change_firewall(&pod.name, Action::Isolate(isolation.clone()))
+                .await?;
             self.isolation = Some(isolation);
         }
-        if self.services.as_ref().is_some_and(|applied| Rc::ptr_eq(applied, &services)) {
+        if self
+            .services
+            .as_ref()
+            .is_some_and(|applied| Rc::ptr_eq(applied, &services))
+        {
             return Ok(services);
         }
         let redirects = names::redirects(&pod.context, &services);
         if self.redirects.as_ref() != Some(&redirects) {
-            agent.change_firewall(&pod.name, Action::Redirect(redirects.clone())).await?;
+            agent
+                .change_firewall(&pod.name, Action::Redirect(redirects.clone()))
+                .await?;
             self.redirects = Some(redirects);
         }
         let routes = agent.routes(pod, &services);
         if self.routes.as_ref() != Some(&routes) {
-            agent.change_firewall(&pod.name, Action::Route(routes.clone())).await?;
+            agent
+                .change_firewall(&pod.name, Action::Route(routes.clone()))
+                .await?;
             self.routes = Some(routes);
         }
         Ok(self.services.insert(services).clone())
@@ -143,17 +196,34 @@ impl Firewall {
 /// Withdraws the instances of a pod, except for `kept`.
 pub(crate) async fn withdraw(agent: &Agent, pod: &str, kept: &[PublishRequest]) -> Result<()> {
     let mut outdated = vec![];
-    let request = agent.mirror.borrow().vwires.get(&vwire_id(pod)).and_then(|vwire| vwire.request.clone());
+    let request = agent
+        .mirror
+        .borrow()
+        .vwires
+        .get(&vwire_id(pod))
+        .and_then(|vwire| vwire.request.clone());
     // Instances end with their guest.
-    let Some(guest) = request.map(|request| request.service) else { return Ok(()) };
+    let Some(guest) = request.map(|request| request.service) else {
+        return Ok(());
+    };
     for (key @ (name, version), instance) in &agent.mirror.borrow().instances {
         let is_ours = instance.labels.get(GUEST_LABEL) == Some(&guest);
-        if is_ours && kept.iter().all(|one| (&one.name, &one.version) != (name, version)) {
+        if is_ours
+            && kept
+                .iter()
+                .all(|one| (&one.name, &one.version) != (name, version))
+        {
             outdated.push(key.clone());
         }
     }
     for (name, version) in outdated {
-        match agent.node.client()?.services().unpublish(api::UnpublishRequest { name, version }).await {
+        match agent
+            .node
+            .client()?
+            .services()
+            .unpublish(api::UnpublishRequest { name, version })
+            .await
+        {
             Err(error) if error.code() != Code::NotFound => return Err(error.into()),
             _ => {}
         }
@@ -165,7 +235,8 @@ impl Agent {
     /// Reserves a block of guest addresses early. An admin must assign the block, and may be offline when a
     /// replica arrives.
     pub(crate) async fn reserve_addresses(&self) -> Result<()> {
-        self.open_guest("work-offer", "work-offer", PROBE_LEASE_S).await?;
+        self.open_guest("work-offer", "work-offer", PROBE_LEASE_S)
+            .await?;
         self.close_guest("work-offer").await
     }
 
@@ -173,13 +244,28 @@ impl Agent {
         self.close_guest(name).await?;
         let id = vwire_id(name);
         let role = WireRole::Guest.into();
-        let request =
-            OpenWireRequest { id, role, service: guest.into(), lease_s, ..OpenWireRequest::default() };
-        Ok(self.node.client()?.wires().open(request).await?.into_inner())
+        let request = OpenWireRequest {
+            id,
+            role,
+            service: guest.into(),
+            lease_s,
+            ..OpenWireRequest::default()
+        };
+        Ok(self
+            .node
+            .client()?
+            .wires()
+            .open(request)
+            .await?
+            .into_inner())
     }
 
     pub(crate) async fn close_guest(&self, name: &str) -> Result<()> {
-        self.node.client()?.wires().close(api::CloseWireRequest { id: vwire_id(name) }).await?;
+        self.node
+            .client()?
+            .wires()
+            .close(api::CloseWireRequest { id: vwire_id(name) })
+            .await?;
         Ok(())
     }
 }

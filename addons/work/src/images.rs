@@ -47,33 +47,55 @@ impl Digests {
 
     /// Whether a container has different images in both.
     pub(crate) fn contradicts(&self, other: &Self) -> bool {
-        self.0.iter().zip(&other.0).any(|(a, b)| !a.is_empty() && !b.is_empty() && a != b)
+        self.0
+            .iter()
+            .zip(&other.0)
+            .any(|(a, b)| !a.is_empty() && !b.is_empty() && a != b)
     }
 
     /// As in [`work_model::Replica::digests`].
     pub(crate) fn texts(&self) -> Vec<String> {
-        (0..self.0.len()).map(|index| self.text(index).unwrap_or_default()).collect()
+        (0..self.0.len())
+            .map(|index| self.text(index).unwrap_or_default())
+            .collect()
     }
 
     fn text(&self, index: usize) -> Option<String> {
-        let bytes =
-            BASE64_NOPAD.decode(self.0.get(index)?.as_bytes()).ok().filter(|bytes| bytes.len() == 32)?;
+        let bytes = BASE64_NOPAD
+            .decode(self.0.get(index)?.as_bytes())
+            .ok()
+            .filter(|bytes| bytes.len() == 32)?;
         Some(format!("{ALGORITHM}{}", HEXLOWER.encode(&bytes)))
     }
 
     fn push(&mut self, text: Option<&str>) {
-        let bytes = text.and_then(|text| HEXLOWER.decode(text.strip_prefix(ALGORITHM)?.as_bytes()).ok());
+        let bytes = text.and_then(|text| {
+            HEXLOWER
+                .decode(text.strip_prefix(ALGORITHM)?.as_bytes())
+                .ok()
+        });
         self.0.push(BASE64_NOPAD.encode(&bytes.unwrap_or_default()));
     }
 
     /// Replaces the tags with these digests.
     fn apply(&self, containers: &mut [Container]) {
-        for (index, container) in containers.iter_mut().enumerate().filter(|(_, one)| one.pull != Pull::Never)
+        for (index, container) in containers
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, one)| one.pull != Pull::Never)
         {
-            let tagged = container.image.as_mut().filter(|image| !image.contains('@'));
-            let Some((image, digest)) = tagged.zip(self.text(index)) else { continue };
+            let tagged = container
+                .image
+                .as_mut()
+                .filter(|image| !image.contains('@'));
+            let Some((image, digest)) = tagged.zip(self.text(index)) else {
+                continue;
+            };
             let repository = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-            *image = format!("{}@{digest}", repository.map_or(image.as_str(), |(repository, _)| repository));
+            *image = format!(
+                "{}@{digest}",
+                repository.map_or(image.as_str(), |(repository, _)| repository)
+            );
         }
     }
 }
@@ -91,7 +113,9 @@ pub(crate) fn resolved<'a>(
             && (!is_scheduled || claim.slot.ordinal == slot.ordinal)
             && !claim.digests.is_empty()
     };
-    let first = claims.filter(is_related).min_by_key(|claim| (claim.started_unix, &claim.digests));
+    let first = claims
+        .filter(is_related)
+        .min_by_key(|claim| (claim.started_unix, &claim.digests));
     first.map(|claim| claim.digests.clone()).unwrap_or_default()
 }
 
@@ -109,7 +133,9 @@ impl Agent {
             _ => self.pull(&program.workload.template, &wanted).await?,
         };
         digests.apply(containers);
-        containers.iter_mut().for_each(|container| container.pull = container.pull.min(Pull::Missing));
+        containers
+            .iter_mut()
+            .for_each(|container| container.pull = container.pull.min(Pull::Missing));
         Ok(digests)
     }
 
@@ -119,23 +145,37 @@ impl Agent {
         let mut earlier = self.prefetches.take();
         let mut prefetches = BTreeMap::new();
         for slot in slots.iter().filter(|slot| !slot.state.is_finished()) {
-            let Some(program) = network.programs.get(&slot.workload) else { continue };
+            let Some(program) = network.programs.get(&slot.workload) else {
+                continue;
+            };
             let wanted = resolved(network.all_claims(), slot, program);
-            let kept = earlier.remove(&slot.workload).filter(|known| known.serves(program.revision, &wanted));
+            let kept = earlier
+                .remove(&slot.workload)
+                .filter(|known| known.serves(program.revision, &wanted));
             let is_needed = program.needs_images()
                 && slot.revision != program.revision
                 && !matches!(program.workload.mode, Mode::Scheduled(..))
                 && !prefetches.contains_key(&slot.workload);
-            let prefetch = kept.or_else(|| is_needed.then(|| Prefetch::start(self, program, wanted)));
+            let prefetch =
+                kept.or_else(|| is_needed.then(|| Prefetch::start(self, program, wanted)));
             prefetches.extend(prefetch.map(|prefetch| (slot.workload.clone(), prefetch)));
         }
         self.prefetches.replace(prefetches);
     }
 
     /// The digests or the last error of a prefetch, once its first attempt has ended.
-    pub(crate) fn prefetched(&self, workload: &str, revision: u64) -> Option<Result<Digests, String>> {
+    pub(crate) fn prefetched(
+        &self,
+        workload: &str,
+        revision: u64,
+    ) -> Option<Result<Digests, String>> {
         let prefetches = self.prefetches.borrow();
-        prefetches.get(workload).filter(|prefetch| prefetch.revision == revision)?.result.borrow().clone()
+        prefetches
+            .get(workload)
+            .filter(|prefetch| prefetch.revision == revision)?
+            .result
+            .borrow()
+            .clone()
     }
 
     /// The contents of the pull secrets that exist.
@@ -144,7 +184,8 @@ impl Agent {
         for key in &template.pull_secrets {
             let data = self.data(key)?.unwrap_or_default();
             for value in LOGIN_KEYS.iter().filter_map(|name| data.get(*name)) {
-                logins.push(String::from_utf8_lossy(&BASE64.decode(value.as_bytes())?).into_owned());
+                logins
+                    .push(String::from_utf8_lossy(&BASE64.decode(value.as_bytes())?).into_owned());
             }
         }
         Ok(logins)
@@ -157,16 +198,34 @@ impl Agent {
         let mut pulled = BTreeMap::<_, Option<String>>::new();
         let mut digests = Digests::default();
         for (container, original) in containers.into_iter().zip(&template.containers) {
-            let Some(image) = container.image else { continue };
+            let Some(image) = container.image else {
+                continue;
+            };
             let key = (image.clone(), container.pull);
             if !pulled.contains_key(&key) {
                 let is_replaced = original.image.as_ref() != Some(&image);
-                let request = Request::Pull { image, policy: container.pull, logins: logins.clone() };
-                let advice = "it needs the image of the other replicas, until `hopmesh work restart`";
+                let request = Request::Pull {
+                    image,
+                    policy: container.pull,
+                    logins: logins.clone(),
+                };
+                let advice =
+                    "it needs the image of the other replicas, until `hopmesh work restart`";
                 let reply = self.runner.call(request).await;
-                pulled.insert(key.clone(), if is_replaced { reply.context(advice) } else { reply }?);
+                pulled.insert(
+                    key.clone(),
+                    if is_replaced {
+                        reply.context(advice)
+                    } else {
+                        reply
+                    }?,
+                );
             }
-            digests.push(pulled[&key].as_deref().filter(|_| container.pull != Pull::Never));
+            digests.push(
+                pulled[&key]
+                    .as_deref()
+                    .filter(|_| container.pull != Pull::Never),
+            );
         }
         Ok(digests)
     }
@@ -176,8 +235,18 @@ impl Prefetch {
     fn start(agent: &Rc<Agent>, program: &Rc<Program>, wanted: Digests) -> Self {
         let (sender, result) = watch::channel(None);
         let mut task = JoinSet::new();
-        task.spawn_local(pull_until_done(agent.clone(), program.clone(), wanted.clone(), sender));
-        Self { revision: program.revision, wanted, result, _task: task }
+        task.spawn_local(pull_until_done(
+            agent.clone(),
+            program.clone(),
+            wanted.clone(),
+            sender,
+        ));
+        Self {
+            revision: program.revision,
+            wanted,
+            result,
+            _task: task,
+        }
     }
 
     fn serves(&self, revision: u64, wanted: &Digests) -> bool {
@@ -197,8 +266,10 @@ async fn pull_until_done(
 ) {
     let mut pause = RETRY;
     loop {
-        let result =
-            agent.pull(&program.workload.template, &wanted).await.map_err(|error| error_text(&error));
+        let result = agent
+            .pull(&program.workload.template, &wanted)
+            .await
+            .map_err(|error| error_text(&error));
         let is_done = result.is_ok();
         if update(&sender, Some(result)) {
             agent.wake.notify_one();
@@ -217,15 +288,19 @@ mod tests {
 
     fn digests(letters: &[&str]) -> Digests {
         let mut digests = Digests::default();
-        letters.iter().for_each(|letter| digests.push(Some(&format!("sha256:{}", letter.repeat(64)))));
+        letters
+            .iter()
+            .for_each(|letter| digests.push(Some(&format!("sha256:{}", letter.repeat(64)))));
         digests
     }
 
     #[test]
     fn a_digest_replaces_the_tag_but_not_the_port_of_a_registry() {
         let images = ["redis:7", "host:5000/redis", "redis@sha256:1", "local:1"];
-        let mut containers =
-            images.map(|image| Container { image: Some(image.into()), ..Container::default() });
+        let mut containers = images.map(|image| Container {
+            image: Some(image.into()),
+            ..Container::default()
+        });
         digests(&["a", "a", "a", ""]).apply(&mut containers);
         let digest = format!("@sha256:{}", "a".repeat(64));
         let expected = [
@@ -234,22 +309,38 @@ mod tests {
             images[2].into(),
             images[3].into(),
         ];
-        assert_eq!(containers.map(|container| container.image.unwrap()), expected);
+        assert_eq!(
+            containers.map(|container| container.image.unwrap()),
+            expected
+        );
     }
 
     #[test]
     fn the_oldest_replica_of_the_current_revision_decides_the_images() {
-        let program = Program::new(&work_placement::Head::default(), &work_model::Workload::default());
+        let program = Program::new(
+            &work_placement::Head::default(),
+            &work_model::Workload::default(),
+        );
         let claim = |revision, started_unix, letter| Claim {
-            slot: Slot { revision, ..Slot::default() },
+            slot: Slot {
+                revision,
+                ..Slot::default()
+            },
             started_unix,
             digests: digests(&[letter]),
             ..Claim::default()
         };
         let current = program.revision;
-        let claims =
-            [claim(0, 1, "a"), claim(current, 2, ""), claim(current, 4, "b"), claim(current, 3, "c")];
+        let claims = [
+            claim(0, 1, "a"),
+            claim(current, 2, ""),
+            claim(current, 4, "b"),
+            claim(current, 3, "c"),
+        ];
         let wanted = resolved(claims.iter(), &Slot::default(), &program);
-        assert_eq!(claims.map(|claim| claim.digests.contradicts(&wanted)), [true, false, true, false]);
+        assert_eq!(
+            claims.map(|claim| claim.digests.contradicts(&wanted)),
+            [true, false, true, false]
+        );
     }
 }

@@ -16,22 +16,37 @@ pub(crate) fn resolve(
     for import in std::mem::take(&mut container.imports).into_iter().rev() {
         let source = format!("the {:?} {}", import.from.kind, import.from.name);
         let data = read(&import.from)?;
-        ensure!(data.is_some() || import.is_optional, "{source} does not exist: create it");
+        ensure!(
+            data.is_some() || import.is_optional,
+            "{source} does not exist: create it"
+        );
         let mut data = data.unwrap_or_default();
         if let Some(key) = &import.key {
-            ensure!(data.contains_key(key) || import.is_optional, "{source} has no key {key}: add it");
-            data = data.remove(key).map(|value| (String::new(), value)).into_iter().collect();
+            ensure!(
+                data.contains_key(key) || import.is_optional,
+                "{source} has no key {key}: add it"
+            );
+            data = data
+                .remove(key)
+                .map(|value| (String::new(), value))
+                .into_iter()
+                .collect();
         }
         for (key, value) in data {
             let target = format!("{}{key}", import.to);
             bytes += target.len() + value.len();
-            ensure!(bytes <= IMPORTED_MAX, "its imports exceed {} MiB: import less", IMPORTED_MAX >> 20);
+            ensure!(
+                bytes <= IMPORTED_MAX,
+                "its imports exceed {} MiB: import less",
+                IMPORTED_MAX >> 20
+            );
             if import.to.starts_with('/') {
                 container.files.entry(target).or_insert(value);
             } else {
                 let text = String::from_utf8(BASE64.decode(value.as_bytes())?).ok();
-                let text =
-                    text.with_context(|| format!("{target} from {source} is not text: import it as a file"))?;
+                let text = text.with_context(|| {
+                    format!("{target} from {source} is not text: import it as a file")
+                })?;
                 container.environment.entry(target).or_insert(text);
             }
         }
@@ -42,7 +57,9 @@ pub(crate) fn resolve(
 pub(crate) fn add_facts(container: &mut Container, value: impl Fn(Fact) -> String) {
     for (target, fact) in std::mem::take(&mut container.facts) {
         if target.starts_with('/') {
-            container.files.insert(target, BASE64.encode(value(fact).as_bytes()));
+            container
+                .files
+                .insert(target, BASE64.encode(value(fact).as_bytes()));
         } else {
             container.environment.insert(target, value(fact));
         }
@@ -68,7 +85,9 @@ pub(crate) fn expand(container: &mut Container) -> Result<()> {
 fn expand_text(mut text: &str, variables: &Labels, room: &mut usize) -> Result<String> {
     let mut result = String::new();
     while let Some((before, after)) = text.split_once('$') {
-        let reference = after.strip_prefix('(').and_then(|inner| inner.split_once(')'));
+        let reference = after
+            .strip_prefix('(')
+            .and_then(|inner| inner.split_once(')'));
         let (value, rest) = match reference {
             Some((name, rest)) => {
                 let literal = &text[before.len()..text.len() - rest.len()];
@@ -77,8 +96,9 @@ fn expand_text(mut text: &str, variables: &Labels, room: &mut usize) -> Result<S
             None => ("$", after.strip_prefix('$').unwrap_or(after)),
         };
         let left = room.checked_sub(value.len());
-        *room =
-            left.with_context(|| format!("its variables exceed {} MiB: use files", IMPORTED_MAX >> 20))?;
+        *room = left.with_context(|| {
+            format!("its variables exceed {} MiB: use files", IMPORTED_MAX >> 20)
+        })?;
         result.extend([before, value]);
         text = rest;
     }
@@ -92,21 +112,47 @@ mod tests {
     use super::*;
 
     fn import(key: Option<&str>, to: &str, is_optional: bool) -> Result<Container> {
-        let from = Key { kind: Kind::Secret, name: "s".into() };
-        let imports = vec![Import { from, key: key.map(Into::into), to: to.into(), is_optional }];
-        let mut container = Container { imports, ..Container::default() };
-        resolve(&mut container, |_| Ok(Some([("a".into(), "Yg==".into())].into()))).map(|()| container)
+        let from = Key {
+            kind: Kind::Secret,
+            name: "s".into(),
+        };
+        let imports = vec![Import {
+            from,
+            key: key.map(Into::into),
+            to: to.into(),
+            is_optional,
+        }];
+        let mut container = Container {
+            imports,
+            ..Container::default()
+        };
+        resolve(&mut container, |_| {
+            Ok(Some([("a".into(), "Yg==".into())].into()))
+        })
+        .map(|()| container)
     }
 
     #[test]
     fn the_total_size_of_imports_is_limited() {
-        let from = Key { kind: Kind::Secret, name: "s".into() };
-        let copy =
-            |number| Import { from: from.clone(), key: None, to: format!("/{number}/"), is_optional: false };
-        let mut container = Container { imports: (0..3).map(copy).collect(), ..Container::default() };
+        let from = Key {
+            kind: Kind::Secret,
+            name: "s".into(),
+        };
+        let copy = |number| Import {
+            from: from.clone(),
+            key: None,
+            to: format!("/{number}/"),
+            is_optional: false,
+        };
+        let mut container = Container {
+            imports: (0..3).map(copy).collect(),
+            ..Container::default()
+        };
         assert!(
-            resolve(&mut container, |_| Ok(Some([("a".into(), "A".repeat(IMPORTED_MAX / 2))].into())))
-                .is_err()
+            resolve(&mut container, |_| Ok(Some(
+                [("a".into(), "A".repeat(IMPORTED_MAX / 2))].into()
+            )))
+            .is_err()
         );
     }
 
@@ -115,13 +161,18 @@ mod tests {
         let mut container = Container {
             facts: [("N".into(), Fact::Ordinal)].into(),
             expansions: vec![("URL".into(), "$(A)/$(N)".into())],
-            arguments: ["$(URL)", "$$(A) $$$(A)", "$(MISSING) $A $(A $"].map(Into::into).into(),
+            arguments: ["$(URL)", "$$(A) $$$(A)", "$(MISSING) $A $(A $"]
+                .map(Into::into)
+                .into(),
             expands_command: true,
             ..import(Some("a"), "A", false).unwrap()
         };
         add_facts(&mut container, |_| "7".into());
         expand(&mut container).unwrap();
-        assert_eq!(container.arguments, ["b/7", "$(A) $b", "$(MISSING) $A $(A $"]);
+        assert_eq!(
+            container.arguments,
+            ["b/7", "$(A) $b", "$(MISSING) $A $(A $"]
+        );
     }
 
     #[test]
@@ -134,7 +185,10 @@ mod tests {
     #[test]
     fn imports_become_variables_and_files() {
         assert_eq!(import(Some("a"), "A", false).unwrap().environment["A"], "b");
-        assert_eq!(import(None, "/etc/s/", false).unwrap().files["/etc/s/a"], "Yg==");
+        assert_eq!(
+            import(None, "/etc/s/", false).unwrap().files["/etc/s/a"],
+            "Yg=="
+        );
         assert_eq!(import(Some("x"), "X", true).unwrap(), Container::default());
         assert!(import(Some("x"), "X", false).is_err());
     }

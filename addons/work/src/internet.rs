@@ -13,7 +13,13 @@ use crate::limits::{RETRY, SURVEY_INTERVAL};
 
 /// The value of [`AttachWireRequest::internet`] for the replicas of this machine.
 pub(crate) fn access(agent: &Agent) -> i32 {
-    let access = match agent.settings.borrow().offer.as_ref().map(|offer| offer.internet) {
+    let access = match agent
+        .settings
+        .borrow()
+        .offer
+        .as_ref()
+        .map(|offer| offer.internet)
+    {
         Some(Internet::Direct) => InternetAccess::Direct,
         Some(Internet::ThroughExit) => InternetAccess::Unspecified,
         Some(Internet::Denied) | None => InternetAccess::Denied,
@@ -30,7 +36,9 @@ pub(crate) async fn follow_offer(agent: Rc<Agent>) {
             Ok(()) => None,
             Err(error) if error.is::<tonic::Status>() => Some(RETRY),
             Err(error) => {
-                tracing::warn!("cannot apply the offer to the replicas' internet access: {error:#}");
+                tracing::warn!(
+                    "cannot apply the offer to the replicas' internet access: {error:#}"
+                );
                 Some(SURVEY_INTERVAL)
             }
         };
@@ -51,8 +59,19 @@ async fn apply(agent: &Agent) -> Result<()> {
         pod_of(id).is_some() && !vwire.interface.is_empty() && vwire.internet != internet
     });
     for (id, vwire) in outdated {
-        let request = AttachWireRequest { id, descriptor: None, context: vwire.context, internet };
-        let applied = agent.node.client()?.wires().attach(request).await?.into_inner();
+        let request = AttachWireRequest {
+            id,
+            descriptor: None,
+            context: vwire.context,
+            internet,
+        };
+        let applied = agent
+            .node
+            .client()?
+            .wires()
+            .attach(request)
+            .await?
+            .into_inner();
         ensure!(
             applied.internet == internet,
             "the node is too old: upgrade the package hopmesh, and restart it"

@@ -9,8 +9,11 @@ use sdk::Options;
 use work_model::{Attach, FRAME_MAX, Frame, Stream};
 
 /// The main process of such a replica. It copies the output of the jobs to the log.
-pub(crate) const IDLE: [&str; 3] =
-    ["/bin/sh", "-c", "[ -p /tmp/.jobs ] || mkfifo /tmp/.jobs; exec cat 0<>/tmp/.jobs"];
+pub(crate) const IDLE: [&str; 3] = [
+    "/bin/sh",
+    "-c",
+    "[ -p /tmp/.jobs ] || mkfifo /tmp/.jobs; exec cat 0<>/tmp/.jobs",
+];
 /// The script that runs a job. Its arguments are the topic and the command. It prints a line if the command
 /// has exited by itself, even with an error: repeating a failing job would block all later jobs.
 const JOB: &str = r#"[ -p /tmp/.jobs ] || exit
@@ -35,8 +38,14 @@ pub(crate) async fn run(
     loop {
         let message = client.next_message().await?;
         let shell = ["/bin/sh", "-c", JOB, message.topic_name()].map(str::to_owned);
-        let job = Attach::Exec { container: None, command: [&shell, command].concat(), terminal: false };
-        complete(attach(job).await?, message.payload().as_slice()).await.context("a job was interrupted")?;
+        let job = Attach::Exec {
+            container: None,
+            command: [&shell, command].concat(),
+            terminal: false,
+        };
+        complete(attach(job).await?, message.payload().as_slice())
+            .await
+            .context("a job was interrupted")?;
         client.acknowledge(&message).await?;
     }
 }

@@ -40,11 +40,26 @@ pub(crate) async fn follow_daemon(agent: Rc<Agent>) {
 
 async fn copy_daemon(agent: &Agent) -> Result<()> {
     let client = agent.node.client()?;
-    let status = client.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
+    let status = client
+        .diagnosis()
+        .status(api::StatusRequest::default())
+        .await?
+        .into_inner();
     let node = status.node.unwrap_or_default();
-    let interface = status.interface.map(|interface| interface.name).filter(|name| !name.is_empty());
-    let mut vwire_changes = client.wires().watch(api::WatchWiresRequest {}).await?.into_inner();
-    let mut service_changes = client.services().watch(api::WatchRequest { name: None }).await?.into_inner();
+    let interface = status
+        .interface
+        .map(|interface| interface.name)
+        .filter(|name| !name.is_empty());
+    let mut vwire_changes = client
+        .wires()
+        .watch(api::WatchWiresRequest {})
+        .await?
+        .into_inner();
+    let mut service_changes = client
+        .services()
+        .watch(api::WatchRequest { name: None })
+        .await?
+        .into_inner();
     let mut first = Mirror {
         epoch: agent.mirror.borrow().epoch + 1,
         node_name: node.name,
@@ -53,14 +68,21 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
     };
     let mut everywhere = catalog::Instances::new();
     while first.apply_vwire(vwire_changes.message().await?.context("ended")?) {}
-    while let Some(change) =
-        service_changes.message().await?.filter(|change| change.change() != ChangeKind::Present)
+    while let Some(change) = service_changes
+        .message()
+        .await?
+        .filter(|change| change.change() != ChangeKind::Present)
     {
         apply_replica(&mut everywhere, &change);
         first.apply_instance(&node.id, change);
     }
     agent.services.instances.send_replace(everywhere);
-    agent.mirror.send_modify(|mirror| *mirror = Mirror { pods: std::mem::take(&mut mirror.pods), ..first });
+    agent.mirror.send_modify(|mirror| {
+        *mirror = Mirror {
+            pods: std::mem::take(&mut mirror.pods),
+            ..first
+        }
+    });
     let mut renewal = interval(Duration::from_secs(VWIRE_LEASE_S.into()) / 4);
     loop {
         tokio::select! {
@@ -83,9 +105,15 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
 
 impl Mirror {
     fn apply_vwire(&mut self, change: api::WireChange) -> bool {
-        let Some(vwire) = change.wire else { return false };
+        let Some(vwire) = change.wire else {
+            return false;
+        };
         let id = vwire.request.clone().unwrap_or_default().id;
-        drop(if change.closed.is_some() { self.vwires.remove(&id) } else { self.vwires.insert(id, vwire) });
+        drop(if change.closed.is_some() {
+            self.vwires.remove(&id)
+        } else {
+            self.vwires.insert(id, vwire)
+        });
         true
     }
 
@@ -95,14 +123,20 @@ impl Mirror {
             return false;
         };
         let key = (change.service, instance.version.clone());
-        drop(if is_removed { self.instances.remove(&key) } else { self.instances.insert(key, instance) });
+        drop(if is_removed {
+            self.instances.remove(&key)
+        } else {
+            self.instances.insert(key, instance)
+        });
         true
     }
 }
 
 /// Applies the change of an instance on a guest of any node. Returns whether it is such a change.
 fn apply_replica(all: &mut catalog::Instances, change: &api::WatchReply) -> bool {
-    let Some(instance) = change.instance.as_ref() else { return false };
+    let Some(instance) = change.instance.as_ref() else {
+        return false;
+    };
     let key = (instance.id.clone(), instance.version.clone());
     let instances = all.entry(change.service.clone()).or_default();
     let mut has_changed = instances.remove(&key).is_some();
@@ -118,9 +152,18 @@ fn apply_replica(all: &mut catalog::Instances, change: &api::WatchReply) -> bool
 
 /// A machine without an offer does not keep the runner alive.
 pub(crate) async fn follow_runner(agent: Rc<Agent>) {
-    drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
+    drop(
+        agent
+            .settings
+            .subscribe()
+            .wait_for(|settings| settings.offer.is_some())
+            .await,
+    );
     loop {
-        let _lost = agent.runner.watch(|pods| agent.mirror.send_modify(|mirror| mirror.pods = pods)).await;
+        let _lost = agent
+            .runner
+            .watch(|pods| agent.mirror.send_modify(|mirror| mirror.pods = pods))
+            .await;
         sleep(RETRY).await;
     }
 }

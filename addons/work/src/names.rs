@@ -20,7 +20,10 @@ pub(crate) const HOST_LABEL: &str = "hopmesh.host";
 /// separated by commas: the pod's port if the service refers to it by name.
 pub(crate) const ENDPOINT_LABEL: &str = "hopmesh.endpoint";
 /// A name needs a port, so a replica without a port publishes the discard port.
-const NO_PORT: Port = Port { number: 9, is_udp: false };
+const NO_PORT: Port = Port {
+    number: 9,
+    is_udp: false,
+};
 
 /// The instances of a pod whose guest has this name.
 pub(crate) fn instances(
@@ -41,7 +44,8 @@ pub(crate) fn instances(
         ..instance(context, guest, workload, ordinal.to_string(), context.port)
     };
     let mut instances = vec![];
-    for service in selecting(context, services).filter(|service| is_ready || service.options.includes_unready)
+    for service in
+        selecting(context, services).filter(|service| is_ready || service.options.includes_unready)
     {
         let port = service.ports.first().map(|(port, _)| *port);
         // An endpoint that counts while it is not ready has no health check: only a dead machine makes it unhealthy.
@@ -52,15 +56,29 @@ pub(crate) fn instances(
         // because withdrawn ones still count against the quota.
         let mut endpoint = match &context.guest {
             None if is_own => own(),
-            None => {
-                instance(context, guest, &service.name, format!("{ordinal}-{:.8}", digest(workload)), port)
-            }
-            Some(_) => instance(context, guest, &service.name, format!("0-{:.8}", digest(guest)), port),
+            None => instance(
+                context,
+                guest,
+                &service.name,
+                format!("{ordinal}-{:.8}", digest(workload)),
+                port,
+            ),
+            Some(_) => instance(
+                context,
+                guest,
+                &service.name,
+                format!("0-{:.8}", digest(guest)),
+                port,
+            ),
         };
-        endpoint.labels.insert(ENDPOINT_LABEL.into(), named_targets(context, service));
+        endpoint
+            .labels
+            .insert(ENDPOINT_LABEL.into(), named_targets(context, service));
         instances.push(endpoint);
     }
-    let is_published = instances.iter().any(|it| it.name == *workload && it.version == own().version);
+    let is_published = instances
+        .iter()
+        .any(|it| it.name == *workload && it.version == own().version);
     if !is_published && !context.ends && (is_ready || context.health.is_some()) {
         instances.push(own());
     }
@@ -75,18 +93,31 @@ pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect
             None => Some(service.ports[index].1),
         };
         let ports = service.ports.iter().enumerate();
-        ports.filter_map(|(index, (port, _))| Some((*port, target(index)?))).collect()
+        ports
+            .filter_map(|(index, (port, _))| Some((*port, target(index)?)))
+            .collect()
     };
     let all: Vec<Redirect> = selecting(context, services).flat_map(resolve).collect();
     let is_in_use = |port: Port| {
         Some(port) == context.port
-            || context.port_names.values().any(|number| *number == port.number)
-            || all.iter().any(|(other, target)| (other.is_udp, *target) == (port.is_udp, port.number))
+            || context
+                .port_names
+                .values()
+                .any(|number| *number == port.number)
+            || all
+                .iter()
+                .any(|(other, target)| (other.is_udp, *target) == (port.is_udp, port.number))
     };
-    all.iter().filter(|(port, _)| !is_in_use(*port)).copied().collect()
+    all.iter()
+        .filter(|(port, _)| !is_in_use(*port))
+        .copied()
+        .collect()
 }
 
-fn selecting<'a>(context: &'a Context, services: &'a [Service]) -> impl Iterator<Item = &'a Service> {
+fn selecting<'a>(
+    context: &'a Context,
+    services: &'a [Service],
+) -> impl Iterator<Item = &'a Service> {
     services.iter().filter(move |service| {
         service.options.external_name.is_none()
             && !service.selector.is_empty()
@@ -116,13 +147,26 @@ fn instance(
 ) -> PublishRequest {
     let port = port.unwrap_or(NO_PORT);
     let is_subdomain = context.subdomain.as_deref() == Some(Key::split(name).0);
-    let host = if is_subdomain { context.hostname.clone() } else { pod_name(context) };
+    let host = if is_subdomain {
+        context.hostname.clone()
+    } else {
+        pod_name(context)
+    };
     PublishRequest {
         name: name.into(),
         version: Some(version),
-        protocol: if port.is_udp { Protocol::Udp } else { Protocol::Tcp }.into(),
+        protocol: if port.is_udp {
+            Protocol::Udp
+        } else {
+            Protocol::Tcp
+        }
+        .into(),
         port: port.number.into(),
-        labels: [(GUEST_LABEL.into(), guest.into()), (HOST_LABEL.into(), host)].into(),
+        labels: [
+            (GUEST_LABEL.into(), guest.into()),
+            (HOST_LABEL.into(), host),
+        ]
+        .into(),
         health: "none".into(),
         sharing: Sharing::Members.into(),
         ..PublishRequest::default()
@@ -131,12 +175,25 @@ fn instance(
 
 /// The value of [`ENDPOINT_LABEL`].
 fn named_targets(context: &Context, service: &Service) -> String {
-    let target = |index| Some(context.port_names.get(service.target_name(index)?)?.to_string());
-    let fields: Vec<_> = (0..service.ports.len()).map(|index| target(index).unwrap_or_default()).collect();
+    let target = |index| {
+        Some(
+            context
+                .port_names
+                .get(service.target_name(index)?)?
+                .to_string(),
+        )
+    };
+    let fields: Vec<_> = (0..service.ports.len())
+        .map(|index| target(index).unwrap_or_default())
+        .collect();
     fields.join(",")
 }
 
 /// The name in Kubernetes, which lacks the namespace.
 fn pod_name(context: &Context) -> String {
-    format!("{}-{}", Key::split(&context.slot.workload).0, context.slot.ordinal)
+    format!(
+        "{}-{}",
+        Key::split(&context.slot.workload).0,
+        context.slot.ordinal
+    )
 }

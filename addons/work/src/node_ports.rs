@@ -20,8 +20,8 @@ use work_model::Port;
 use crate::agent::Agent;
 use crate::guest::pod_of;
 use crate::limits::{
-    NODE_PORT_BACKLOG, NODE_PORT_CLIENTS_MAX, NODE_PORT_DIAL_TIMEOUT, NODE_PORT_TRIES, NODE_PORTS_MAX, RETRY,
-    RETRY_MAX, UDP_CLIENTS_MAX, UDP_TARGET_CHECK_INTERVAL,
+    NODE_PORT_BACKLOG, NODE_PORT_CLIENTS_MAX, NODE_PORT_DIAL_TIMEOUT, NODE_PORT_TRIES,
+    NODE_PORTS_MAX, RETRY, RETRY_MAX, UDP_CLIENTS_MAX, UDP_TARGET_CHECK_INTERVAL,
 };
 
 /// The connections and UDP clients of all node ports.
@@ -54,8 +54,9 @@ pub(crate) async fn serve(agent: &Rc<Agent>) {
     let mut tasks = BTreeMap::<Listener, JoinSet<()>>::new();
     loop {
         let wanted = listeners(agent).await;
-        for (_, mut task) in
-            tasks.extract_if(.., |listener, _| !wanted.contains(listener)).collect::<Vec<_>>()
+        for (_, mut task) in tasks
+            .extract_if(.., |listener, _| !wanted.contains(listener))
+            .collect::<Vec<_>>()
         {
             task.shutdown().await;
         }
@@ -78,7 +79,11 @@ async fn listeners(agent: &Agent) -> Vec<Listener> {
     let mut addresses = agent.access.addresses(&agent.node.id);
     addresses.retain(|_| agent.settings.borrow().offer.is_some());
     let mut listeners = vec![];
-    for (Port { number, is_udp }, _) in services.iter().flat_map(|it| it.node_ports()).take(NODE_PORTS_MAX) {
+    for (Port { number, is_udp }, _) in services
+        .iter()
+        .flat_map(|it| it.node_ports())
+        .take(NODE_PORTS_MAX)
+    {
         listeners.extend(addresses.iter().map(|ip| Listener {
             address: (*ip, number).into(),
             is_udp,
@@ -102,20 +107,33 @@ impl Listener {
     }
 
     async fn listen(self, agent: &Rc<Agent>) -> Result<()> {
-        let interface = agent.mirror.borrow().interface.clone().context("the node has no interface")?;
-        let kind = if self.is_udp { Type::DGRAM } else { Type::STREAM };
+        let interface = agent
+            .mirror
+            .borrow()
+            .interface
+            .clone()
+            .context("the node has no interface")?;
+        let kind = if self.is_udp {
+            Type::DGRAM
+        } else {
+            Type::STREAM
+        };
         let socket = Socket::new(Domain::for_address(self.address), kind.nonblocking(), None)?;
         socket.bind_device(Some(interface.as_bytes()))?;
         socket.set_reuse_address(!self.is_udp)?;
         socket.bind(&self.address.into())?;
         if self.is_udp {
-            return Ok(self.relay_datagrams(agent, Rc::new(UdpSocket::from_std(socket.into())?)).await?);
+            return Ok(self
+                .relay_datagrams(agent, Rc::new(UdpSocket::from_std(socket.into())?))
+                .await?);
         }
         socket.listen(NODE_PORT_BACKLOG)?;
         let listener = TcpListener::from_std(socket.into())?;
         loop {
             let (client, source) = listener.accept().await?;
-            let Ok(permit) = CLIENTS.try_acquire() else { continue };
+            let Ok(permit) = CLIENTS.try_acquire() else {
+                continue;
+            };
             let targets = self.targets(agent, source.ip()).await;
             spawn_local(async move {
                 let _ended = relay_stream(client, targets).await;
@@ -132,8 +150,12 @@ impl Listener {
             let (datagram, source) = receive(&socket).await?;
             let now = Instant::now();
 
-            if services.borrow_and_update().has_changed() || policies.borrow_and_update().has_changed() {
-                clients.values_mut().for_each(|client| client.check_at = now);
+            if services.borrow_and_update().has_changed()
+                || policies.borrow_and_update().has_changed()
+            {
+                clients
+                    .values_mut()
+                    .for_each(|client| client.check_at = now);
             }
             let client = match clients.remove(&source) {
                 Some(known) if now < known.check_at => Some(known),
@@ -145,7 +167,13 @@ impl Listener {
             let Some(client) = client else { continue };
 
             let _lost = client.socket.send(&datagram).await;
-            clients.insert(source, Association { used: now, ..client });
+            clients.insert(
+                source,
+                Association {
+                    used: now,
+                    ..client
+                },
+            );
         }
     }
 
@@ -159,20 +187,26 @@ impl Listener {
     ) -> Option<Association> {
         let targets = self.targets(agent, source.ip()).await;
         match known.filter(|client| targets.contains(&client.target)) {
-            Some(client) => {
-                Some(Association { check_at: Instant::now() + UDP_TARGET_CHECK_INTERVAL, ..client })
-            }
+            Some(client) => Some(Association {
+                check_at: Instant::now() + UDP_TARGET_CHECK_INTERVAL,
+                ..client
+            }),
             None => associate(socket.clone(), source, *targets.first()?).await,
         }
     }
 
     /// The endpoints for a client, starting at a random one. Of two services with the same port, the first has it.
     async fn targets(self, agent: &Agent, client: IpAddr) -> Vec<SocketAddrV4> {
-        let own = Port { number: self.address.port(), is_udp: self.is_udp };
+        let own = Port {
+            number: self.address.port(),
+            is_udp: self.is_udp,
+        };
         for service in agent.services.current().await.iter() {
             if let Some((_, index)) = service.node_ports().find(|(port, _)| *port == own) {
                 let mut targets =
-                    agent.services.choose(&client.to_string(), service, &service.targets(index));
+                    agent
+                        .services
+                        .choose(&client.to_string(), service, &service.targets(index));
                 targets.retain(|target| !is_isolated(agent, *target, self.is_udp));
                 let start = usize::from_ne_bytes(sdk::random()) % targets.len().max(1);
                 targets.rotate_left(start);
@@ -187,14 +221,24 @@ impl Listener {
 fn is_isolated(agent: &Agent, target: SocketAddrV4, is_udp: bool) -> bool {
     let address = target.ip().to_string();
     let mirror = agent.mirror.borrow();
-    let vwire = mirror.vwires.iter().find(|(_, vwire)| vwire.addresses.contains(&address));
-    let isolation = vwire.and_then(|(id, _)| agent.isolation(&agent.pods.borrow().get(pod_of(id)?)?.context));
-    isolation.is_some_and(|open| !open.ports.contains(&Port { number: target.port(), is_udp }))
+    let vwire = mirror
+        .vwires
+        .iter()
+        .find(|(_, vwire)| vwire.addresses.contains(&address));
+    let isolation =
+        vwire.and_then(|(id, _)| agent.isolation(&agent.pods.borrow().get(pod_of(id)?)?.context));
+    isolation.is_some_and(|open| {
+        !open.ports.contains(&Port {
+            number: target.port(),
+            is_udp,
+        })
+    })
 }
 
 async fn relay_stream(mut client: TcpStream, targets: Vec<SocketAddrV4>) -> io::Result<()> {
     for target in targets.into_iter().take(NODE_PORT_TRIES) {
-        let Ok(Ok(mut server)) = timeout(NODE_PORT_DIAL_TIMEOUT, TcpStream::connect(target)).await else {
+        let Ok(Ok(mut server)) = timeout(NODE_PORT_DIAL_TIMEOUT, TcpStream::connect(target)).await
+        else {
             continue;
         };
         for stream in [&client, &server] {
@@ -215,7 +259,11 @@ fn make_room(clients: &mut BTreeMap<SocketAddr, Association>) {
     }
 }
 
-async fn associate(listener: Rc<UdpSocket>, client: SocketAddr, target: SocketAddrV4) -> Option<Association> {
+async fn associate(
+    listener: Rc<UdpSocket>,
+    client: SocketAddr,
+    target: SocketAddrV4,
+) -> Option<Association> {
     let permit = CLIENTS.try_acquire().ok()?;
     let socket = Rc::new(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?);
     socket.connect(target).await.ok()?;
@@ -232,7 +280,14 @@ async fn associate(listener: Rc<UdpSocket>, client: SocketAddr, target: SocketAd
 
     let used = Instant::now();
     let check_at = used + UDP_TARGET_CHECK_INTERVAL;
-    Some(Association { socket, target, used, check_at, _replies: replies, _permit: permit })
+    Some(Association {
+        socket,
+        target,
+        used,
+        check_at,
+        _replies: replies,
+        _permit: permit,
+    })
 }
 
 /// Allocates the buffer only when a datagram has arrived, because most clients are idle.

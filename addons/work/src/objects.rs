@@ -16,8 +16,8 @@ use crate::access::{DEPLOY, HOST, SUBSCRIBE, scope};
 use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::limits::{
-    COPY_LINGER, COPY_TIMEOUT, FETCH_STAGGER, GENERATION_LEAD, GRANTS_TIMEOUT, HEADS_MAX, OBJECTS_MAX, RETRY,
-    RETRY_MAX,
+    COPY_LINGER, COPY_TIMEOUT, FETCH_STAGGER, GENERATION_LEAD, GRANTS_TIMEOUT, HEADS_MAX,
+    OBJECTS_MAX, RETRY, RETRY_MAX,
 };
 use crate::store::{Version, digest};
 use crate::{records, validation};
@@ -26,27 +26,42 @@ use crate::{records, validation};
 pub(crate) type Signers = BTreeMap<(Key, Head), BTreeSet<NodeId>>;
 
 pub(crate) fn workload_key(name: &str) -> Key {
-    Key { kind: Kind::Workload, name: name.into() }
+    Key {
+        kind: Kind::Workload,
+        name: name.into(),
+    }
 }
 
 impl Agent {
     /// Changes an object. Returns the names of the other machines that have the change on disk.
-    pub(crate) async fn submit(&self, key: &Key, manifest: Option<Manifest>) -> Result<Vec<String>, Error> {
+    pub(crate) async fn submit(
+        &self,
+        key: &Key,
+        manifest: Option<Manifest>,
+    ) -> Result<Vec<String>, Error> {
         self.node.client().map_err(unavailable)?;
         self.load_grants().await.map_err(unavailable)?;
         self.access.require(&self.node.id, DEPLOY, scope(key))?;
-        let manifest = manifest.map(|next| work_kube::with_history(key, self.manifest(key).as_ref(), next));
-        let unchanged =
-            self.store.borrow().current(key).filter(|old| Some(&old.manifest) == manifest.as_ref()).cloned();
+        let manifest =
+            manifest.map(|next| work_kube::with_history(key, self.manifest(key).as_ref(), next));
+        let unchanged = self
+            .store
+            .borrow()
+            .current(key)
+            .filter(|old| Some(&old.manifest) == manifest.as_ref())
+            .cloned();
         if let Some(version) = unchanged.filter(|_| !self.orphans().contains_key(key)) {
             return self.await_copies(key, &version.head).await;
         }
         if manifest.is_some() && !self.store.borrow().exists(key) {
             self.require_free_names(key).await?;
         }
-        manifest.iter().try_for_each(|manifest| self.require_free_ports(key, &manifest.content))?;
+        manifest
+            .iter()
+            .try_for_each(|manifest| self.require_free_ports(key, &manifest.content))?;
         let (head, version) = self.next_version(key, manifest)?;
-        self.save(vec![(key.clone(), head.clone(), version)], true).map_err(unavailable)?;
+        self.save(vec![(key.clone(), head.clone(), version)], true)
+            .map_err(unavailable)?;
         // The next plan shows the object together with its outdated replicas.
         let _saved = timeout(COPY_TIMEOUT, self.network.subscribe().changed()).await;
         self.await_copies(key, &head).await
@@ -66,7 +81,10 @@ impl Agent {
             let Some(address) = address else { continue };
             let mut identity = self.node.client().map_err(unavailable)?.identity();
             let owner = identity
-                .who_is(api::WhoIsRequest { address, ..Default::default() })
+                .who_is(api::WhoIsRequest {
+                    address,
+                    ..Default::default()
+                })
                 .await
                 .map_err(unavailable)?;
             if owner.get_ref().node == name {
@@ -80,15 +98,21 @@ impl Agent {
 
     async fn await_copies(&self, key: &Key, head: &Head) -> Result<Vec<String>, Error> {
         let call = Call::Confirm(key.clone(), head.clone());
-        let confirm = async |peer: Peer| self.call_peer(&peer, &call).await.map(|(author, _)| (peer, author));
+        let confirm = async |peer: Peer| {
+            self.call_peer(&peer, &call)
+                .await
+                .map(|(author, _)| (peer, author))
+        };
         let mut answers: FuturesUnordered<_> = self.readers(key).into_iter().map(confirm).collect();
         let mut copies = vec![];
         let mut deadline = Instant::now() + COPY_TIMEOUT;
         while let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await {
             let Ok((peer, author)) = answer else { continue };
             if author != head.author && copies.is_empty() {
-                let text =
-                    format!("{} has a later change of {}: check it, and try again", peer.name, key.name);
+                let text = format!(
+                    "{} has a later change of {}: check it, and try again",
+                    peer.name, key.name
+                );
                 return Err(Error::Unavailable(text));
             }
             copies.push(peer.name);
@@ -97,23 +121,40 @@ impl Agent {
         Ok(copies)
     }
 
-    fn next_version(&self, key: &Key, manifest: Option<Manifest>) -> Result<(Head, Option<Version>), Error> {
+    fn next_version(
+        &self,
+        key: &Key,
+        manifest: Option<Manifest>,
+    ) -> Result<(Head, Option<Version>), Error> {
         let store = self.store.borrow();
         let invalid = |error: anyhow::Error| Error::Invalid(error.to_string());
         let text = manifest.as_ref().map(Manifest::encode);
         let uid = u64::from_be_bytes(sdk::random());
         let now = sdk::unix_time().as_secs();
-        let mut head =
-            Head::next(store.heads.get(key), text.as_deref().map(digest), self.node.id.clone(), uid, now);
-        head.generation =
-            head.generation.max(self.orphans().get(key).map_or(0, |orphan| orphan.generation + 1));
-        let Some((manifest, text)) = manifest.zip(text) else { return Ok((head, None)) };
+        let mut head = Head::next(
+            store.heads.get(key),
+            text.as_deref().map(digest),
+            self.node.id.clone(),
+            uid,
+            now,
+        );
+        head.generation = head.generation.max(
+            self.orphans()
+                .get(key)
+                .map_or(0, |orphan| orphan.generation + 1),
+        );
+        let Some((manifest, text)) = manifest.zip(text) else {
+            return Ok((head, None));
+        };
         validation::check_submitted(key, &manifest.content).map_err(invalid)?;
         if let Content::Workload(workload) = &manifest.content {
             let view = &self.network.borrow().view;
             work_consensus::found(&mut head, workload, self.forbidden(view, &key.name), view)?;
         }
-        let own = store.submitted.iter().filter(|other| *other != key && store.exists(other));
+        let own = store
+            .submitted
+            .iter()
+            .filter(|other| *other != key && store.exists(other));
         if own.count() >= HEADS_MAX {
             return Err(Error::Invalid(format!(
                 "this machine has submitted {HEADS_MAX} objects: delete some, or use another"
@@ -139,8 +180,14 @@ impl Agent {
     }
 
     pub(crate) async fn load_grants(&self) -> Result<()> {
-        let owners =
-            self.records.borrow().keys().map(|(_, owner)| owner).chain([&self.node.id]).cloned().collect();
+        let owners = self
+            .records
+            .borrow()
+            .keys()
+            .map(|(_, owner)| owner)
+            .chain([&self.node.id])
+            .cloned()
+            .collect();
         let loaded = timeout(GRANTS_TIMEOUT, self.access.load(owners)).await;
         Ok(loaded.context("the node does not answer; see `hopmesh status`")??)
     }
@@ -152,9 +199,13 @@ impl Agent {
     fn publishers(&self, counts: impl Fn(&str, &Key) -> bool) -> Signers {
         let mut signers = Signers::new();
         let highest = sdk::unix_time().as_millis() + GENERATION_LEAD;
-        for (record, (key, head)) in records::rows::<(Key, Head)>(&self.records.borrow(), |_| true) {
+        for (record, (key, head)) in records::rows::<(Key, Head)>(&self.records.borrow(), |_| true)
+        {
             if counts(&record.owner_id, &key) && u128::from(head.generation) <= highest {
-                signers.entry((key, head)).or_default().insert(record.owner_id.clone());
+                signers
+                    .entry((key, head))
+                    .or_default()
+                    .insert(record.owner_id.clone());
             }
         }
         signers
@@ -167,7 +218,10 @@ impl Agent {
             let known = store.heads.get(key);
             work_placement::winner(known.into_iter().chain([head])) != known
         };
-        self.publishers(|node, key| self.may_report(node, key)).into_keys().filter(is_later).collect()
+        self.publishers(|node, key| self.may_report(node, key))
+            .into_keys()
+            .filter(is_later)
+            .collect()
     }
 
     fn may_report(&self, node: &str, key: &Key) -> bool {
@@ -186,16 +240,26 @@ impl Agent {
         let existing = store.heads.values().filter(|head| !head.is_gone()).count();
         for (key, head) in signers.keys() {
             let known = winners.get(key).copied().or(store.heads.get(key));
-            let used = if head.is_gone() { store.heads.len() } else { existing };
+            let used = if head.is_gone() {
+                store.heads.len()
+            } else {
+                existing
+            };
             let has_room = known.is_some() || used + winners.len() < OBJECTS_MAX;
             if has_room && work_placement::winner(known.into_iter().chain([head])) != known {
                 winners.insert(key, head);
             }
         }
         drop(store);
-        let changes: Vec<_> =
-            winners.into_iter().map(|(key, head)| (key.clone(), head.clone(), None)).collect();
-        if changes.is_empty() { Ok(()) } else { self.save(changes, false) }
+        let changes: Vec<_> = winners
+            .into_iter()
+            .map(|(key, head)| (key.clone(), head.clone(), None))
+            .collect();
+        if changes.is_empty() {
+            Ok(())
+        } else {
+            self.save(changes, false)
+        }
     }
 
     /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A host also
@@ -209,12 +273,15 @@ impl Agent {
                 return self.may_report(us, key) && !signers.contains_key(row);
             }
             // Signing a head vouches for its imports, which are only checked when the manifest arrives.
-            let Some(version) = store.current(key) else { return head.is_gone() };
+            let Some(version) = store.current(key) else {
+                return head.is_gone();
+            };
             let covers = |node: &NodeId| {
                 // Our signature would give an author access to our topics and wires after it has lost the grant for
                 // them.
                 let suffices = |(action, name)| {
-                    (action != DEPLOY && *node == head.author) || self.access.allows(node, action, name)
+                    (action != DEPLOY && *node == head.author)
+                        || self.access.allows(node, action, name)
                 };
                 (*node != head.author, node) < (*us != head.author, us)
                     && version.needed_grants().all(suffices)
@@ -224,14 +291,24 @@ impl Agent {
         heads.retain(records::fits);
         // A reported head counts as signed once this machine gets the grant, so it must not name an unchecked
         // manifest.
-        for (_, head) in heads.iter_mut().filter(|(key, _)| store.current(key).is_none()) {
+        for (_, head) in heads
+            .iter_mut()
+            .filter(|(key, _)| store.current(key).is_none())
+        {
             head.digest.iter_mut().for_each(String::clear);
         }
-        let alive: BTreeSet<_> =
-            signers.keys().filter(|(_, head)| !head.is_gone()).map(|(key, _)| key).collect();
+        let alive: BTreeSet<_> = signers
+            .keys()
+            .filter(|(_, head)| !head.is_gone())
+            .map(|(key, _)| key)
+            .collect();
         heads.sort_by_key(|(key, head)| {
             let is_settled = head.is_gone() && !alive.contains(key);
-            (is_settled, !store.submitted.contains(key), Reverse(head.created_unix))
+            (
+                is_settled,
+                !store.submitted.contains(key),
+                Reverse(head.created_unix),
+            )
         });
         heads.truncate(HEADS_MAX);
         heads
@@ -257,19 +334,35 @@ impl Agent {
         peers.sort_by_key(|peer| peer.id != head.author);
         let ask = async |(peer, position): (Peer, u32)| {
             sleep(FETCH_STAGGER * position).await;
-            Version::parse(key, head, self.call_peer(&peer, &Call::Fetch(key.clone())).await?.0)
+            Version::parse(
+                key,
+                head,
+                self.call_peer(&peer, &Call::Fetch(key.clone())).await?.0,
+            )
         };
-        ensure!(!peers.is_empty(), "no other agent runs: switch on a machine that has it");
+        ensure!(
+            !peers.is_empty(),
+            "no other agent runs: switch on a machine that has it"
+        );
         let (version, _) =
-            futures_util::future::select_ok(peers.into_iter().zip(0..).map(ask).map(Box::pin)).await?;
-        let signers = self.signers().remove(&(key.clone(), head.clone())).unwrap_or_default();
+            futures_util::future::select_ok(peers.into_iter().zip(0..).map(ask).map(Box::pin))
+                .await?;
+        let signers = self
+            .signers()
+            .remove(&(key.clone(), head.clone()))
+            .unwrap_or_default();
         for (action, name) in version.needed_grants() {
             ensure!(
-                signers.iter().any(|node| self.access.allows(node, action, name)),
+                signers
+                    .iter()
+                    .any(|node| self.access.allows(node, action, name)),
                 "its author lacks {action}:{name}"
             );
         }
-        ensure!(self.store.borrow().heads.get(key) == Some(head), "it has changed again");
+        ensure!(
+            self.store.borrow().heads.get(key) == Some(head),
+            "it has changed again"
+        );
         self.save(vec![(key.clone(), head.clone(), Some(version))], false)
     }
 
@@ -281,7 +374,8 @@ impl Agent {
     /// Fails if the signers of a workload lack a grant. Work without a signer continues.
     pub(crate) fn require_author(&self, workload: &str, action: &str, name: &str) -> Result<()> {
         let key = workload_key(workload);
-        let signers = self.publishers(|node, of| *of == key && self.access.allows(node, DEPLOY, workload));
+        let signers =
+            self.publishers(|node, of| *of == key && self.access.allows(node, DEPLOY, workload));
         let latest = signers.iter().max_by_key(|((_, head), _)| head.generation);
         let has_grant = |node: &NodeId| self.access.allows(node, action, name);
         ensure!(
@@ -292,7 +386,12 @@ impl Agent {
     }
 
     fn readers(&self, key: &Key) -> Vec<Peer> {
-        self.links.peers().all().into_iter().filter(|peer| self.may_read(&peer.id, key)).collect()
+        self.links
+            .peers()
+            .all()
+            .into_iter()
+            .filter(|peer| self.may_read(&peer.id, key))
+            .collect()
     }
 
     /// Whether a node may receive a manifest.
@@ -311,22 +410,36 @@ impl Agent {
             | Kind::RoleBinding
             | Kind::ClusterRole
             | Kind::ClusterRoleBinding => self.access.has_any(node, &[DEPLOY, HOST]),
-            Kind::Workload | Kind::ConfigMap | Kind::Secret | Kind::Claim | Kind::Account | Kind::Budget => {
+            Kind::Workload
+            | Kind::ConfigMap
+            | Kind::Secret
+            | Kind::Claim
+            | Kind::Account
+            | Kind::Budget => {
                 hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
             }
         }
     }
 
     pub(crate) fn manifest(&self, key: &Key) -> Option<Manifest> {
-        self.store.borrow().current(key).map(|version| version.manifest.clone())
+        self.store
+            .borrow()
+            .current(key)
+            .map(|version| version.manifest.clone())
     }
 
     /// The values of a config map or secret, or `None` if it does not exist.
     pub(crate) fn data(&self, key: &Key) -> Result<Option<Labels>> {
         match self.manifest(key) {
-            Some(Manifest { content: Content::Data(data), .. }) => Ok(Some(data)),
+            Some(Manifest {
+                content: Content::Data(data),
+                ..
+            }) => Ok(Some(data)),
             None if self.store.borrow().exists(key) => {
-                bail!("{} has not arrived: switch on a machine that has it", key.name)
+                bail!(
+                    "{} has not arrived: switch on a machine that has it",
+                    key.name
+                )
             }
             _ => Ok(None),
         }
@@ -335,7 +448,8 @@ impl Agent {
     pub(crate) fn require_workload(&self, name: &str) -> Result<Key> {
         let key = workload_key(name);
         ensure!(
-            self.store.borrow().exists(&key) || self.orphans().get(&key).is_some_and(|head| !head.is_gone()),
+            self.store.borrow().exists(&key)
+                || self.orphans().get(&key).is_some_and(|head| !head.is_gone()),
             "there is no workload {name}: `hopmesh work list` shows all"
         );
         Ok(key)

@@ -40,16 +40,26 @@ impl Agent {
         let settings = self.settings.borrow();
         let survey = self.survey.borrow();
         let offer = settings.offer.clone().map(|offer| Offer {
-            capacity: Resources { memory_bytes: offer.memory_bytes, millicpus: offer.millicpus },
+            capacity: Resources {
+                memory_bytes: offer.memory_bytes,
+                millicpus: offer.millicpus,
+            },
             labels: offer.labels,
             has_images: Path::new(PODMAN).exists(),
             has_etcd: work_consensus::is_installed(),
             disk: settings.disk,
             version: Workload::VERSION,
         });
-        let unable = survey.checks.iter().filter(|(_, check)| check.problem.is_some());
+        let unable = survey
+            .checks
+            .iter()
+            .filter(|(_, check)| check.problem.is_some());
         let unable = unable.map(|(name, _)| name.clone()).collect();
-        let mut lease = Lease { offer, unable, architecture: Some(architecture().into()) };
+        let mut lease = Lease {
+            offer,
+            unable,
+            architecture: Some(architecture().into()),
+        };
         while !lease.unable.is_empty() && !records::fits(&lease) {
             lease.unable.pop_last();
         }
@@ -73,11 +83,17 @@ pub(crate) async fn renew(agent: Rc<Agent>) {
     let own = (LEASE.to_owned(), agent.node.id.clone());
     loop {
         let lease = agent.lease();
-        let (ttl_s, renewal_s) =
-            if lease.offer.is_some() { (LEASE_S, RENEWAL_S) } else { (IDLE_LEASE_S, IDLE_LEASE_S / 2) };
+        let (ttl_s, renewal_s) = if lease.offer.is_some() {
+            (LEASE_S, RENEWAL_S)
+        } else {
+            (IDLE_LEASE_S, IDLE_LEASE_S / 2)
+        };
         let due = Instant::now() + Duration::from_secs(renewal_s.into());
-        let request =
-            api::PutRecordRequest { name: LEASE.into(), value: records::encode(&lease), ttl_s: Some(ttl_s) };
+        let request = api::PutRecordRequest {
+            name: LEASE.into(),
+            value: records::encode(&lease),
+            ttl_s: Some(ttl_s),
+        };
         let put = async { agent.node.client()?.records().put(request).await }.await;
         sleep(RETRY).await;
         if put.is_ok() {
@@ -93,7 +109,13 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
     let mut network = agent.network.subscribe();
     let mut due = Instant::now();
     loop {
-        drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
+        drop(
+            agent
+                .settings
+                .subscribe()
+                .wait_for(|settings| settings.offer.is_some())
+                .await,
+        );
         let mut survey = agent.survey.borrow().clone();
         if Instant::now() >= due {
             due = Instant::now() + SURVEY_INTERVAL;
@@ -102,7 +124,9 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
         }
         let programs = network.borrow_and_update().programs.clone();
         survey.checks.retain(|name, check| {
-            programs.get(name).is_some_and(|program| program.revision == check.revision)
+            programs
+                .get(name)
+                .is_some_and(|program| program.revision == check.revision)
         });
         for (name, program) in programs {
             if !survey.checks.contains_key(&name) {
@@ -110,8 +134,18 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
                 crate::volumes::use_labels(&mut containers, |_| Ok(0)).unwrap_or_default();
                 let result = agent.runner.call::<()>(Request::Check(containers)).await;
                 let problem = result.as_ref().err().map(error_text);
-                survey.checks.extend([(name, Check { revision: program.revision, problem })]);
-                survey.volumes = agent.runner.call(Request::Volumes).await.unwrap_or(survey.volumes);
+                survey.checks.extend([(
+                    name,
+                    Check {
+                        revision: program.revision,
+                        problem,
+                    },
+                )]);
+                survey.volumes = agent
+                    .runner
+                    .call(Request::Volumes)
+                    .await
+                    .unwrap_or(survey.volumes);
             }
         }
         if update(&agent.survey, survey) {
@@ -123,9 +157,18 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
 
 /// The median round-trip time to the node's peers.
 async fn latency_ms(agent: &Agent) -> Result<u64> {
-    let status = agent.node.client()?.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
-    let mut times: Vec<_> =
-        status.peers.into_iter().filter_map(|peer| Some(peer.path?.rtt_ms? as u64)).collect();
+    let status = agent
+        .node
+        .client()?
+        .diagnosis()
+        .status(api::StatusRequest::default())
+        .await?
+        .into_inner();
+    let mut times: Vec<_> = status
+        .peers
+        .into_iter()
+        .filter_map(|peer| Some(peer.path?.rtt_ms? as u64))
+        .collect();
     times.sort_unstable();
     Ok(times.get(times.len() / 2).copied().unwrap_or(0))
 }

@@ -112,14 +112,22 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, starte
         hostname: template.hostname.clone().unwrap_or(hostname),
         subdomain: template.subdomain.clone(),
         annotations: template.annotations.clone(),
-        credentials: template.account.as_deref().filter(|_| template.has_token).map(Credentials::new),
-        guest: matches!(workload.mode, Mode::Scheduled(..)).then(|| free_guest(agent, &slot.workload)),
+        credentials: template
+            .account
+            .as_deref()
+            .filter(|_| template.has_token)
+            .map(Credentials::new),
+        guest: matches!(workload.mode, Mode::Scheduled(..))
+            .then(|| free_guest(agent, &slot.workload)),
         ends: workload.job().is_some(),
         failures_max: workload.job().map_or(0, |job| job.failures_max),
         digests: Digests::default(),
         head: program.head.clone(),
         is_exclusive: workload.is_exclusive,
-        messages: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
+        messages: template
+            .topic
+            .clone()
+            .map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
         started_unix,
     };
     let driver = Driver::new(agent, context);
@@ -139,7 +147,10 @@ pub(crate) fn adopt(agent: &Rc<Agent>, status: &PodStatus) -> Option<()> {
 
 /// Without an explicit check, the daemon checks the first port, unless the runner has a probe.
 fn health_check(template: &Template) -> Option<String> {
-    let has_probe = template.containers.iter().any(|container| container.readiness.is_some());
+    let has_probe = template
+        .containers
+        .iter()
+        .any(|container| container.readiness.is_some());
     template.ports.first().filter(|port| !port.is_udp)?;
     match template.health.as_str() {
         "none" => None,
@@ -151,9 +162,15 @@ fn health_check(template: &Template) -> Option<String> {
 /// The runs of a schedule reuse the names of guests, because a withdrawn name counts against the node's quota for hours.
 fn free_guest(agent: &Agent, workload: &str) -> String {
     let pods = agent.pods.borrow();
-    let running = pods.values().filter(|pod| !pod.progress.borrow().0.state.is_finished());
-    let used: Vec<_> = running.filter_map(|pod| pod.context.guest.as_ref()).collect();
-    let free = (0..u32::MAX).map(|number| name(workload, number)).find(|guest| !used.contains(&guest));
+    let running = pods
+        .values()
+        .filter(|pod| !pod.progress.borrow().0.state.is_finished());
+    let used: Vec<_> = running
+        .filter_map(|pod| pod.context.guest.as_ref())
+        .collect();
+    let free = (0..u32::MAX)
+        .map(|number| name(workload, number))
+        .find(|guest| !used.contains(&guest));
     free.unwrap_or_default()
 }
 
@@ -169,16 +186,24 @@ impl Pod {
         let (report, digests) = self.progress.borrow().clone();
         let slot = &self.context.slot;
         let vwire = mirror.vwires.get(&guest::vwire_id(&self.name));
-        let addresses = vwire.iter().flat_map(|vwire| &vwire.addresses).flat_map(|text| text.parse());
+        let addresses = vwire
+            .iter()
+            .flat_map(|vwire| &vwire.addresses)
+            .flat_map(|text| text.parse());
         // For a member of an etcd, `Stopping` asks for a successor.
-        let is_stopping = *self.order.borrow() != Order::Run && owner(&slot.workload) == slot.workload;
+        let is_stopping =
+            *self.order.borrow() != Order::Run && owner(&slot.workload) == slot.workload;
         let (phase, problem) = match report.problem {
             Some(Problem::Failure(text)) => (Phase::Failing, Some(text)),
             Some(Problem::Waiting(text)) => (Phase::Starting, Some(text)),
             None => (Phase::Starting, None),
         };
         Claim {
-            slot: Slot { state: report.state, failures: report.failures, ..slot.clone() },
+            slot: Slot {
+                state: report.state,
+                failures: report.failures,
+                ..slot.clone()
+            },
             addresses: addresses.collect(),
             started_unix: self.context.started_unix,
             is_running: report.is_running,
@@ -193,17 +218,33 @@ impl Pod {
 
     /// Combines the runtime's status with the daemon's health check.
     fn status(&self, status: &PodStatus, mirror: &Mirror) -> Status {
-        let Context { slot, port, health, ends, .. } = &self.context;
-        let instance = mirror.instances.get(&(slot.workload.clone(), Some(slot.ordinal.to_string())));
-        let is_unhealthy = status.is_running && !instance.is_some_and(|instance| instance.is_healthy);
+        let Context {
+            slot,
+            port,
+            health,
+            ends,
+            ..
+        } = &self.context;
+        let instance = mirror
+            .instances
+            .get(&(slot.workload.clone(), Some(slot.ordinal.to_string())));
+        let is_unhealthy =
+            status.is_running && !instance.is_some_and(|instance| instance.is_healthy);
         let failed_check =
-            port.zip(health.as_ref()).filter(|_| is_unhealthy).map(|(port, check)| {
-                match check.strip_prefix("http:") {
-                    Some(path) => format!("port {} does not answer GET {path} with success", port.number),
+            port.zip(health.as_ref())
+                .filter(|_| is_unhealthy)
+                .map(|(port, check)| match check.strip_prefix("http:") {
+                    Some(path) => format!(
+                        "port {} does not answer GET {path} with success",
+                        port.number
+                    ),
                     None => format!("port {} does not accept connections", port.number),
-                }
-            });
-        let unready = status.unready.clone().or(failed_check).map(Problem::Waiting);
+                });
+        let unready = status
+            .unready
+            .clone()
+            .or(failed_check)
+            .map(Problem::Waiting);
         Status {
             is_running: status.is_running,
             restarts: status.restarts,
@@ -216,7 +257,10 @@ impl Pod {
 
 impl Driver {
     fn new(agent: &Rc<Agent>, context: Context) -> Self {
-        let life = Life::new(context.ends.then_some(context.failures_max), context.slot.failures);
+        let life = Life::new(
+            context.ends.then_some(context.failures_max),
+            context.slot.failures,
+        );
         let digests = context.digests.clone();
         let pod = Rc::new(Pod {
             name: name(&context.slot.workload, context.slot.ordinal),
@@ -239,14 +283,22 @@ impl Driver {
     /// An adopted pod has no `program`.
     fn spawn(self, program: Option<Rc<Program>>) {
         self.publish(now_ms());
-        self.agent.pods.borrow_mut().insert(self.pod.name.clone(), self.pod.clone());
+        self.agent
+            .pods
+            .borrow_mut()
+            .insert(self.pod.name.clone(), self.pod.clone());
         spawn_local(self.run(program));
     }
 
     async fn run(mut self, program: Option<Rc<Program>>) {
         // A step waits for something between two events, and each round of the loop takes all events.
         let (sender, mut events) = mpsc::unbounded_channel();
-        let steps = Rc::new(Steps::new(self.agent.clone(), self.pod.clone(), program, sender));
+        let steps = Rc::new(Steps::new(
+            self.agent.clone(),
+            self.pod.clone(),
+            program,
+            sender,
+        ));
         let mut mirror = self.agent.mirror.subscribe();
         let mut order = self.pod.order.subscribe();
         loop {
@@ -254,8 +306,14 @@ impl Driver {
             while let Ok((step, event)) = events.try_recv() {
                 self.handle(step, event, now_ms);
             }
-            self.observe(&mirror.borrow_and_update(), *order.borrow_and_update(), now_ms);
-            let Output::Wait(deadline_ms) = self.act(&steps, now_ms) else { break };
+            self.observe(
+                &mirror.borrow_and_update(),
+                *order.borrow_and_update(),
+                now_ms,
+            );
+            let Output::Wait(deadline_ms) = self.act(&steps, now_ms) else {
+                break;
+            };
             self.publish(now_ms);
             let pause = Duration::from_millis(deadline_ms.unwrap_or(now_ms).saturating_sub(now_ms));
             tokio::select! {
@@ -288,9 +346,14 @@ impl Driver {
     }
 
     fn observe(&mut self, mirror: &Mirror, order: Order, now_ms: u64) {
-        let is_own =
-            |one: &&PodStatus| one.name == self.pod.name && Some(&one.context) == self.saved.as_ref();
-        let status = mirror.pods.iter().find(is_own).map(|status| self.pod.status(status, mirror));
+        let is_own = |one: &&PodStatus| {
+            one.name == self.pod.name && Some(&one.context) == self.saved.as_ref()
+        };
+        let status = mirror
+            .pods
+            .iter()
+            .find(is_own)
+            .map(|status| self.pod.status(status, mirror));
         self.life.handle_status(status, now_ms);
         match order {
             Order::Run => {}

@@ -17,16 +17,30 @@ pub(crate) struct Program {
 impl Program {
     pub(crate) fn new(head: &Head, workload: &Workload) -> Self {
         let revision = workload.revision();
-        Self { head: head.clone(), workload: workload.clone(), revision, version: workload.version() }
+        Self {
+            head: head.clone(),
+            workload: workload.clone(),
+            revision,
+            version: workload.version(),
+        }
     }
 
     pub(crate) fn is_pinned(&self) -> bool {
-        let mut volumes = self.workload.template.containers.iter().flat_map(|one| one.volumes.values());
+        let mut volumes = self
+            .workload
+            .template
+            .containers
+            .iter()
+            .flat_map(|one| one.volumes.values());
         volumes.any(|volume| volume.is_persistent && volume.claim.is_none())
     }
 
     pub(crate) fn needs_images(&self) -> bool {
-        self.workload.template.containers.iter().any(|one| one.image.is_some())
+        self.workload
+            .template
+            .containers
+            .iter()
+            .any(|one| one.image.is_some())
     }
 
     /// The parts that depend only on the manifest and on the number of machines.
@@ -37,8 +51,10 @@ impl Program {
             Condition::Ready => SlotState::Ready,
             Condition::Succeeded => SlotState::Succeeded,
         };
-        let dependencies =
-            workload.dependencies.iter().map(|one| (one.workload.clone(), state(one.condition)));
+        let dependencies = workload
+            .dependencies
+            .iter()
+            .map(|one| (one.workload.clone(), state(one.condition)));
         Spec {
             uid: self.head.uid,
             revision: self.revision,
@@ -49,8 +65,16 @@ impl Program {
             grace_s: workload.grace_s,
             is_pinned: self.is_pinned(),
             is_exclusive: workload.is_exclusive,
-            founders: if owner(name) == name { vec![] } else { self.head.founders.clone() },
-            rollout: self.rollout(if workload.mode == Mode::Daemon { machines } else { workload.replicas }),
+            founders: if owner(name) == name {
+                vec![]
+            } else {
+                self.head.founders.clone()
+            },
+            rollout: self.rollout(if workload.mode == Mode::Daemon {
+                machines
+            } else {
+                workload.replicas
+            }),
             min_ready_ms: u64::from(workload.min_ready_s) * 1000,
             starts_in_order: workload.starts_in_order,
             is_one_per_machine: workload.is_one_per_machine,
@@ -74,7 +98,11 @@ impl Program {
             None if may_surge => Rollout::SurgeIfRoom(hundredths(SURGE_DEFAULT).div_ceil(100)),
             None => Rollout::Ascending,
             Some(Strategy::Rolling { surge, unavailable }) => {
-                let surge = if may_surge { hundredths(surge).div_ceil(100) } else { 0 };
+                let surge = if may_surge {
+                    hundredths(surge).div_ceil(100)
+                } else {
+                    0
+                };
                 let unavailable = (hundredths(unavailable) / 100).max((surge == 0).into());
                 Rollout::Rolling { surge, unavailable }
             }
@@ -88,7 +116,8 @@ impl Program {
 /// Init containers run one at a time and before the others, so they need no resources of their own.
 fn needs(containers: &[Container]) -> Resources {
     let total = |request: fn(&Container) -> u64| {
-        let (inits, others): (Vec<_>, Vec<_>) = containers.iter().partition(|one| one.role == Role::Init);
+        let (inits, others): (Vec<_>, Vec<_>) =
+            containers.iter().partition(|one| one.role == Role::Init);
         let sum = others.into_iter().map(request).fold(0, u64::saturating_add);
         inits.into_iter().map(request).fold(sum, u64::max)
     };
@@ -98,9 +127,15 @@ fn needs(containers: &[Container]) -> Resources {
     });
     let millicpus = total(|one| {
         let limit = Some(one.millicpus).filter(|millicpus| *millicpus > 0);
-        one.millicpus_request.or(limit).unwrap_or(MILLICPUS_DEFAULT).into()
+        one.millicpus_request
+            .or(limit)
+            .unwrap_or(MILLICPUS_DEFAULT)
+            .into()
     });
-    Resources { memory_bytes, millicpus: millicpus.try_into().unwrap_or(u32::MAX) }
+    Resources {
+        memory_bytes,
+        millicpus: millicpus.try_into().unwrap_or(u32::MAX),
+    }
 }
 
 #[cfg(test)]
@@ -110,28 +145,74 @@ mod tests {
     use super::*;
 
     fn spec(containers: Vec<Container>, strategy: Option<Strategy>) -> Spec {
-        let template = Template { containers, ..Template::default() };
-        let workload = Workload { replicas: 5, template, strategy, ..Workload::default() };
+        let template = Template {
+            containers,
+            ..Template::default()
+        };
+        let workload = Workload {
+            replicas: 5,
+            template,
+            strategy,
+            ..Workload::default()
+        };
         Program::new(&Head::default(), &workload).spec("web", 1)
     }
 
     #[test]
     fn the_request_is_reserved_instead_of_the_limit() {
-        let main = Container { memory_bytes: 900, memory_request_bytes: Some(100), ..Container::default() };
-        let init = Container { role: Role::Init, memory_bytes: 150, ..Container::default() };
-        assert_eq!(spec(vec![main.clone(), init.clone()], None).needs.memory_bytes, 150);
-        assert_eq!(spec(vec![main.clone(), main, init], None).needs.memory_bytes, 200);
+        let main = Container {
+            memory_bytes: 900,
+            memory_request_bytes: Some(100),
+            ..Container::default()
+        };
+        let init = Container {
+            role: Role::Init,
+            memory_bytes: 150,
+            ..Container::default()
+        };
+        assert_eq!(
+            spec(vec![main.clone(), init.clone()], None)
+                .needs
+                .memory_bytes,
+            150
+        );
+        assert_eq!(
+            spec(vec![main.clone(), main, init], None)
+                .needs
+                .memory_bytes,
+            200
+        );
     }
 
     #[test]
     fn replicas_with_volumes_stop_before_their_successors_start() {
-        let rolling =
-            Some(Strategy::Rolling { surge: Amount::Percent(25), unavailable: Amount::Percent(10) });
-        let volume = Volume { claim: Some("data".into()), ..Volume::default() };
-        let stateful = vec![Container { volumes: [("/data".into(), volume)].into(), ..Container::default() }];
-        assert_eq!(spec(vec![], rolling).rollout, Rollout::Rolling { surge: 2, unavailable: 0 });
+        let rolling = Some(Strategy::Rolling {
+            surge: Amount::Percent(25),
+            unavailable: Amount::Percent(10),
+        });
+        let volume = Volume {
+            claim: Some("data".into()),
+            ..Volume::default()
+        };
+        let stateful = vec![Container {
+            volumes: [("/data".into(), volume)].into(),
+            ..Container::default()
+        }];
+        assert_eq!(
+            spec(vec![], rolling).rollout,
+            Rollout::Rolling {
+                surge: 2,
+                unavailable: 0
+            }
+        );
         assert_eq!(spec(vec![], None).rollout, Rollout::SurgeIfRoom(2));
-        assert_eq!(spec(stateful.clone(), rolling).rollout, Rollout::Rolling { surge: 0, unavailable: 1 });
+        assert_eq!(
+            spec(stateful.clone(), rolling).rollout,
+            Rollout::Rolling {
+                surge: 0,
+                unavailable: 1
+            }
+        );
         assert_eq!(spec(stateful, None).rollout, Rollout::Ascending);
     }
 }

@@ -14,7 +14,12 @@ use crate::limits::GRACE_DEFAULT_S;
 use crate::validation::check_submitted;
 
 /// The files that Compose looks for, in its order.
-const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const FILE_NAMES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
 
 /// Selects a project.
 #[derive(Debug, clap::Args)]
@@ -57,9 +62,14 @@ impl Selection {
         if let Some(file) = &self.file {
             return Ok(file.clone());
         }
-        let file = FILE_NAMES.into_iter().map(PathBuf::from).find(|file| file.exists());
+        let file = FILE_NAMES
+            .into_iter()
+            .map(PathBuf::from)
+            .find(|file| file.exists());
         let file = file.context("this folder has no compose.yaml: name the file")?;
-        let mut overrides = ["override.yaml", "override.yml"].map(|end| file.with_extension(end)).into_iter();
+        let mut overrides = ["override.yaml", "override.yml"]
+            .map(|end| file.with_extension(end))
+            .into_iter();
         let found = overrides.find(|other| other.exists());
         found.map_or(Ok(file), |other| {
             Err(anyhow!(
@@ -79,52 +89,89 @@ fn variables() -> Labels {
 /// Changes nothing unless this machine may make all changes.
 pub(crate) async fn up(agent: &Agent, project: Project) -> Result<Report> {
     let name = &project.name;
-    let is_dropped =
-        |key: &Key| agent.manifest(key).is_some_and(|old| project.has_dropped(key, &old.content));
+    let is_dropped = |key: &Key| {
+        agent
+            .manifest(key)
+            .is_some_and(|old| project.has_dropped(key, &old.content))
+    };
     // As in Compose, other services stay. They may come from another file, or have another profile.
-    let unlisted = owned(agent, name, Volumes::Keep).into_iter().filter(|key| !project.has(key));
+    let unlisted = owned(agent, name, Volumes::Keep)
+        .into_iter()
+        .filter(|key| !project.has(key));
     let (gone, orphans): (Vec<_>, Vec<_>) = unlisted.partition(is_dropped);
     require_permitted(agent, &project, &gone).await?;
-    let repeated = project.objects.iter().filter(|(key, content)| must_start_over(agent, key, content));
-    submit(agent, gone.iter().chain(repeated.map(|(key, _)| key)).map(|key| (key, None))).await?;
+    let repeated = project
+        .objects
+        .iter()
+        .filter(|(key, content)| must_start_over(agent, key, content));
+    submit(
+        agent,
+        gone.iter()
+            .chain(repeated.map(|(key, _)| key))
+            .map(|key| (key, None)),
+    )
+    .await?;
     // A replica must find its volumes and the names of the others.
-    let (workloads, others): (Vec<_>, Vec<_>) =
-        project.objects.iter().partition(|(key, _)| key.kind == Kind::Workload);
+    let (workloads, others): (Vec<_>, Vec<_>) = project
+        .objects
+        .iter()
+        .partition(|(key, _)| key.kind == Kind::Workload);
     let is_missing = |key: &Key| key.kind != Kind::Claim || agent.manifest(key).is_none();
     submit(
         agent,
-        others.iter().filter(|(key, _)| is_missing(key)).map(|(key, content)| (key, Some(content))),
+        others
+            .iter()
+            .filter(|(key, _)| is_missing(key))
+            .map(|(key, content)| (key, Some(content))),
     )
     .await?;
-    let warning = submit(agent, workloads.iter().map(|(key, content)| (key, Some(content)))).await?;
+    let warning = submit(
+        agent,
+        workloads.iter().map(|(key, content)| (key, Some(content))),
+    )
+    .await?;
     let report = report(agent, &project, &workload_names(&orphans));
-    Ok(Report { text: report.text + warning, ..report })
+    Ok(Report {
+        text: report.text + warning,
+        ..report
+    })
 }
 
 fn report(agent: &Agent, project: &Project, orphans: &[&str]) -> Report {
     let keys: Vec<_> = project.objects.iter().map(|(key, _)| key.clone()).collect();
     let submitted = workload_names(&keys);
-    let mut text = format!("Submitted {}; `hopmesh work list` shows the replicas.\n", submitted.join(", "));
+    let mut text = format!(
+        "Submitted {}; `hopmesh work list` shows the replicas.\n",
+        submitted.join(", ")
+    );
     for (key, content) in &project.objects {
-        let Content::Service { ports, .. } = content else { continue };
+        let Content::Service { ports, .. } = content else {
+            continue;
+        };
         for (port, _) in ports {
             let protocol = if port.is_udp { "/udp" } else { "" };
-            text += &format!("{}.{}.internal:{}{protocol}\n", key.name, agent.options.network, port.number);
+            text += &format!(
+                "{}.{}.internal:{}{protocol}\n",
+                key.name, agent.options.network, port.number
+            );
         }
     }
     for orphan in orphans {
-        text +=
-            &format!("{orphan} is not in the file, and remains: `hopmesh work stop {orphan}` deletes it.\n");
+        text += &format!(
+            "{orphan} is not in the file, and remains: `hopmesh work stop {orphan}` deletes it.\n"
+        );
     }
     text.extend(project.notes.iter().map(|note| format!("{note}\n")));
-    let json =
-        json!({"name": project.name, "workloads": submitted, "orphans": orphans, "notes": project.notes});
+    let json = json!({"name": project.name, "workloads": submitted, "orphans": orphans, "notes": project.notes});
     Report { text, json }
 }
 
 pub(crate) async fn down(agent: &Agent, name: &str, volumes: Volumes) -> Result<Report> {
     let keys = owned(agent, name, volumes);
-    let claims = owned(agent, name, Volumes::Delete).iter().filter(|key| key.kind == Kind::Claim).count();
+    let claims = owned(agent, name, Volumes::Delete)
+        .iter()
+        .filter(|key| key.kind == Kind::Claim)
+        .count();
     ensure!(
         !keys.is_empty() || claims > 0,
         "there is no project {name}: `hopmesh work list` shows all workloads"
@@ -140,13 +187,19 @@ pub(crate) async fn down(agent: &Agent, name: &str, volumes: Volumes) -> Result<
         ),
         Volumes::Delete => format!("Deleted {name} and its volumes.\n"),
     };
-    Ok(Report { text: text + warning, json: json!({"name": name, "deleted": workload_names(&keys)}) })
+    Ok(Report {
+        text: text + warning,
+        json: json!({"name": name, "deleted": workload_names(&keys)}),
+    })
 }
 
 /// The objects of a project that a deletion includes.
 fn owned(agent: &Agent, project: &str, volumes: Volumes) -> Vec<Key> {
     let store = agent.store.borrow();
-    let all = store.versions.iter().filter(|(key, version)| owns(project, key, &version.manifest));
+    let all = store
+        .versions
+        .iter()
+        .filter(|(key, version)| owns(project, key, &version.manifest));
     all.map(|(key, _)| key.clone())
         .filter(|key| key.kind != Kind::Claim || volumes == Volumes::Delete)
         .collect()
@@ -155,8 +208,18 @@ fn owned(agent: &Agent, project: &str, volumes: Volumes) -> Vec<Key> {
 async fn require_permitted(agent: &Agent, project: &Project, gone: &[Key]) -> Result<()> {
     let mut problems = vec![];
     for (key, content) in &project.objects {
-        problems.extend(agent.check(key, Some(content)).await.err().map(|error| error.to_string()));
-        if key.kind != Kind::Claim && agent.manifest(key).is_some_and(|old| !owns(&project.name, key, &old)) {
+        problems.extend(
+            agent
+                .check(key, Some(content))
+                .await
+                .err()
+                .map(|error| error.to_string()),
+        );
+        if key.kind != Kind::Claim
+            && agent
+                .manifest(key)
+                .is_some_and(|old| !owns(&project.name, key, &old))
+        {
             problems.push(format!(
                 "{} does not come from a Compose file: delete it, or use --project-name",
                 key.name
@@ -164,21 +227,39 @@ async fn require_permitted(agent: &Agent, project: &Project, gone: &[Key]) -> Re
         }
     }
     for key in gone {
-        problems.extend(agent.check(key, None).await.err().map(|error| error.to_string()));
+        problems.extend(
+            agent
+                .check(key, None)
+                .await
+                .err()
+                .map(|error| error.to_string()),
+        );
     }
-    let missing = project.external.iter().filter(|key| agent.manifest(key).is_none());
-    problems.extend(
-        missing.map(|key| format!("the volume {} does not exist: replace `external` with `name`", key.name)),
-    );
+    let missing = project
+        .external
+        .iter()
+        .filter(|key| agent.manifest(key).is_none());
+    problems.extend(missing.map(|key| {
+        format!(
+            "the volume {} does not exist: replace `external` with `name`",
+            key.name
+        )
+    }));
     problems.dedup();
-    ensure!(problems.is_empty(), "nothing has changed:\n  {}", problems.join("\n  "));
+    ensure!(
+        problems.is_empty(),
+        "nothing has changed:\n  {}",
+        problems.join("\n  ")
+    );
     Ok(())
 }
 
 /// Whether a workload must be created again. As in Compose, `up` starts the services that have ended.
 fn must_start_over(agent: &Agent, key: &Key, content: &Content) -> bool {
     let old = agent.manifest(key).map(|manifest| manifest.content);
-    let (Some(Content::Workload(old)), Content::Workload(new)) = (old, content) else { return false };
+    let (Some(Content::Workload(old)), Content::Workload(new)) = (old, content) else {
+        return false;
+    };
     let has_ended = |replica: &work_model::Replica| {
         replica.workload == key.name && matches!(replica.phase, Phase::Succeeded | Phase::Failed)
     };
@@ -192,7 +273,13 @@ async fn submit<'a>(
     changes: impl Iterator<Item = (&'a Key, Option<&'a Content>)>,
 ) -> Result<&'static str> {
     let change = |(key, content): (&'a Key, Option<&Content>)| {
-        agent.submit(key, content.map(|content| Manifest { content: content.clone(), kubernetes: None }))
+        agent.submit(
+            key,
+            content.map(|content| Manifest {
+                content: content.clone(),
+                kubernetes: None,
+            }),
+        )
     };
     let copies: Result<Vec<_>, _> = join_all(changes.map(change)).await.into_iter().collect();
     let copies = copies.context("the change is incomplete: repeat the command")?;
@@ -204,5 +291,8 @@ async fn submit<'a>(
 }
 
 fn workload_names(keys: &[Key]) -> Vec<&str> {
-    keys.iter().filter(|key| key.kind == Kind::Workload).map(|key| &*key.name).collect()
+    keys.iter()
+        .filter(|key| key.kind == Kind::Workload)
+        .map(|key| &*key.name)
+        .collect()
 }

@@ -39,15 +39,22 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     /// Takes over the pods that the runtime has, and makes the first plan.
     pub(crate) async fn start(agent: Rc<Agent>) -> Result<Self> {
-        drop(agent.mirror.subscribe().wait_for(|mirror| mirror.epoch > 0).await);
+        drop(
+            agent
+                .mirror
+                .subscribe()
+                .wait_for(|mirror| mirror.epoch > 0)
+                .await,
+        );
         while agent.load_grants().await.is_err() {
             sleep(RETRY).await;
         }
         adopt_pods(&agent).await?;
-        let claims: Vec<_> =
-            records::rows(&agent.records.borrow(), |record| record.owner_id == agent.node.id)
-                .map(|(_, claim)| claim)
-                .collect();
+        let claims: Vec<_> = records::rows(&agent.records.borrow(), |record| {
+            record.owner_id == agent.node.id
+        })
+        .map(|(_, claim)| claim)
+        .collect();
         let planner = new_planner(&agent, &claims);
         let leased = watch::Sender::new(leased(&claims));
         let claims = watch::Sender::new(claims);
@@ -66,11 +73,23 @@ impl Reconciler {
             fetches: BTreeMap::new(),
         };
         this.plan(true);
-        spawn_local(records::publish(this.agent.clone(), this.claims.subscribe()));
+        spawn_local(records::publish(
+            this.agent.clone(),
+            this.claims.subscribe(),
+        ));
         spawn_local(records::publish(this.agent.clone(), this.heads.subscribe()));
-        spawn_local(records::publish(this.agent.clone(), this.reservations.subscribe()));
-        spawn_local(records::publish(this.agent.clone(), this.leased.subscribe()));
-        spawn_local(records::publish(this.agent.clone(), this.bindings.subscribe()));
+        spawn_local(records::publish(
+            this.agent.clone(),
+            this.reservations.subscribe(),
+        ));
+        spawn_local(records::publish(
+            this.agent.clone(),
+            this.leased.subscribe(),
+        ));
+        spawn_local(records::publish(
+            this.agent.clone(),
+            this.bindings.subscribe(),
+        ));
         Ok(this)
     }
 
@@ -104,7 +123,13 @@ impl Reconciler {
 
     /// Whether the view can change merely because time passes.
     fn follows_clock(&self) -> bool {
-        self.agent.network.borrow().view.workloads.values().any(|spec| spec.job().is_some())
+        self.agent
+            .network
+            .borrow()
+            .view
+            .workloads
+            .values()
+            .any(|spec| spec.job().is_some())
     }
 
     /// Returns the time of the next plan.
@@ -122,18 +147,34 @@ impl Reconciler {
         }
         let pods = self.observe();
         let slots: Vec<_> = pods.iter().map(|pod| pod.slot.clone()).collect();
-        let plan = self.planner.plan(&agent.network.borrow().view, &slots, now_ms());
+        let plan = self
+            .planner
+            .plan(&agent.network.borrow().view, &slots, now_ms());
         self.apply(&plan);
-        let claims: Vec<Claim> = plan.slots.iter().map(|slot| self.describe(slot, &pods, &plan)).collect();
+        let claims: Vec<Claim> = plan
+            .slots
+            .iter()
+            .map(|slot| self.describe(slot, &pods, &plan))
+            .collect();
         update(&self.leased, leased(&claims));
         if update(&self.claims, claims) {
             agent.wake.notify_one();
         }
-        update(&self.bindings, Bindings::pages(&agent.settings.borrow().claims));
+        update(
+            &self.bindings,
+            Bindings::pages(&agent.settings.borrow().claims),
+        );
         let replicas = state::replicas(agent, &self.planner, &self.claims.borrow());
         if has_changed || replicas != agent.state.borrow().replicas {
             let objects = state::objects(agent);
-            update(&agent.state, State { objects, replicas, machines: state::machines(agent) });
+            update(
+                &agent.state,
+                State {
+                    objects,
+                    replicas,
+                    machines: state::machines(agent),
+                },
+            );
         }
         plan.deadline_ms
     }
@@ -142,9 +183,17 @@ impl Reconciler {
     fn observe(&self) -> Vec<Claim> {
         let network = self.agent.network.borrow();
         let mirror = self.agent.mirror.borrow();
-        let mut claims: Vec<_> = self.agent.pods.borrow().values().map(|pod| pod.claim(&mirror)).collect();
+        let mut claims: Vec<_> = self
+            .agent
+            .pods
+            .borrow()
+            .values()
+            .map(|pod| pod.claim(&mirror))
+            .collect();
         for Claim { slot, digests, .. } in &mut claims {
-            let Some(program) = network.programs.get(&slot.workload) else { continue };
+            let Some(program) = network.programs.get(&slot.workload) else {
+                continue;
+            };
             if slot.revision == program.revision
                 && program.workload.job().is_none()
                 && digests.contradicts(&images::resolved(network.all_claims(), slot, program))
@@ -160,9 +209,16 @@ impl Reconciler {
     fn describe(&self, slot: &Slot, pods: &[Claim], plan: &Plan) -> Claim {
         let earlier = self.earlier_claim(slot).unwrap_or_default();
         let pod = pods.iter().find(|pod| pod.slot.is_same(slot)).cloned();
-        let mut claim = Claim { slot: slot.clone(), ..pod.unwrap_or_default() };
+        let mut claim = Claim {
+            slot: slot.clone(),
+            ..pod.unwrap_or_default()
+        };
         if slot.state.is_finished() && earlier.finished_unix.is_some() {
-            return Claim { slot: slot.clone(), addresses: vec![], ..earlier };
+            return Claim {
+                slot: slot.clone(),
+                addresses: vec![],
+                ..earlier
+            };
         } else if slot.state.is_finished() {
             claim.finished_unix = Some(sdk::unix_time().as_secs());
         }
@@ -172,7 +228,11 @@ impl Reconciler {
         if claim.started_unix == 0 {
             claim.started_unix = earlier.started_unix;
         }
-        let hold = plan.holds.iter().find(|(held, _)| held.is_same(slot)).map(|(_, hold)| hold.to_string());
+        let hold = plan
+            .holds
+            .iter()
+            .find(|(held, _)| held.is_same(slot))
+            .map(|(_, hold)| hold.to_string());
         claim.problem = claim.problem.or_else(|| self.delay(slot)).or(hold);
         claim.phase.get_or_insert(Phase::Starting);
         claim.truncate_problem();
@@ -181,8 +241,13 @@ impl Reconciler {
 
     /// The last record of a slot, unless it had another revision.
     fn earlier_claim(&self, slot: &Slot) -> Option<Claim> {
-        let is_same = |old: &Slot| old.is_same(slot) && (old.uid, old.revision) == (slot.uid, slot.revision);
-        self.claims.borrow().iter().find(|old| is_same(&old.slot)).cloned()
+        let is_same =
+            |old: &Slot| old.is_same(slot) && (old.uid, old.revision) == (slot.uid, slot.revision);
+        self.claims
+            .borrow()
+            .iter()
+            .find(|old| is_same(&old.slot))
+            .cloned()
     }
 
     /// The problem of a slot whose pod has none.
@@ -190,12 +255,22 @@ impl Reconciler {
         let network = self.agent.network.borrow();
         let spec = network.view.workloads.get(&slot.workload)?;
         if slot.state == SlotState::Failed {
-            let is_overdue = spec.job().is_some_and(|job| slot.ordinal < job.overdue_below);
+            let is_overdue = spec
+                .job()
+                .is_some_and(|job| slot.ordinal < job.overdue_below);
             return Some(
-                if is_overdue { "it has passed its deadline" } else { "its job has failed too often" }.into(),
+                if is_overdue {
+                    "it has passed its deadline"
+                } else {
+                    "its job has failed too often"
+                }
+                .into(),
             );
         }
-        let error = self.agent.prefetched(&slot.workload, spec.revision)?.err()?;
+        let error = self
+            .agent
+            .prefetched(&slot.workload, spec.revision)?
+            .err()?;
         Some(format!("its update waits: {error}"))
     }
 
@@ -206,12 +281,18 @@ impl Reconciler {
             tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
         }
         let heads = agent.heads_to_publish(&signers);
-        update(&self.reservations, heads.iter().filter_map(Reservation::of).collect());
+        update(
+            &self.reservations,
+            heads.iter().filter_map(Reservation::of).collect(),
+        );
         update(&self.heads, heads);
         let store = agent.store.borrow();
         let mut running = std::mem::take(&mut self.fetches);
         for (key, head) in &store.heads {
-            if !head.is_gone() && store.current(key).is_none() && agent.may_read(&agent.node.id, key) {
+            if !head.is_gone()
+                && store.current(key).is_none()
+                && agent.may_read(&agent.node.id, key)
+            {
                 let row = (key.clone(), head.clone());
                 let mut task = running.remove(&row).unwrap_or_default();
                 if task.is_empty() {
@@ -224,16 +305,31 @@ impl Reconciler {
 
     fn apply(&self, plan: &Plan) {
         let agent = &self.agent;
-        let find = |slot: &Slot| agent.pods.borrow().get(&pod::name(&slot.workload, slot.ordinal)).cloned();
+        let find = |slot: &Slot| {
+            agent
+                .pods
+                .borrow()
+                .get(&pod::name(&slot.workload, slot.ordinal))
+                .cloned()
+        };
         let network = agent.network.borrow();
-        for (slot, pod) in plan.stop.iter().filter_map(|slot| Some((slot, find(slot)?))) {
+        for (slot, pod) in plan
+            .stop
+            .iter()
+            .filter_map(|slot| Some((slot, find(slot)?)))
+        {
             let has_substitute = network.view.is_served_elsewhere(&agent.node.id, slot);
-            pod.give(if has_substitute { Order::Drain } else { Order::Stop });
+            pod.give(if has_substitute {
+                Order::Drain
+            } else {
+                Order::Stop
+            });
         }
         for slot in &plan.start {
-            let current =
-                Some(network.programs[&slot.workload].clone()).filter(|one| one.revision == slot.revision);
-            let Some(program) = current.or_else(|| agent.fallbacks.borrow().get(&slot.workload, slot.uid))
+            let current = Some(network.programs[&slot.workload].clone())
+                .filter(|one| one.revision == slot.revision);
+            let Some(program) =
+                current.or_else(|| agent.fallbacks.borrow().get(&slot.workload, slot.uid))
             else {
                 continue;
             };
@@ -241,11 +337,15 @@ impl Reconciler {
             let first = self
                 .earlier_claim(slot)
                 .filter(|old| program.workload.job().is_some() && old.started_unix > 0);
-            let started_unix = first.map_or_else(|| sdk::unix_time().as_secs(), |old| old.started_unix);
+            let started_unix =
+                first.map_or_else(|| sdk::unix_time().as_secs(), |old| old.started_unix);
             pod::start(agent, slot, program, started_unix);
         }
         agent.prefetch(&plan.slots);
-        agent.fallbacks.borrow_mut().update(&plan.slots, &network.programs);
+        agent
+            .fallbacks
+            .borrow_mut()
+            .update(&plan.slots, &network.programs);
     }
 }
 
@@ -254,19 +354,27 @@ async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
     let offer = agent.settings.borrow().offer.clone();
     let list = agent.runner.call::<Vec<PodStatus>>(Request::List);
     let pods = match offer {
-        Some(offer) => agent.runner.call::<()>(Request::Limit(offer)).await.and(list.await)?,
+        Some(offer) => agent
+            .runner
+            .call::<()>(Request::Limit(offer))
+            .await
+            .and(list.await)?,
         // A machine that only submits needs no runner.
         None => list.await.unwrap_or_default(),
     };
-    agent.mirror.send_modify(|mirror| mirror.pods.clone_from(&pods));
+    agent
+        .mirror
+        .send_modify(|mirror| mirror.pods.clone_from(&pods));
     for status in pods {
         if pod::adopt(agent, &status).is_none() {
             agent.runner.act(&status.name, Action::Kill).await?;
         }
     }
     let ids: Vec<_> = agent.mirror.borrow().vwires.keys().cloned().collect();
-    for orphan in
-        ids.iter().filter_map(|id| guest::pod_of(id)).filter(|pod| !agent.pods.borrow().contains_key(*pod))
+    for orphan in ids
+        .iter()
+        .filter_map(|id| guest::pod_of(id))
+        .filter(|pod| !agent.pods.borrow().contains_key(*pod))
     {
         agent.close_guest(orphan).await?;
     }
@@ -275,10 +383,19 @@ async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
 
 /// Only a machine with slots needs its lease.
 fn leased(claims: &[Claim]) -> Vec<Leased> {
-    if claims.is_empty() { vec![] } else { vec![Leased] }
+    if claims.is_empty() {
+        vec![]
+    } else {
+        vec![Leased]
+    }
 }
 
 fn new_planner(agent: &Agent, claims: &[Claim]) -> Planner {
     let slots = claims.iter().map(|claim| claim.slot.clone()).collect();
-    Planner::new(agent.node.id.clone(), slots, u64::from_be_bytes(sdk::random()), now_ms())
+    Planner::new(
+        agent.node.id.clone(),
+        slots,
+        u64::from_be_bytes(sdk::random()),
+        now_ms(),
+    )
 }

@@ -65,15 +65,26 @@ pub(crate) struct Bindings {
 
 impl Claim {
     pub(crate) fn unready_phase(&self) -> Phase {
-        let has_failed = self.problem.as_ref().is_some_and(|text| !text.starts_with(OLD_WAITING_PREFIX));
-        let phase =
-            self.phase.filter(|phase| matches!(phase, Phase::Starting | Phase::Failing | Phase::Stopping));
-        phase.unwrap_or(if has_failed { Phase::Failing } else { Phase::Starting })
+        let has_failed = self
+            .problem
+            .as_ref()
+            .is_some_and(|text| !text.starts_with(OLD_WAITING_PREFIX));
+        let phase = self
+            .phase
+            .filter(|phase| matches!(phase, Phase::Starting | Phase::Failing | Phase::Stopping));
+        phase.unwrap_or(if has_failed {
+            Phase::Failing
+        } else {
+            Phase::Starting
+        })
     }
 
     /// Shortens the problem until the claim fits into a record, or the problem is empty.
     pub(crate) fn truncate_problem(&mut self) {
-        self.problem = self.problem.take().map(|text| text.chars().take(PROBLEM_MAX).collect());
+        self.problem = self
+            .problem
+            .take()
+            .map(|text| text.chars().take(PROBLEM_MAX).collect());
 
         while !fits(&*self) {
             match &mut self.problem {
@@ -90,7 +101,12 @@ impl Bindings {
         let mut claims: Vec<_> = claims.clone().into_iter().collect();
         claims.sort_by_key(|(_, first_use_unix)| *first_use_unix);
         let pages = claims.chunks(BINDINGS_PER_RECORD).enumerate();
-        pages.map(|(page, claims)| Self { page, claims: claims.into() }).collect()
+        pages
+            .map(|(page, claims)| Self {
+                page,
+                claims: claims.into(),
+            })
+            .collect()
     }
 }
 
@@ -173,8 +189,9 @@ pub(crate) fn rows<T: Row>(
     records: &Records,
     is_wanted: impl Fn(&api::Record) -> bool,
 ) -> impl Iterator<Item = (&api::Record, T)> {
-    let wanted =
-        records.values().filter(move |record| record.name.starts_with(T::PREFIX) && is_wanted(record));
+    let wanted = records
+        .values()
+        .filter(move |record| record.name.starts_with(T::PREFIX) && is_wanted(record));
     wanted.filter_map(|record| Some((record, serde_json::from_slice(&record.value).ok()?)))
 }
 
@@ -191,9 +208,11 @@ pub(crate) async fn publish<T: Row>(agent: Rc<Agent>, mut wanted: watch::Receive
     let mut records = agent.records.clone();
     let mut pause = RETRY;
     loop {
-        let own = rows(&records.borrow_and_update(), |record| record.owner_id == agent.node.id)
-            .map(|(record, row)| (record.name.clone(), row))
-            .collect();
+        let own = rows(&records.borrow_and_update(), |record| {
+            record.owner_id == agent.node.id
+        })
+        .map(|(record, row)| (record.name.clone(), row))
+        .collect();
         let changes = difference(own, &wanted.borrow_and_update());
         if let Err(error) = apply(&agent, changes).await {
             if ![Code::Unavailable, Code::NotFound].contains(&error.code()) {
@@ -214,13 +233,20 @@ pub(crate) async fn publish<T: Row>(agent: Rc<Agent>, mut wanted: watch::Receive
 
 /// The records to write. `None` deletes a record.
 fn difference<T: Row>(own: BTreeMap<String, T>, wanted: &[T]) -> BTreeMap<String, Option<T>> {
-    let name_of = |row: &T| own.iter().find(|(_, old)| old.is_same(row)).map(|(name, _)| name.clone());
+    let name_of = |row: &T| {
+        own.iter()
+            .find(|(_, old)| old.is_same(row))
+            .map(|(name, _)| name.clone())
+    };
     let kept: BTreeSet<_> = wanted.iter().filter_map(name_of).collect();
-    let mut free =
-        (0..wanted.len()).map(|number| format!("{}{number}", T::PREFIX)).filter(|name| !kept.contains(name));
+    let mut free = (0..wanted.len())
+        .map(|number| format!("{}{number}", T::PREFIX))
+        .filter(|name| !kept.contains(name));
     let mut changes: BTreeMap<_, _> = own.keys().map(|name| (name.clone(), None)).collect();
     changes.extend(
-        wanted.iter().filter_map(|row| Some((name_of(row).or_else(|| free.next())?, Some(row.clone())))),
+        wanted
+            .iter()
+            .filter_map(|row| Some((name_of(row).or_else(|| free.next())?, Some(row.clone())))),
     );
     changes.retain(|name, row| own.get(name) != row.as_ref());
     changes
@@ -230,9 +256,15 @@ async fn apply<T: Row>(agent: &Agent, changes: BTreeMap<String, Option<T>>) -> R
     for (name, row) in changes {
         let mut records = agent.node.client()?.records();
         match row {
-            Some(row) => {
-                drop(records.put(api::PutRecordRequest { name, value: encode(&row), ttl_s: None }).await?)
-            }
+            Some(row) => drop(
+                records
+                    .put(api::PutRecordRequest {
+                        name,
+                        value: encode(&row),
+                        ttl_s: None,
+                    })
+                    .await?,
+            ),
             None => drop(records.delete(api::DeleteRecordRequest { name }).await?),
         }
     }
@@ -245,21 +277,40 @@ mod tests {
 
     #[test]
     fn the_phase_of_an_older_agent_follows_from_its_problem() {
-        let claim = |text: &str| Claim { problem: Some(text.into()), ..Claim::default() };
-        assert_eq!(claim("waiting for etcd: no quorum").unready_phase(), Phase::Starting);
+        let claim = |text: &str| Claim {
+            problem: Some(text.into()),
+            ..Claim::default()
+        };
+        assert_eq!(
+            claim("waiting for etcd: no quorum").unready_phase(),
+            Phase::Starting
+        );
         assert_eq!(claim("main has ended").unready_phase(), Phase::Failing);
         assert_eq!(
-            Claim { phase: Some(Phase::Starting), ..claim("pulling") }.unready_phase(),
+            Claim {
+                phase: Some(Phase::Starting),
+                ..claim("pulling")
+            }
+            .unready_phase(),
             Phase::Starting
         );
     }
 
     #[test]
     fn the_largest_claim_and_bindings_fit_into_records() {
-        let needs = work_placement::Resources { memory_bytes: u64::MAX, millicpus: u32::MAX };
+        let needs = work_placement::Resources {
+            memory_bytes: u64::MAX,
+            millicpus: u32::MAX,
+        };
         let workload = "w".repeat(crate::limits::WORKLOAD_NAME_MAX);
-        let slot =
-            Slot { workload, ordinal: u32::MAX, uid: u64::MAX, revision: u64::MAX, needs, ..Slot::default() };
+        let slot = Slot {
+            workload,
+            ordinal: u32::MAX,
+            uid: u64::MAX,
+            revision: u64::MAX,
+            needs,
+            ..Slot::default()
+        };
         let digests = vec!["A".repeat(43); crate::limits::CONTAINERS_MAX];
         let mut claim = Claim {
             slot,
@@ -271,15 +322,28 @@ mod tests {
         };
         claim.truncate_problem();
         assert!(fits(&claim) && claim.problem.unwrap().len() > 100);
-        let claims = (0..100).map(|number| (u64::MAX - number, u32::MAX.into())).collect();
+        let claims = (0..100)
+            .map(|number| (u64::MAX - number, u32::MAX.into()))
+            .collect();
         assert!(Bindings::pages(&claims).iter().all(fits));
     }
 
     #[test]
     fn rows_keep_their_numbers_and_free_numbers_are_reused() {
-        let claim = |ordinal| Claim { slot: Slot { ordinal, ..Slot::default() }, ..Claim::default() };
-        let own = (0..3).map(|number| (format!("work/slot/{number}"), claim(number))).collect();
-        let expected = [("work/slot/0".into(), Some(claim(7))), ("work/slot/2".into(), None)];
+        let claim = |ordinal| Claim {
+            slot: Slot {
+                ordinal,
+                ..Slot::default()
+            },
+            ..Claim::default()
+        };
+        let own = (0..3)
+            .map(|number| (format!("work/slot/{number}"), claim(number)))
+            .collect();
+        let expected = [
+            ("work/slot/0".into(), Some(claim(7))),
+            ("work/slot/2".into(), None),
+        ];
         assert!(difference(own, &[claim(1), claim(7)]) == expected.into());
     }
 }

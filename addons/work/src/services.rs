@@ -17,7 +17,9 @@ use work_runtime::{Action, Isolation, Route};
 use crate::account;
 use crate::agent::{Agent, update};
 use crate::catalog::{self, Instances, Service};
-use crate::limits::{AFFINITIES_MAX, DNS_NAME_MAX, FIREWALL_CALLS_MAX, PLAN_PAUSE, RETRY, RETRY_MAX};
+use crate::limits::{
+    AFFINITIES_MAX, DNS_NAME_MAX, FIREWALL_CALLS_MAX, PLAN_PAUSE, RETRY, RETRY_MAX,
+};
 use crate::names::is_selected;
 use crate::pod::{Context, Pod};
 use crate::store::digest;
@@ -67,7 +69,10 @@ impl Services {
         let earlier = affinities.remove(&key);
         // The hash gives the same result on other machines and after a restart.
         let rank = |target: &&SocketAddrV4| {
-            (Some(*target.ip()) == earlier, digest(&format!("{client} {}", target.ip())))
+            (
+                Some(*target.ip()) == earlier,
+                digest(&format!("{client} {}", target.ip())),
+            )
         };
         let chosen = targets.iter().max_by_key(rank).copied();
         if affinities.len() >= AFFINITIES_MAX {
@@ -79,8 +84,18 @@ impl Services {
 }
 
 pub(crate) async fn follow(agent: Rc<Agent>) {
-    drop(agent.mirror.subscribe().wait_for(|mirror| mirror.epoch > 0).await);
-    tokio::join!(keep_catalog(&agent), keep_names(&agent), crate::node_ports::serve(&agent));
+    drop(
+        agent
+            .mirror
+            .subscribe()
+            .wait_for(|mirror| mirror.epoch > 0)
+            .await,
+    );
+    tokio::join!(
+        keep_catalog(&agent),
+        keep_names(&agent),
+        crate::node_ports::serve(&agent)
+    );
 }
 
 async fn keep_catalog(agent: &Agent) {
@@ -89,7 +104,10 @@ async fn keep_catalog(agent: &Agent) {
     loop {
         let services = {
             let store = store.borrow_and_update();
-            let objects = store.versions.iter().map(|(key, version)| (key, &version.manifest.content));
+            let objects = store
+                .versions
+                .iter()
+                .map(|(key, version)| (key, &version.manifest.content));
             catalog::build(objects, &instances.borrow_and_update())
         };
         update(&agent.services.catalog, Some(services.into()));
@@ -116,11 +134,18 @@ async fn keep_names(agent: &Agent) {
         let set = async { agent.node.client()?.wires().set_dns_view(request).await }.await;
         match &set {
             Err(error) if agent.node.is_running() && pause == RETRY => {
-                tracing::warn!("replicas cannot resolve services: {}; upgrade the node", error.message());
+                tracing::warn!(
+                    "replicas cannot resolve services: {}; upgrade the node",
+                    error.message()
+                );
             }
             _ => {}
         }
-        pause = if set.is_ok() { RETRY } else { RETRY_MAX.min(pause * 2) };
+        pause = if set.is_ok() {
+            RETRY
+        } else {
+            RETRY_MAX.min(pause * 2)
+        };
         tokio::select! {
             _ = changes.changed() => {}
             _ = mirror.wait_for(|mirror| mirror.epoch != epoch) => {}
@@ -132,7 +157,11 @@ async fn keep_names(agent: &Agent) {
 impl Agent {
     /// The routes to the cluster addresses, for one pod.
     pub(crate) fn routes(&self, pod: &Pod, services: &[Service]) -> Vec<Route> {
-        let mut routes = if pod.context.credentials.is_some() { account::routes() } else { vec![] };
+        let mut routes = if pod.context.credentials.is_some() {
+            account::routes()
+        } else {
+            vec![]
+        };
         let mut room = TARGETS_MAX - routes.len();
         for service in services {
             for mut route in service.routes() {
@@ -160,7 +189,10 @@ impl Agent {
                 open.get_or_insert_default().extend(ports.as_ref()?);
             }
         }
-        Some(Isolation { ports: open?, clients: self.access.addresses(&self.node.id) })
+        Some(Isolation {
+            ports: open?,
+            clients: self.access.addresses(&self.node.id),
+        })
     }
 
     /// Sends an action for a pod's firewall to the runner.
@@ -171,30 +203,46 @@ impl Agent {
 
     /// Variables such as `REDIS_SERVICE_HOST`, for the services that a namespace has now.
     pub(crate) fn service_variables(&self, namespace: &str) -> BTreeMap<String, String> {
-        catalog::variables(self.services.catalog.borrow().as_deref().unwrap_or_default(), namespace)
+        catalog::variables(
+            self.services
+                .catalog
+                .borrow()
+                .as_deref()
+                .unwrap_or_default(),
+            namespace,
+        )
     }
 
     /// Checks that no other service has the cluster address or a node port of an object.
     pub(crate) fn require_free_ports(&self, key: &Key, content: &Content) -> Result<(), Error> {
-        let Some(service) = Service::new(key, content) else { return Ok(()) };
+        let Some(service) = Service::new(key, content) else {
+            return Ok(());
+        };
         let store = self.store.borrow();
         let others = store.versions.iter().filter(|(other, _)| *other != key);
-        let others = others.filter_map(|(key, version)| Service::new(key, &version.manifest.content));
-        let conflict = others.chain([Service::api()]).find_map(|other| service.conflict(&other));
+        let others =
+            others.filter_map(|(key, version)| Service::new(key, &version.manifest.content));
+        let conflict = others
+            .chain([Service::api()])
+            .find_map(|other| service.conflict(&other));
         conflict.map_or(Ok(()), |text| Err(Error::Invalid(text)))
     }
 }
 
 /// Checks the options of a service. One invalid name would make the node refuse the records of all services.
 pub(crate) fn check(ports: &[(Port, u16)], options: &ServiceOptions) -> Result<()> {
-    ensure!([0, ports.len()].contains(&options.ports.len()), "each port of a service needs its options");
+    ensure!(
+        [0, ports.len()].contains(&options.ports.len()),
+        "each port of a service needs its options"
+    );
     for port in &options.ports {
         if !port.name.is_empty() {
             // The name gets an underscore in SRV records.
             work_runtime::check::label(&format!("x{}", port.name))?;
         }
         ensure!(
-            port.node_port.is_none_or(|number| NODE_PORTS.contains(&number)),
+            port.node_port
+                .is_none_or(|number| NODE_PORTS.contains(&number)),
             "a node port is a number from {} to {}",
             NODE_PORTS.start(),
             NODE_PORTS.end()
@@ -205,7 +253,10 @@ pub(crate) fn check(ports: &[(Port, u16)], options: &ServiceOptions) -> Result<(
         let is_valid = name.len() <= DNS_NAME_MAX
             && name.parse::<IpAddr>().is_err()
             && labels.all(|label| work_runtime::check::label(label).is_ok());
-        ensure!(is_valid, "{name:?} is not a DNS name such as db.example.org");
+        ensure!(
+            is_valid,
+            "{name:?} is not a DNS name such as db.example.org"
+        );
     }
     Ok(())
 }

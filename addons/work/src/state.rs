@@ -14,12 +14,30 @@ use crate::view::ARCHITECTURE_LABEL;
 pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
     let records = agent.records.borrow();
     let mut objects = BTreeMap::new();
-    let names: BTreeMap<_, _> = records.values().map(|record| (&record.owner_id, &record.owner)).collect();
+    let names: BTreeMap<_, _> = records
+        .values()
+        .map(|record| (&record.owner_id, &record.owner))
+        .collect();
     for (key, version) in &agent.store.borrow().versions {
-        let Head { generation, uid, created_unix, ref author, .. } = version.head;
+        let Head {
+            generation,
+            uid,
+            created_unix,
+            ref author,
+            ..
+        } = version.head;
         let author = names.get(author).copied().unwrap_or(author).clone();
         let manifest = version.manifest.clone();
-        objects.insert(key.clone(), Object { manifest, generation, uid, created_unix, author });
+        objects.insert(
+            key.clone(),
+            Object {
+                manifest,
+                generation,
+                uid,
+                created_unix,
+                author,
+            },
+        );
     }
     objects
 }
@@ -27,14 +45,20 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
 pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
     let own = agent.settings.borrow().offer.clone().unwrap_or_default();
     let describe = |(id, machine): (&String, &work_placement::Machine)| {
-        let unpublished = if *id == agent.node.id { own.clone() } else { Offer::default() };
+        let unpublished = if *id == agent.node.id {
+            own.clone()
+        } else {
+            Offer::default()
+        };
         let mut offer = machine.offer.clone().map(|offer| Offer {
             memory_bytes: offer.capacity.memory_bytes,
             millicpus: offer.capacity.millicpus,
             labels: offer.labels,
             ..unpublished
         });
-        let architecture = offer.as_mut().and_then(|offer| offer.labels.remove(ARCHITECTURE_LABEL));
+        let architecture = offer
+            .as_mut()
+            .and_then(|offer| offer.labels.remove(ARCHITECTURE_LABEL));
         Machine {
             name: machine.name.clone(),
             id: id.clone(),
@@ -45,7 +69,14 @@ pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
             claims: machine.claims.keys().copied().collect(),
         }
     };
-    let mut machines: Vec<_> = agent.network.borrow().view.machines.iter().map(describe).collect();
+    let mut machines: Vec<_> = agent
+        .network
+        .borrow()
+        .view
+        .machines
+        .iter()
+        .map(describe)
+        .collect();
     machines.sort_by(|a, b| a.name.cmp(&b.name));
     machines
 }
@@ -55,16 +86,24 @@ pub(crate) fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<R
     let store = agent.store.borrow();
     let others = network.claims.iter().map(|(node, claim)| (node, claim));
     let claims = others.chain(own.iter().map(|claim| (&agent.node.id, claim)));
-    let claims =
-        claims.filter(|(_, claim)| store.heads.contains_key(&workload_key(owner(&claim.slot.workload))));
-    let mut replicas: Vec<_> =
-        claims.filter_map(|(node, claim)| replica(&network.view, planner, node, claim)).collect();
+    let claims = claims.filter(|(_, claim)| {
+        store
+            .heads
+            .contains_key(&workload_key(owner(&claim.slot.workload)))
+    });
+    let mut replicas: Vec<_> = claims
+        .filter_map(|(node, claim)| replica(&network.view, planner, node, claim))
+        .collect();
     for (name, spec) in &network.view.workloads {
-        let placed: Vec<_> = replicas.iter().filter(|one| one.workload == *name).collect();
+        let placed: Vec<_> = replicas
+            .iter()
+            .filter(|one| one.workload == *name)
+            .collect();
         let pending = pending(&network.view, name, spec, &placed);
         replicas.extend(pending);
     }
-    replicas.sort_by(|a, b| (&a.workload, a.ordinal, &a.node).cmp(&(&b.workload, b.ordinal, &b.node)));
+    replicas
+        .sort_by(|a, b| (&a.workload, a.ordinal, &a.node).cmp(&(&b.workload, b.ordinal, &b.node)));
     replicas
 }
 
@@ -73,15 +112,22 @@ fn pending(view: &View, name: &str, spec: &Spec, placed: &[&Replica]) -> Vec<Rep
     let held: BTreeSet<_> = placed.iter().map(|one| one.ordinal).collect();
     let is_free = |ordinal: &u32| !held.contains(ordinal);
     let takers = || {
-        let takes = |verdict: &Verdict| verdict.obstacle.is_none() || verdict.ordinals.iter().any(is_free);
-        work_placement::why(view, name).into_iter().filter(takes).count()
+        let takes =
+            |verdict: &Verdict| verdict.obstacle.is_none() || verdict.ordinals.iter().any(is_free);
+        work_placement::why(view, name)
+            .into_iter()
+            .filter(takes)
+            .count()
     };
     let vacant: Vec<_> = match &spec.mode {
         Mode::Replicated => (0..spec.replicas).filter(is_free).collect(),
         Mode::Daemon => (0..u32::MAX).filter(is_free).take(takers()).collect(),
         Mode::Job(_) if placed.iter().any(|one| one.phase == Phase::Failed) => vec![],
         Mode::Job(job) => {
-            let running = placed.iter().filter(|one| one.phase != Phase::Succeeded).count();
+            let running = placed
+                .iter()
+                .filter(|one| one.phase != Phase::Succeeded)
+                .count();
             (0..spec.replicas)
                 .filter(is_free)
                 .take((job.parallelism as usize).saturating_sub(running))
@@ -89,8 +135,13 @@ fn pending(view: &View, name: &str, spec: &Spec, placed: &[&Replica]) -> Vec<Rep
         }
         Mode::Scheduled(_, runs) => {
             let mut slots = view.machines.values().flat_map(|machine| &machine.slots);
-            let is_new = |due: &u32| !slots.any(|slot| slot.uid == spec.uid && runs.is_since(*due, slot));
-            runs.due.filter(is_new).filter(|_| takers() == 0).into_iter().collect()
+            let is_new =
+                |due: &u32| !slots.any(|slot| slot.uid == spec.uid && runs.is_since(*due, slot));
+            runs.due
+                .filter(is_new)
+                .filter(|_| takers() == 0)
+                .into_iter()
+                .collect()
         }
     };
     let is_stuck = !vacant.is_empty() && takers() == 0;
@@ -99,33 +150,55 @@ fn pending(view: &View, name: &str, spec: &Spec, placed: &[&Replica]) -> Vec<Rep
         None => format!("no machine can run it: see `hopmesh work why {name}`"),
     });
     let revision = spec.revision;
-    let replica =
-        Replica { workload: name.into(), is_current: true, problem, revision, ..Replica::default() };
-    vacant.into_iter().map(|ordinal| Replica { ordinal, ..replica.clone() }).collect()
+    let replica = Replica {
+        workload: name.into(),
+        is_current: true,
+        problem,
+        revision,
+        ..Replica::default()
+    };
+    vacant
+        .into_iter()
+        .map(|ordinal| Replica {
+            ordinal,
+            ..replica.clone()
+        })
+        .collect()
 }
 
 fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<Replica> {
     let slot = &claim.slot;
     let machine = view.machines.get(node)?;
     let spec = view.workloads.get(&slot.workload);
-    let is_wanted = !view.gone.contains(&slot.workload) && spec.is_none_or(|spec| is_wanted(spec, slot));
-    let is_kept =
-        is_wanted && spec.is_some_and(|spec| planner.presence(view, spec, node) != Presence::Expired);
-    let is_too_old =
-        machine.offer.as_ref().zip(spec).is_some_and(|(offer, spec)| offer.version < spec.version);
-    let too_old = is_too_old.then_some("its agent cannot read the new version: upgrade hopmesh-work there");
+    let is_wanted =
+        !view.gone.contains(&slot.workload) && spec.is_none_or(|spec| is_wanted(spec, slot));
+    let is_kept = is_wanted
+        && spec.is_some_and(|spec| planner.presence(view, spec, node) != Presence::Expired);
+    let is_too_old = machine
+        .offer
+        .as_ref()
+        .zip(spec)
+        .is_some_and(|(offer, spec)| offer.version < spec.version);
+    let too_old =
+        is_too_old.then_some("its agent cannot read the new version: upgrade hopmesh-work there");
     let problem = claim.problem.as_deref().or(too_old);
     let (phase, problem) = match slot.state {
-        SlotState::Claimed => (Phase::Pending, Some(problem.filter(|_| machine.is_alive && is_wanted)?)),
+        SlotState::Claimed => (
+            Phase::Pending,
+            Some(problem.filter(|_| machine.is_alive && is_wanted)?),
+        ),
         SlotState::Succeeded => is_wanted.then_some((Phase::Succeeded, None))?,
         SlotState::Failed => is_wanted.then_some((Phase::Failed, problem))?,
         SlotState::Parked if spec.is_some_and(|spec| matches!(spec.mode, Mode::Scheduled(..))) => {
             return None;
         }
-        _ if !machine.is_alive => is_kept.then_some((Phase::Lost, Some("its machine does not answer")))?,
-        SlotState::Parked => {
-            is_wanted.then_some((Phase::Pending, Some("the machine with its volume cannot run it")))?
+        _ if !machine.is_alive => {
+            is_kept.then_some((Phase::Lost, Some("its machine does not answer")))?
         }
+        SlotState::Parked => is_wanted.then_some((
+            Phase::Pending,
+            Some("the machine with its volume cannot run it"),
+        ))?,
         _ if !is_wanted || slot.is_leaving => (Phase::Stopping, problem),
         SlotState::Ready => (Phase::Ready, problem),
         SlotState::Waiting | SlotState::Starting => (claim.unready_phase(), problem),

@@ -45,35 +45,72 @@ impl Version {
             "an object has at most {} MiB: put large files into an image",
             MANIFEST_MAX >> 20
         );
-        ensure!(head.digest == Some(digest(&text)), "the manifest does not match its digest");
+        ensure!(
+            head.digest == Some(digest(&text)),
+            "the manifest does not match its digest"
+        );
         let manifest = Manifest::decode(&text)?;
         validation::check(key, &manifest.content)?;
-        Ok(Self { head: head.clone(), manifest, text })
+        Ok(Self {
+            head: head.clone(),
+            manifest,
+            text,
+        })
     }
 
     pub(crate) fn workload(&self) -> Option<&Workload> {
-        if let Content::Workload(workload) = &self.manifest.content { Some(workload) } else { None }
+        if let Content::Workload(workload) = &self.manifest.content {
+            Some(workload)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn imports(&self) -> impl Iterator<Item = &Key> {
-        let containers = self.workload().into_iter().flat_map(|workload| &workload.template.containers);
-        let logins = self.workload().into_iter().flat_map(|workload| &workload.template.pull_secrets);
-        containers.flat_map(|container| &container.imports).map(|import| &import.from).chain(logins)
+        let containers = self
+            .workload()
+            .into_iter()
+            .flat_map(|workload| &workload.template.containers);
+        let logins = self
+            .workload()
+            .into_iter()
+            .flat_map(|workload| &workload.template.pull_secrets);
+        containers
+            .flat_map(|container| &container.imports)
+            .map(|import| &import.from)
+            .chain(logins)
     }
 
     /// The grants, as action and name, that the author needs for the data that the workload reads. Otherwise
     /// a grant for one workload would reveal all secrets and claims, and all topics and wires that its host may use.
     pub(crate) fn needed_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let topic = self.workload().and_then(|workload| workload.template.topic.as_deref());
-        let claims = self.workload().into_iter().flat_map(|workload| workload.template.claims());
-        let account = self.workload().and_then(|workload| workload.template.account.as_deref());
+        let topic = self
+            .workload()
+            .and_then(|workload| workload.template.topic.as_deref());
+        let claims = self
+            .workload()
+            .into_iter()
+            .flat_map(|workload| workload.template.claims());
+        let account = self
+            .workload()
+            .and_then(|workload| workload.template.account.as_deref());
         // Every workload may use the default account of its namespace.
         let account = account.filter(|account| Key::split(account).0 != "default");
-        let names = self.imports().map(|import| import.name.as_str()).chain(claims).chain(account);
+        let names = self
+            .imports()
+            .map(|import| import.name.as_str())
+            .chain(claims)
+            .chain(account);
         let imports = names.map(|name| (DEPLOY, name));
-        let annotations = self.workload().map(|workload| &workload.template.annotations);
-        let wires = annotations.into_iter().flat_map(crate::wires::needed_grants);
-        imports.chain(topic.map(|topic| (SUBSCRIBE, topic))).chain(wires)
+        let annotations = self
+            .workload()
+            .map(|workload| &workload.template.annotations);
+        let wires = annotations
+            .into_iter()
+            .flat_map(crate::wires::needed_grants);
+        imports
+            .chain(topic.map(|topic| (SUBSCRIBE, topic)))
+            .chain(wires)
     }
 }
 
@@ -91,8 +128,15 @@ impl Store {
         };
         let versions = saved.iter().filter_map(load).collect();
         Ok(Self {
-            submitted: saved.iter().filter(|(.., is_own)| *is_own).map(|(key, ..)| key.clone()).collect(),
-            heads: saved.into_iter().map(|(key, head, ..)| (key, head)).collect(),
+            submitted: saved
+                .iter()
+                .filter(|(.., is_own)| *is_own)
+                .map(|(key, ..)| key.clone())
+                .collect(),
+            heads: saved
+                .into_iter()
+                .map(|(key, head, ..)| (key, head))
+                .collect(),
             versions,
             index,
             manifests,
@@ -101,7 +145,9 @@ impl Store {
 
     /// The version that the head names, if it has arrived.
     pub(crate) fn current(&self, key: &Key) -> Option<&Rc<Version>> {
-        self.versions.get(key).filter(|version| self.heads.get(key) == Some(&version.head))
+        self.versions
+            .get(key)
+            .filter(|version| self.heads.get(key) == Some(&version.head))
     }
 
     pub(crate) fn exists(&self, key: &Key) -> bool {
@@ -109,7 +155,11 @@ impl Store {
     }
 
     /// Saves new heads, each with its version if that has arrived, and returns the new store.
-    pub(crate) fn with(&self, changes: Vec<(Key, Head, Option<Version>)>, is_own: bool) -> Result<Self> {
+    pub(crate) fn with(
+        &self,
+        changes: Vec<(Key, Head, Option<Version>)>,
+        is_own: bool,
+    ) -> Result<Self> {
         let mut next = self.clone();
         for (key, head, version) in changes {
             if is_own {
@@ -121,13 +171,20 @@ impl Store {
                 next.versions.remove(&key);
             }
             if let Some(version) = version {
-                let used: usize = next.versions.values().map(|version| version.text.len()).sum();
+                let used: usize = next
+                    .versions
+                    .values()
+                    .map(|version| version.text.len())
+                    .sum();
                 ensure!(
                     used + version.text.len() <= STORE_MAX,
                     "all objects exceed {} MiB: delete some",
                     STORE_MAX >> 20
                 );
-                write(&self.manifests.join(digest(&version.text)), version.text.as_bytes())?;
+                write(
+                    &self.manifests.join(digest(&version.text)),
+                    version.text.as_bytes(),
+                )?;
                 next.versions.insert(key.clone(), Rc::new(version));
             }
             next.heads.insert(key, head);
@@ -136,7 +193,10 @@ impl Store {
         while next.heads.len() > OBJECTS_MAX {
             let deleted = next.heads.iter().filter(|(_, head)| head.is_gone());
             let oldest = deleted.min_by_key(|(_, head)| head.created_unix);
-            let key = oldest.context("the network has too many objects: delete some")?.0.clone();
+            let key = oldest
+                .context("the network has too many objects: delete some")?
+                .0
+                .clone();
             next.heads.remove(&key);
             next.submitted.remove(&key);
         }
@@ -149,8 +209,11 @@ impl Store {
         let row = |(key, head)| (key, head, arrived(key), self.submitted.contains(key));
         let saved: Vec<_> = self.heads.iter().map(row).collect();
         write(&self.index, &serde_json::to_vec(&saved)?)?;
-        let used: BTreeSet<_> =
-            self.versions.values().filter_map(|version| version.head.digest.as_deref()).collect();
+        let used: BTreeSet<_> = self
+            .versions
+            .values()
+            .filter_map(|version| version.head.digest.as_deref())
+            .collect();
         for file in fs::read_dir(&self.manifests)?.flatten() {
             if !used.contains(&*file.file_name().to_string_lossy()) {
                 let _next_time = fs::remove_file(file.path());
@@ -174,5 +237,6 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 
 /// Replaces a file atomically.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    durable::write(path, bytes, durable::PRIVATE).with_context(|| format!("cannot write {}", path.display()))
+    durable::write(path, bytes, durable::PRIVATE)
+        .with_context(|| format!("cannot write {}", path.display()))
 }

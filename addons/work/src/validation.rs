@@ -7,8 +7,8 @@ use work_placement::limits::REPLICAS_MAX;
 use work_runtime::limits::{LABEL_MAX, STOP_GRACE_S_MAX};
 
 use crate::limits::{
-    COMPLETIONS_MAX, CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX,
-    SCHEDULED_NAME_MAX, WORKLOAD_NAME_MAX,
+    COMPLETIONS_MAX, CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABELS_BYTES_MAX, NAME_MAX,
+    PORTS_MAX, SCHEDULED_NAME_MAX, WORKLOAD_NAME_MAX,
 };
 use crate::{schedule, volumes};
 
@@ -21,7 +21,10 @@ pub(crate) fn check_submitted(key: &Key, content: &Content) -> Result<()> {
         if results[0].is_ok() {
             results.push(work_runtime::check::containers(&containers));
         }
-        let alone = |one: &Container| Container { role: Role::Main, ..one.clone() };
+        let alone = |one: &Container| Container {
+            role: Role::Main,
+            ..one.clone()
+        };
         let are_valid = containers.iter().filter(|one| check_container(one).is_ok());
         results.extend(are_valid.map(|one| work_runtime::check::containers(&[alone(one)])));
         results.extend(containers.iter().map(check_container));
@@ -31,7 +34,11 @@ pub(crate) fn check_submitted(key: &Key, content: &Content) -> Result<()> {
         }
     }
     let mut problems = vec![];
-    for problem in results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")) {
+    for problem in results
+        .into_iter()
+        .filter_map(Result::err)
+        .map(|error| format!("{error:#}"))
+    {
         if !problems.contains(&problem) {
             problems.push(problem);
         }
@@ -41,7 +48,10 @@ pub(crate) fn check_submitted(key: &Key, content: &Content) -> Result<()> {
 }
 
 pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
-    let is_printable = key.name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/');
+    let is_printable = key
+        .name
+        .bytes()
+        .all(|byte| byte.is_ascii_graphic() && byte != b'/');
     ensure!(
         is_printable && (1..=NAME_MAX).contains(&key.name.len()),
         "a name has 1 to {NAME_MAX} characters, without spaces or slashes"
@@ -53,7 +63,9 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
         }
         (Kind::Service, Content::Service { ports, options, .. }) => {
             crate::services::check(ports, options)?;
-            let are_valid = ports.iter().all(|(port, target)| port.number > 0 && *target > 0);
+            let are_valid = ports
+                .iter()
+                .all(|(port, target)| port.number > 0 && *target > 0);
             ensure!(
                 are_valid && ports.len() <= PORTS_MAX,
                 "a service has up to {PORTS_MAX} ports from 1 to 65535"
@@ -61,17 +73,22 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
             check_name(&key.name, LABEL_MAX)
         }
         (Kind::Policy, Content::Policy { selector, ports }) => {
-            ensure!(ports.iter().flatten().count() <= PORTS_MAX, "a policy has up to {PORTS_MAX} ports");
+            ensure!(
+                ports.iter().flatten().count() <= PORTS_MAX,
+                "a policy has up to {PORTS_MAX} ports"
+            );
             check_labels(selector)
         }
         (Kind::ConfigMap | Kind::Secret, Content::Data(data)) => check_base64(data),
         (Kind::Node, Content::Node { labels, .. }) => check_labels(labels),
-        (Kind::Namespace | Kind::Claim | Kind::Account | Kind::Budget | Kind::Policy, Content::Empty) => {
-            Ok(())
-        }
-        (Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding, Content::Empty) => {
-            Ok(())
-        }
+        (
+            Kind::Namespace | Kind::Claim | Kind::Account | Kind::Budget | Kind::Policy,
+            Content::Empty,
+        ) => Ok(()),
+        (
+            Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding,
+            Content::Empty,
+        ) => Ok(()),
         (kind, _) => bail!("this is not the content of a {kind:?}"),
     }
 }
@@ -89,13 +106,25 @@ fn check_workload(name: &str, workload: &Workload) -> Result<()> {
     let containers = &workload.template.containers;
     check_name(name, WORKLOAD_NAME_MAX)?;
     check_labels(&workload.selector)?;
-    ensure!(!name.ends_with("-etcd"), "names that end in -etcd are reserved: choose another");
     ensure!(
-        template.account.iter().all(|account| Key::split(account).1 == Key::split(name).1),
+        !name.ends_with("-etcd"),
+        "names that end in -etcd are reserved: choose another"
+    );
+    ensure!(
+        template
+            .account
+            .iter()
+            .all(|account| Key::split(account).1 == Key::split(name).1),
         "the service account must be in the workload's namespace"
     );
-    ensure!(workload.replicas <= REPLICAS_MAX, "a workload has at most {REPLICAS_MAX} replicas");
-    ensure!(workload.grace_s <= GRACE_MAX_S, "the grace period is at most {GRACE_MAX_S} seconds");
+    ensure!(
+        workload.replicas <= REPLICAS_MAX,
+        "a workload has at most {REPLICAS_MAX} replicas"
+    );
+    ensure!(
+        workload.grace_s <= GRACE_MAX_S,
+        "the grace period is at most {GRACE_MAX_S} seconds"
+    );
     ensure!(
         [0, 3, 5].contains(&workload.etcd_members),
         "etcd needs 3 or 5 members, so that a majority survives a failure"
@@ -108,26 +137,42 @@ fn check_workload(name: &str, workload: &Workload) -> Result<()> {
         (1..=CONTAINERS_MAX).contains(&containers.len()),
         "a replica has 1 to {CONTAINERS_MAX} containers"
     );
-    ensure!(template.ports.iter().all(|port| port.number > 0), "a port is a number from 1 to 65535");
+    ensure!(
+        template.ports.iter().all(|port| port.number > 0),
+        "a port is a number from 1 to 65535"
+    );
     if !["", "none"].contains(&template.health.as_str()) {
         ensure!(
             template.health == "tcp" || template.health.starts_with("http:/"),
             "a health check is none, tcp or http:/PATH"
         );
-        ensure!(template.ports.first().is_some_and(|port| !port.is_udp), "a health check needs a TCP port");
+        ensure!(
+            template.ports.first().is_some_and(|port| !port.is_udp),
+            "a health check needs a TCP port"
+        );
     }
     if let Some(topic) = &template.topic {
         let is_level = |level: &str| level == "+" || !level.contains(['+', '#', '\0']);
-        let is_filter = topic == "#" || topic.strip_suffix("/#").unwrap_or(topic).split('/').all(is_level);
+        let is_filter = topic == "#"
+            || topic
+                .strip_suffix("/#")
+                .unwrap_or(topic)
+                .split('/')
+                .all(is_level);
         ensure!(
             is_filter && !topic.is_empty(),
             "{topic:?} is not a topic filter such as photos/+/new or photos/#"
         );
-        ensure!(!containers[0].command.is_empty(), "give the command for each message after `--`");
+        ensure!(
+            !containers[0].command.is_empty(),
+            "give the command for each message after `--`"
+        );
     }
     for (position, container) in containers.iter().enumerate() {
         ensure!(
-            containers[..position].iter().all(|other| other.name != container.name),
+            containers[..position]
+                .iter()
+                .all(|other| other.name != container.name),
             "two containers have the same name"
         );
         check_container(container)?;
@@ -147,7 +192,10 @@ fn check_mode(name: &str, workload: &Workload) -> Result<()> {
     match workload.mode {
         Mode::Replicated | Mode::Daemon => {}
         Mode::Job(_) => {
-            ensure!(workload.replicas <= COMPLETIONS_MAX, "a job has at most {COMPLETIONS_MAX} completions");
+            ensure!(
+                workload.replicas <= COMPLETIONS_MAX,
+                "a job has at most {COMPLETIONS_MAX} completions"
+            );
         }
         Mode::Scheduled(..) => check_name(name, SCHEDULED_NAME_MAX)?,
     }
@@ -160,7 +208,10 @@ fn check_container(container: &Container) -> Result<()> {
         container.image.is_some() || !container.command.is_empty(),
         "there is nothing to run: give a command after `--`, or an image"
     );
-    ensure!(container.imports.len() <= IMPORTS_MAX, "a container has at most {IMPORTS_MAX} imports");
+    ensure!(
+        container.imports.len() <= IMPORTS_MAX,
+        "a container has at most {IMPORTS_MAX} imports"
+    );
     work_runtime::check::paths(container)?;
     if let Some(path) = &container.directory {
         ensure!(
@@ -169,15 +220,23 @@ fn check_container(container: &Container) -> Result<()> {
         );
     }
     for name in container.environment.keys() {
-        ensure!(!name.is_empty() && !name.contains(['=', '\0']), "{name:?} is not the name of a variable");
+        ensure!(
+            !name.is_empty() && !name.contains(['=', '\0']),
+            "{name:?} is not the name of a variable"
+        );
     }
-    let mut own = container.volumes.values().filter(|volume| volume.claim.is_none());
+    let mut own = container
+        .volumes
+        .values()
+        .filter(|volume| volume.claim.is_none());
     own.try_for_each(|volume| check_name(&volume.name, LABEL_MAX))?;
     check_base64(&container.files)
 }
 
 fn check_name(name: &str, maximum: usize) -> Result<()> {
-    let is_label = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    let is_label = name
+        .bytes()
+        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         && name.trim_matches('-') == name;
     ensure!(
         is_label && (1..=maximum).contains(&name.len()),
@@ -187,6 +246,10 @@ fn check_name(name: &str, maximum: usize) -> Result<()> {
 }
 
 fn check_base64(values: &Labels) -> Result<()> {
-    let invalid = values.iter().find(|(_, value)| BASE64.decode(value.as_bytes()).is_err());
-    invalid.map_or(Ok(()), |(key, _)| bail!("the value of {key:?} must be base64"))
+    let invalid = values
+        .iter()
+        .find(|(_, value)| BASE64.decode(value.as_bytes()).is_err());
+    invalid.map_or(Ok(()), |(key, _)| {
+        bail!("the value of {key:?} must be base64")
+    })
 }

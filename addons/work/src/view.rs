@@ -40,46 +40,80 @@ impl Agent {
     pub(crate) fn read_network(&self, own: &[Claim]) -> Network {
         let records = self.records.borrow();
         let us = &self.node.id;
-        let mut view = View { latency_ms: self.survey.borrow().latency_ms, ..View::default() };
-        view.volumes.extend(self.survey.borrow().volumes.iter().cloned());
+        let mut view = View {
+            latency_ms: self.survey.borrow().latency_ms,
+            ..View::default()
+        };
+        view.volumes
+            .extend(self.survey.borrow().volumes.iter().cloned());
         let programs = self.programs();
         let mut claims = vec![];
         let mut unable = BTreeMap::new();
         for record in records.values().filter(|record| record.name == LEASE) {
             let lease: Lease = serde_json::from_slice(&record.value).unwrap_or_default();
-            view.machines.insert(record.owner_id.clone(), self.machine(&record.owner, Some(&lease)));
+            view.machines.insert(
+                record.owner_id.clone(),
+                self.machine(&record.owner, Some(&lease)),
+            );
             unable.insert(&record.owner_id, lease.unable);
         }
         let mut pins = self.remembered_pins(&records);
         for (record, claim) in self.valid_claims(&records, &programs, &mut pins) {
             let machine = view.machines.entry(record.owner_id.clone());
-            machine.or_insert_with(|| self.machine(&record.owner, None)).slots.push(claim.slot.clone());
+            machine
+                .or_insert_with(|| self.machine(&record.owner, None))
+                .slots
+                .push(claim.slot.clone());
             claims.push((record.owner_id.clone(), claim));
         }
         for (record, binding) in self.valid_bindings(&records, &programs, &mut pins) {
             let machine = view.machines.entry(record.owner_id.clone());
-            machine.or_insert_with(|| self.machine(&record.owner, None)).claims.extend([binding]);
+            machine
+                .or_insert_with(|| self.machine(&record.owner, None))
+                .claims
+                .extend([binding]);
         }
         self.save_pins(pins);
         let slots = own.iter().map(|claim| claim.slot.clone()).collect();
         let machine = self.machine(&self.mirror.borrow().node_name, Some(&self.lease()));
-        view.machines
-            .insert(us.clone(), Machine { slots, claims: self.settings.borrow().claims.clone(), ..machine });
+        view.machines.insert(
+            us.clone(),
+            Machine {
+                slots,
+                claims: self.settings.borrow().claims.clone(),
+                ..machine
+            },
+        );
         for (name, program) in &programs {
             let all = claims.iter().map(|(_, claim)| claim).chain(own);
             let mut spec = self.spec(name, program, &view, all);
-            let others = unable.iter().filter(|(node, names)| **node != us && names.contains(name));
+            let others = unable
+                .iter()
+                .filter(|(node, names)| **node != us && names.contains(name));
             spec.unable.extend(others.map(|(node, _)| (*node).clone()));
             view.workloads.insert(name.clone(), spec);
         }
-        let slots =
-            view.machines.values().flat_map(|machine| &machine.slots).map(|slot| slot.workload.clone());
-        let pods: Vec<_> = self.pods.borrow().values().map(|pod| pod.context.slot.workload.clone()).collect();
+        let slots = view
+            .machines
+            .values()
+            .flat_map(|machine| &machine.slots)
+            .map(|slot| slot.workload.clone());
+        let pods: Vec<_> = self
+            .pods
+            .borrow()
+            .values()
+            .map(|pod| pod.context.slot.workload.clone())
+            .collect();
         view.gone = slots
             .chain(pods)
             .filter(|name| !programs.contains_key(name) && self.has_latest_version(name))
             .collect();
-        Network { view, programs, claims, own: own.into() }
+        Network {
+            view,
+            programs,
+            claims,
+            own: own.into(),
+        }
     }
 
     /// `unable` lacks the other machines.
@@ -90,19 +124,34 @@ impl Agent {
         view: &View,
         all: impl Iterator<Item = &'a Claim>,
     ) -> Spec {
-        let claims: Vec<_> = all.filter(|claim| claim.slot.uid == program.head.uid).collect();
-        let hosts = view.machines.values().filter(|machine| machine.offer.is_some()).count();
+        let claims: Vec<_> = all
+            .filter(|claim| claim.slot.uid == program.head.uid)
+            .collect();
+        let hosts = view
+            .machines
+            .values()
+            .filter(|machine| machine.offer.is_some())
+            .count();
         let can_run = self.can_run(name, program);
         let has_images = matches!(self.prefetched(name, program.revision), Some(Ok(_)));
         let volumes = program.workload.template.claims();
         Spec {
             forbidden: self.forbidden(view, owner(name)),
-            unable: (can_run != Some(true)).then(|| self.node.id.clone()).into_iter().collect(),
+            unable: (can_run != Some(true))
+                .then(|| self.node.id.clone())
+                .into_iter()
+                .collect(),
             is_checking: can_run.is_none(),
             mode: schedule::mode(program, &claims, sdk::unix_time().as_secs()),
-            fallback: self.fallbacks.borrow().get(name, program.head.uid).map(|old| old.revision),
+            fallback: self
+                .fallbacks
+                .borrow()
+                .get(name, program.head.uid)
+                .map(|old| old.revision),
             lacks_images: program.needs_images() && !has_images,
-            claims: volumes.map(|claim| (claim.into(), self.claim_uid(claim))).collect(),
+            claims: volumes
+                .map(|claim| (claim.into(), self.claim_uid(claim)))
+                .collect(),
             ..program.spec(name, hosts.try_into().unwrap_or(u32::MAX))
         }
     }
@@ -117,18 +166,37 @@ impl Agent {
     /// Whether this machine can run a program, or `None` until the runtime has answered.
     fn can_run(&self, name: &str, program: &Program) -> Option<bool> {
         let survey = self.survey.borrow();
-        Some(survey.checks.get(name).filter(|check| check.revision == program.revision)?.problem.is_none())
+        Some(
+            survey
+                .checks
+                .get(name)
+                .filter(|check| check.revision == program.revision)?
+                .problem
+                .is_none(),
+        )
     }
 
     /// The pins of nodes without records, which a restarted daemon briefly lacks.
     fn remembered_pins(&self, records: &Records) -> Pins {
         let owners: BTreeSet<_> = records.keys().map(|(_, owner)| owner).collect();
-        self.settings.borrow().pins.iter().filter(|(node, ..)| !owners.contains(node)).cloned().collect()
+        self.settings
+            .borrow()
+            .pins
+            .iter()
+            .filter(|(node, ..)| !owners.contains(node))
+            .cloned()
+            .collect()
     }
 
     fn save_pins(&self, mut pins: Pins) {
-        let mut uids: BTreeSet<_> =
-            self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
+        let mut uids: BTreeSet<_> = self
+            .store
+            .borrow()
+            .heads
+            .values()
+            .filter(|head| !head.is_gone())
+            .map(|head| head.uid)
+            .collect();
         uids.extend(self.claim_labels().into_values().map(|(_, uid)| uid));
         pins.retain(|(_, uid, _)| uids.contains(uid));
         let has_changed = pins != self.settings.borrow().pins;
@@ -146,11 +214,17 @@ impl Agent {
     ) -> Vec<(&'a api::Record, (u64, u64))> {
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for (name, program) in programs {
-            let uids = program.workload.template.claims().filter_map(|claim| self.claim_uid(claim));
+            let uids = program
+                .workload
+                .template
+                .claims()
+                .filter_map(|claim| self.claim_uid(claim));
             uids.for_each(|uid| users.entry(uid).or_default().push(name));
         }
         let mut bindings = vec![];
-        for (record, page) in records::rows::<Bindings>(records, |record| record.owner_id != self.node.id) {
+        for (record, page) in
+            records::rows::<Bindings>(records, |record| record.owner_id != self.node.id)
+        {
             for binding @ (uid, _) in page.claims {
                 let pin = (record.owner_id.clone(), uid, 0);
                 let may_host = |name: &&String| self.access.allows(&record.owner_id, HOST, name);
@@ -175,7 +249,9 @@ impl Agent {
     ) -> Vec<(&'a api::Record, Claim)> {
         let earlier = &self.settings.borrow().pins;
         let mut claims = vec![];
-        for (record, mut claim) in records::rows::<Claim>(records, |record| record.owner_id != self.node.id) {
+        for (record, mut claim) in
+            records::rows::<Claim>(records, |record| record.owner_id != self.node.id)
+        {
             let name = owner(&claim.slot.workload);
             let slot = &claim.slot;
             let pin = (record.owner_id.clone(), slot.uid, slot.ordinal);
@@ -186,7 +262,13 @@ impl Agent {
                 if !may_pin || !earlier.contains(&pin) {
                     continue;
                 }
-                claim = Claim { slot: Slot { state: SlotState::Parked, ..claim.slot }, ..Claim::default() };
+                claim = Claim {
+                    slot: Slot {
+                        state: SlotState::Parked,
+                        ..claim.slot
+                    },
+                    ..Claim::default()
+                };
             }
             pins.extend(may_pin.then_some(pin));
             claims.push((record, claim));
@@ -196,25 +278,51 @@ impl Agent {
 
     /// The machines that lack the grant for a workload.
     pub(crate) fn forbidden(&self, view: &View, name: &str) -> BTreeSet<NodeId> {
-        view.machines.keys().filter(|node| !self.access.allows(node, HOST, name)).cloned().collect()
+        view.machines
+            .keys()
+            .filter(|node| !self.access.allows(node, HOST, name))
+            .cloned()
+            .collect()
     }
 
     fn machine(&self, name: &str, lease: Option<&Lease>) -> Machine {
         let mut offer = lease.and_then(|lease| lease.offer.clone());
-        if let Some((offer, architecture)) =
-            offer.as_mut().zip(lease.and_then(|lease| lease.architecture.clone()))
+        if let Some((offer, architecture)) = offer
+            .as_mut()
+            .zip(lease.and_then(|lease| lease.architecture.clone()))
         {
             offer.labels.insert(ARCHITECTURE_LABEL.into(), architecture);
         }
-        let mut machine =
-            Machine { name: name.into(), is_alive: lease.is_some(), offer, ..Machine::default() };
+        let mut machine = Machine {
+            name: name.into(),
+            is_alive: lease.is_some(),
+            offer,
+            ..Machine::default()
+        };
         let store = self.store.borrow();
-        let settings =
-            store.versions.get(&Key { kind: Kind::Node, name: name.into() }).map(|version| &version.manifest);
-        if let Some(Manifest { content: Content::Node { is_cordoned, is_drained, labels }, .. }) = settings {
+        let settings = store
+            .versions
+            .get(&Key {
+                kind: Kind::Node,
+                name: name.into(),
+            })
+            .map(|version| &version.manifest);
+        if let Some(Manifest {
+            content:
+                Content::Node {
+                    is_cordoned,
+                    is_drained,
+                    labels,
+                },
+            ..
+        }) = settings
+        {
             machine.is_cordoned = *is_cordoned;
             machine.is_drained = *is_drained;
-            machine.offer.iter_mut().for_each(|offer| offer.labels.extend(labels.clone()));
+            machine
+                .offer
+                .iter_mut()
+                .for_each(|offer| offer.labels.extend(labels.clone()));
         }
         machine
     }
@@ -224,17 +332,27 @@ impl Agent {
         let earlier = self.network.borrow();
         let mut programs = BTreeMap::new();
         // The next manifest may never arrive, so the last one stays in force.
-        for (key, version) in
-            store.versions.iter().filter(|(key, last)| store.heads[key].uid == last.head.uid)
+        for (key, version) in store
+            .versions
+            .iter()
+            .filter(|(key, last)| store.heads[key].uid == last.head.uid)
         {
-            let Some(workload) = version.workload() else { continue };
+            let Some(workload) = version.workload() else {
+                continue;
+            };
             let members = work_consensus::members(&key.name, workload);
-            for (name, workload) in
-                members.iter().map(|(name, members)| (name, members)).chain([(&key.name, workload)])
+            for (name, workload) in members
+                .iter()
+                .map(|(name, members)| (name, members))
+                .chain([(&key.name, workload)])
             {
-                let known =
-                    earlier.programs.get(name).filter(|program| program.head == version.head).cloned();
-                let program = known.unwrap_or_else(|| Rc::new(Program::new(&version.head, workload)));
+                let known = earlier
+                    .programs
+                    .get(name)
+                    .filter(|program| program.head == version.head)
+                    .cloned();
+                let program =
+                    known.unwrap_or_else(|| Rc::new(Program::new(&version.head, workload)));
                 programs.insert(name.clone(), program);
             }
         }

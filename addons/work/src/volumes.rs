@@ -36,30 +36,46 @@ pub(crate) struct Volume {
 }
 
 pub(crate) fn claim_key(name: &str) -> Key {
-    Key { kind: Kind::Claim, name: name.into() }
+    Key {
+        kind: Kind::Claim,
+        name: name.into(),
+    }
 }
 
 /// `uid` is the [`claim_id`]. Different names can have the same prefix, so the label also has a digest of the name.
 fn label(claim: &str, uid: u64) -> String {
     let prefix = claim.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-    format!("{prefix:.CLAIM_PREFIX_MAX$}-c{:.16}{uid:016x}", digest(claim))
+    format!(
+        "{prefix:.CLAIM_PREFIX_MAX$}-c{:.16}{uid:016x}",
+        digest(claim)
+    )
 }
 
 /// Whether a label belongs to a claim with this name and any `uid`.
 fn is_claim_of(text: &str, claim: &str) -> bool {
-    let uid = text.get(text.len().saturating_sub(16)..).and_then(|uid| u64::from_str_radix(uid, 16).ok());
+    let uid = text
+        .get(text.len().saturating_sub(16)..)
+        .and_then(|uid| u64::from_str_radix(uid, 16).ok());
     uid.is_some_and(|uid| label(claim, uid) == text)
 }
 
 /// The workload whose etcd has the volume with this label.
 fn etcd_owner(label: &str) -> Option<&str> {
-    let (members, _) = label.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
+    let (members, _) = label
+        .rsplit_once('-')
+        .filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
     Some(owner(members)).filter(|workload| *workload != members)
 }
 
 /// Replaces the names of claims with their labels. `uid` looks up a claim.
-pub(crate) fn use_labels(containers: &mut [Container], uid: impl Fn(&str) -> Result<u64>) -> Result<()> {
-    for claim in containers.iter_mut().flat_map(|one| one.volumes.values_mut()).flat_map(|one| &mut one.claim)
+pub(crate) fn use_labels(
+    containers: &mut [Container],
+    uid: impl Fn(&str) -> Result<u64>,
+) -> Result<()> {
+    for claim in containers
+        .iter_mut()
+        .flat_map(|one| one.volumes.values_mut())
+        .flat_map(|one| &mut one.claim)
     {
         *claim = label(claim, uid(claim)?);
     }
@@ -79,22 +95,30 @@ impl Agent {
 
     /// Records that the claims of these containers are on this machine, and replaces their names with labels.
     pub(crate) async fn bind_claims(&self, containers: &mut [Container]) -> Result<()> {
-        let has_claims =
-            containers.iter().flat_map(|one| one.volumes.values()).any(|one| one.claim.is_some());
-        let mut orphans: Vec<String> =
-            if has_claims { self.runner.call(Request::Volumes).await? } else { vec![] };
+        let has_claims = containers
+            .iter()
+            .flat_map(|one| one.volumes.values())
+            .any(|one| one.claim.is_some());
+        let mut orphans: Vec<String> = if has_claims {
+            self.runner.call(Request::Volumes).await?
+        } else {
+            vec![]
+        };
         let known = self.claim_labels();
         orphans.retain(|label| !known.contains_key(label));
         use_labels(containers, |claim| {
             let uid = self.claim_uid(claim);
-            let uid = uid.with_context(|| format!("the volume claim {claim} does not exist: create it"))?;
+            let uid =
+                uid.with_context(|| format!("the volume claim {claim} does not exist: create it"))?;
             if !self.settings.borrow().claims.contains_key(&uid) {
                 if let Some(orphan) = orphans.iter().find(|orphan| is_claim_of(orphan, claim)) {
                     bail!(
                         "{orphan} has the data of an earlier claim {claim}: save that, and run `hopmesh work volumes --delete {orphan}`"
                     );
                 }
-                self.change_settings(|settings| settings.claims.extend([(uid, sdk::unix_time().as_secs())]))?;
+                self.change_settings(|settings| {
+                    settings.claims.extend([(uid, sdk::unix_time().as_secs())])
+                })?;
             }
             Ok(uid)
         })
@@ -103,9 +127,14 @@ impl Agent {
     /// The name and `uid` of each claim that exists, by label.
     pub(crate) fn claim_labels(&self) -> BTreeMap<String, (String, u64)> {
         let store = self.store.borrow();
-        let claims = store.heads.iter().filter(|(key, head)| key.kind == Kind::Claim && !head.is_gone());
+        let claims = store
+            .heads
+            .iter()
+            .filter(|(key, head)| key.kind == Kind::Claim && !head.is_gone());
         let claims = claims.map(|(key, head)| (key.name.clone(), claim_id(&key.name, head.uid)));
-        claims.map(|(name, uid)| (label(&name, uid), (name, uid))).collect()
+        claims
+            .map(|(name, uid)| (label(&name, uid), (name, uid)))
+            .collect()
     }
 
     /// The volumes of this machine that belong to names which `caller` may deploy.
@@ -117,17 +146,26 @@ impl Agent {
         };
         let claims = self.claim_labels();
         // A claim is bound before its directory exists.
-        for (label, _) in
-            claims.iter().filter(|(_, (_, uid))| self.settings.borrow().claims.contains_key(uid))
+        for (label, _) in claims
+            .iter()
+            .filter(|(_, (_, uid))| self.settings.borrow().claims.contains_key(uid))
         {
             if measured.iter().all(|volume| volume.name != *label) {
-                measured.push(VolumeUse { name: label.clone(), ..VolumeUse::default() });
+                measured.push(VolumeUse {
+                    name: label.clone(),
+                    ..VolumeUse::default()
+                });
             }
         }
-        let describe = |VolumeUse { name, bytes, is_used }| {
+        let describe = |VolumeUse {
+                            name,
+                            bytes,
+                            is_used,
+                        }| {
             let claim = claims.get(&name).map(|(claim, _)| claim.clone());
-            let scope =
-                claim.as_deref().unwrap_or_else(|| owner(name.rsplit_once('-').unwrap_or_default().0));
+            let scope = claim
+                .as_deref()
+                .unwrap_or_else(|| owner(name.rsplit_once('-').unwrap_or_default().0));
             self.access.allows(caller, DEPLOY, scope).then(|| Volume {
                 is_claim: claim.is_some(),
                 name: claim.clone().unwrap_or_else(|| name.clone()),
@@ -140,9 +178,18 @@ impl Agent {
     }
 
     pub(crate) async fn delete_local_volume(&self, caller: &str, label: &str) -> Result<(), Error> {
-        if self.local_volumes(caller).await?.iter().any(|volume| volume.label == label) {
-            self.runner.act(label, Action::RemoveVolumes).await.map_err(unavailable)?;
-            self.survey.send_modify(|survey| survey.volumes.retain(|other| other != label));
+        if self
+            .local_volumes(caller)
+            .await?
+            .iter()
+            .any(|volume| volume.label == label)
+        {
+            self.runner
+                .act(label, Action::RemoveVolumes)
+                .await
+                .map_err(unavailable)?;
+            self.survey
+                .send_modify(|survey| survey.volumes.retain(|other| other != label));
             if let Some((_, uid)) = self.claim_labels().get(label) {
                 self.change_settings(|settings| settings.claims.retain(|other, _| other != uid))
                     .map_err(unavailable)?;
@@ -158,37 +205,76 @@ pub(crate) async fn list(agent: &Agent, screen: Screen) -> Report {
         let kind = if volume.is_claim { "claim" } else { "replica" };
         let state = if volume.is_used { "in use" } else { "unused" };
         let size = format!("{} MiB", volume.bytes.div_ceil(1 << 20));
-        [volume.name.clone(), kind.into(), machine.name.clone(), size, state.into()]
+        [
+            volume.name.clone(),
+            kind.into(),
+            machine.name.clone(),
+            size,
+            state.into(),
+        ]
     };
     let entry = |(machine, volume): &(Machine, Volume)| {
-        let Volume { name, is_claim, bytes, is_used, .. } = volume;
+        let Volume {
+            name,
+            is_claim,
+            bytes,
+            is_used,
+            ..
+        } = volume;
         json!({"name": name, "machine": machine.name, "is_claim": is_claim, "bytes": bytes, "is_used": is_used})
     };
-    let rows =
-        table(screen, ["VOLUME", "OWNER", "MACHINE", "SIZE", "STATE"], volumes.iter().map(row).collect());
-    let text = if volumes.is_empty() { "No volumes.\n".into() } else { rows };
-    let json = json!({"volumes": volumes.iter().map(entry).collect::<Vec<_>>(), "problems": problems});
-    Report { text: text + &problems.join("\n"), json }
+    let rows = table(
+        screen,
+        ["VOLUME", "OWNER", "MACHINE", "SIZE", "STATE"],
+        volumes.iter().map(row).collect(),
+    );
+    let text = if volumes.is_empty() {
+        "No volumes.\n".into()
+    } else {
+        rows
+    };
+    let json =
+        json!({"volumes": volumes.iter().map(entry).collect::<Vec<_>>(), "problems": problems});
+    Report {
+        text: text + &problems.join("\n"),
+        json,
+    }
 }
 
 pub(crate) async fn delete(agent: &Agent, name: &str, machine: Option<&str>) -> Result<Report> {
     let (mut volumes, problems) = collect(agent).await;
-    volumes.retain(|(host, volume)| volume.name == name && machine.is_none_or(|wanted| host.name == wanted));
+    volumes.retain(|(host, volume)| {
+        volume.name == name && machine.is_none_or(|wanted| host.name == wanted)
+    });
     let (host, volume) = match &volumes[..] {
-        [] => bail!("there is no volume {name}: `hopmesh work volumes` shows all\n{}", problems.join("\n")),
+        [] => bail!(
+            "there is no volume {name}: `hopmesh work volumes` shows all\n{}",
+            problems.join("\n")
+        ),
         [one] => one,
         _ => bail!("several machines have a volume {name}: choose one with --machine"),
     };
-    ensure!(!volume.is_used, "a replica uses {name}: stop its workload first");
-    agent.call(&host.id, Call::DeleteVolume(volume.label.clone())).await?;
+    ensure!(
+        !volume.is_used,
+        "a replica uses {name}: stop its workload first"
+    );
+    agent
+        .call(&host.id, Call::DeleteVolume(volume.label.clone()))
+        .await?;
     let is_elsewhere = |other: &Machine| {
-        other.id != host.id && agent.claim_uid(name).is_some_and(|uid| other.claims.contains(&uid))
+        other.id != host.id
+            && agent
+                .claim_uid(name)
+                .is_some_and(|uid| other.claims.contains(&uid))
     };
     if volume.is_claim && !agent.state.borrow().machines.iter().any(is_elsewhere) {
         agent.submit(&claim_key(name), None).await?;
     }
     let text = format!("Deleted {name} on {}, with its data.", host.name);
-    Ok(Report { text, json: json!({"name": name, "machine": host.name}) })
+    Ok(Report {
+        text,
+        json: json!({"name": name, "machine": host.name}),
+    })
 }
 
 /// The volumes of all machines, and a sentence for each machine that does not answer.
@@ -196,14 +282,22 @@ async fn collect(agent: &Agent) -> (Vec<(Machine, Volume)>, Vec<String>) {
     let machines = agent.state.borrow().machines.clone();
     let ask = async |machine: &Machine| -> Result<Vec<Volume>> {
         ensure!(machine.is_alive, "it does not answer");
-        Ok(serde_json::from_str(&agent.call(&machine.id, Call::Volumes).await?.0)?)
+        Ok(serde_json::from_str(
+            &agent.call(&machine.id, Call::Volumes).await?.0,
+        )?)
     };
     let mut volumes = vec![];
     let mut problems = vec![];
-    for (machine, answer) in machines.iter().zip(join_all(machines.iter().map(ask)).await) {
+    for (machine, answer) in machines
+        .iter()
+        .zip(join_all(machines.iter().map(ask)).await)
+    {
         match answer {
             Ok(found) => volumes.extend(found.into_iter().map(|volume| (machine.clone(), volume))),
-            Err(error) => problems.push(format!("The volumes of {} are unknown: {error}", machine.name)),
+            Err(error) => problems.push(format!(
+                "The volumes of {} are unknown: {error}",
+                machine.name
+            )),
         }
     }
     volumes.sort_by(|a, b| a.1.name.cmp(&b.1.name));
@@ -220,7 +314,9 @@ pub(crate) async fn sweep(agent: Rc<Agent>) {
     let mut swept = None;
     while network.changed().await.is_ok() {
         let mut gone = agent.store.borrow().heads.clone();
-        gone.retain(|key, head| [Kind::Workload, Kind::Claim].contains(&key.kind) && head.is_gone());
+        gone.retain(|key, head| {
+            [Kind::Workload, Kind::Claim].contains(&key.kind) && head.is_gone()
+        });
         let pods: Vec<_> = agent.pods.borrow().keys().cloned().collect();
         forget_claims(&agent);
         let inputs = Some((gone.clone(), pods));
@@ -236,11 +332,17 @@ pub(crate) async fn sweep(agent: Rc<Agent>) {
         swept = inputs;
         doomed.retain(|label| labels.contains(label));
         for label in labels {
-            let is_used =
-                |name| agent.pods.borrow().values().any(|pod| owner(&pod.context.slot.workload) == name);
+            let is_used = |name| {
+                agent
+                    .pods
+                    .borrow()
+                    .values()
+                    .any(|pod| owner(&pod.context.slot.workload) == name)
+            };
             let is_over = |name| gone.contains_key(&workload_key(name)) && !is_used(name);
             let is_garbage = doomed.contains(&label) || etcd_owner(&label).is_some_and(is_over);
-            if is_garbage && let Err(error) = agent.runner.act(&label, Action::RemoveVolumes).await {
+            if is_garbage && let Err(error) = agent.runner.act(&label, Action::RemoveVolumes).await
+            {
                 tracing::info!("the volume {label} stays for now: {error:#}");
             }
         }
@@ -253,7 +355,8 @@ fn forget_claims(agent: &Agent) {
     let exists = |uid: &u64| claims.values().any(|(_, other)| other == uid);
     let has_ended = !agent.settings.borrow().claims.keys().all(exists);
     if has_ended
-        && let Err(error) = agent.change_settings(|settings| settings.claims.retain(|uid, _| exists(uid)))
+        && let Err(error) =
+            agent.change_settings(|settings| settings.claims.retain(|uid, _| exists(uid)))
     {
         tracing::warn!("{error:#}; check the disk");
     }
@@ -274,7 +377,10 @@ mod tests {
     fn a_claim_with_a_similar_name_and_a_copied_uid_has_its_own_volume() {
         let long = "a".repeat(CLAIM_PREFIX_MAX);
         assert_ne!(label("db.data", 7), label("db-data", 7));
-        assert_ne!(label(&format!("{long}--prod"), 7), label(&format!("{long}--test"), 7));
+        assert_ne!(
+            label(&format!("{long}--prod"), 7),
+            label(&format!("{long}--test"), 7)
+        );
         work_runtime::check::label(&label(&format!("{long}--prod"), u64::MAX)).unwrap();
     }
 

@@ -19,11 +19,21 @@ pub struct Global {
     #[arg(env = unless_empty("HOPMESH_NETWORK"), hide_env = true)]
     pub network: Option<String>,
     /// Keys and state (default: /var/lib/hopmesh/NAME)
-    #[arg(long, global = true, help_heading = "Global options", value_name = "DIR")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "DIR"
+    )]
     #[arg(env = unless_empty("HOPMESH_STATE_DIR"), hide_env = true)]
     pub state_dir: Option<PathBuf>,
     /// Configuration (default: /etc/hopmesh/NAME.toml)
-    #[arg(long, global = true, help_heading = "Global options", value_name = "FILE")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "FILE"
+    )]
     #[arg(env = unless_empty("HOPMESH_CONFIG"), hide_env = true)]
     pub config: Option<PathBuf>,
     /// Print JSON for programs
@@ -120,11 +130,13 @@ pub enum Standalone {
 
 /// Arguments of `dht-node`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh dht-node --listen 192.0.2.1:6881\n  \
+#[command(
+    after_help = "Example:\n  hopmesh dht-node --listen 192.0.2.1:6881\n  \
     hopmesh dht-node --listen 192.0.2.2:6881 --bootstrap 192.0.2.1:6881\n\n\
     Members find each other through this node if `dht.bootstrap` in their configuration contains its address. \
     The node needs no membership and no root, stores nothing on disk, and runs in the foreground until SIGINT or \
-    SIGTERM. A single node is enough for a DHT; with several, any of them may fail.")]
+    SIGTERM. A single node is enough for a DHT; with several, any of them may fail."
+)]
 pub struct DhtNode {
     /// IPv4 address and UDP port to listen on; port 0 selects a free one
     #[arg(long, value_name = "ADDR:PORT", default_value_t = DHT_LISTEN)]
@@ -138,18 +150,35 @@ impl Global {
     /// These options as arguments for another program.
     #[must_use]
     pub fn arguments(&self) -> Vec<OsString> {
-        let network = self.network.as_ref().map(|name| ["--network".into(), name.into()]);
-        let state_dir = self.state_dir.as_ref().map(|path| ["--state-dir".into(), path.into()]);
-        let config = self.config.as_ref().map(|path| ["--config".into(), path.into()]);
+        let network = self
+            .network
+            .as_ref()
+            .map(|name| ["--network".into(), name.into()]);
+        let state_dir = self
+            .state_dir
+            .as_ref()
+            .map(|path| ["--state-dir".into(), path.into()]);
+        let config = self
+            .config
+            .as_ref()
+            .map(|path| ["--config".into(), path.into()]);
         let json = self.json.then(|| "--json".into());
         let wide = self.wide.then(|| "--wide".into());
-        [network, state_dir, config].into_iter().flatten().flatten().chain(json).chain(wide).collect()
+        [network, state_dir, config]
+            .into_iter()
+            .flatten()
+            .flatten()
+            .chain(json)
+            .chain(wide)
+            .collect()
     }
 }
 
 /// Hides an empty variable from clap. Compose files often define one for a value that is not set.
 fn unless_empty(variable: &'static str) -> Option<&'static str> {
-    std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
+    std::env::var_os(variable)
+        .is_none_or(|value| !value.is_empty())
+        .then_some(variable)
 }
 
 /// Parses a single DNS label, and converts it to lower case.
@@ -157,5 +186,7 @@ fn unless_empty(variable: &'static str) -> Option<&'static str> {
 /// # Errors
 /// A message for the user.
 pub fn label(text: &str) -> Result<String, String> {
-    text.parse::<wire::Name>().map(|name| name.to_string()).map_err(|error| error.to_string())
+    text.parse::<wire::Name>()
+        .map(|name| name.to_string())
+        .map_err(|error| error.to_string())
 }

@@ -48,12 +48,18 @@ impl ConfigFile {
     #[must_use]
     pub fn of(context: &Context<'_>) -> Self {
         let named = context.global.config.as_ref();
-        Self { path: named.unwrap_or(&context.paths.config).clone(), is_required: named.is_some() }
+        Self {
+            path: named.unwrap_or(&context.paths.config).clone(),
+            is_required: named.is_some(),
+        }
     }
 
     /// A file that need not exist.
     pub(crate) fn optional(path: PathBuf) -> Self {
-        Self { path, is_required: false }
+        Self {
+            path,
+            is_required: false,
+        }
     }
 
     /// Reads the file, and then the keys in the environment. The network's own file need not exist.
@@ -64,7 +70,9 @@ impl ConfigFile {
         let path = self.path.clone();
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => String::new(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
+                String::new()
+            }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 return Err(ConfigError::NotPermitted(path));
             }
@@ -80,6 +88,8 @@ impl ConfigFile {
 }
 
 fn variables() -> Vec<(String, String)> {
-    let all = env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
-    all.filter(|(name, _)| name.starts_with("HOPMESH_")).collect()
+    let all = env::vars_os()
+        .map(|(name, value)| (name.display().to_string(), value.display().to_string()));
+    all.filter(|(name, _)| name.starts_with("HOPMESH_"))
+        .collect()
 }

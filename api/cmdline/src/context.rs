@@ -32,22 +32,45 @@ impl<'w> Context<'w> {
     /// A context that prints to `out`.
     pub fn new(global: Global, out: &'w mut dyn Write) -> Self {
         let paths = Paths::new(global.network.as_deref(), global.state_dir.as_deref());
-        let screen = Screen { is_wide: global.wide, ..Screen::default() };
-        Self { global, paths, screen, networks: vec![], user_dirs: None, out }
+        let screen = Screen {
+            is_wide: global.wide,
+            ..Screen::default()
+        };
+        Self {
+            global,
+            paths,
+            screen,
+            networks: vec![],
+            user_dirs: None,
+            out,
+        }
     }
 
     /// Declares that the output is this screen instead of a pipe.
     #[must_use]
     pub fn on(self, screen: Screen) -> Self {
-        Self { screen: Screen { is_wide: self.global.wide, ..screen }, ..self }
+        Self {
+            screen: Screen {
+                is_wide: self.global.wide,
+                ..screen
+            },
+            ..self
+        }
     }
 
     /// Reads which networks this machine is in. Without `--network`, selects the only one. The user's own networks hide
     /// those of the machine, unless `--network` names one of these.
     pub fn find_networks(&mut self) {
         if self.global.state_dir.is_none() {
-            let is_selected = |name: &String| self.global.network.as_ref().is_none_or(|named| named == name);
-            self.use_directories(UserDirs::find().filter(|dirs| dirs.networks().iter().any(is_selected)));
+            let is_selected = |name: &String| {
+                self.global
+                    .network
+                    .as_ref()
+                    .is_none_or(|named| named == name)
+            };
+            self.use_directories(
+                UserDirs::find().filter(|dirs| dirs.networks().iter().any(is_selected)),
+            );
         }
     }
 
@@ -59,8 +82,14 @@ impl<'w> Context<'w> {
     pub fn prepare_start(&mut self, is_userspace: bool) -> Result<(), Failure> {
         // The user of a service or a container may own the machine's directory.
         let needs_own = self.state_dir().is_none() && !is_own(&self.paths.state_dir);
-        let Some(dirs) = UserDirs::find().filter(|_| needs_own) else { return Ok(()) };
-        let network = self.global.network.as_deref().unwrap_or(paths::DEFAULT_NETWORK);
+        let Some(dirs) = UserDirs::find().filter(|_| needs_own) else {
+            return Ok(());
+        };
+        let network = self
+            .global
+            .network
+            .as_deref()
+            .unwrap_or(paths::DEFAULT_NETWORK);
         let file = self.global.config.clone().or_else(|| dirs.config(network));
         let mode = ConfigFile::optional(file.unwrap_or_default())
             .read()
@@ -74,7 +103,9 @@ impl<'w> Context<'w> {
     }
 
     fn use_directories(&mut self, user_dirs: Option<UserDirs>) {
-        self.networks = user_dirs.as_ref().map_or_else(paths::networks, UserDirs::networks);
+        self.networks = user_dirs
+            .as_ref()
+            .map_or_else(paths::networks, UserDirs::networks);
         self.user_dirs = user_dirs;
         self.paths = self.paths_of(self.network());
     }
@@ -88,18 +119,30 @@ impl<'w> Context<'w> {
 
     /// The state directory, unless it is the machine's usual one: the user has named it, or it is the user's own.
     pub fn state_dir(&self) -> Option<&Path> {
-        (self.global.state_dir.is_some() || self.user_dirs.is_some()).then_some(&self.paths.state_dir)
+        (self.global.state_dir.is_some() || self.user_dirs.is_some())
+            .then_some(&self.paths.state_dir)
     }
 
     /// The networks of the machine that the user's own hide, and that `--network` can select.
     pub fn hidden_networks(&self) -> Vec<String> {
-        let networks = if self.is_users_own() { paths::networks() } else { vec![] };
-        networks.into_iter().filter(|name| !self.networks.contains(name)).collect()
+        let networks = if self.is_users_own() {
+            paths::networks()
+        } else {
+            vec![]
+        };
+        networks
+            .into_iter()
+            .filter(|name| !self.networks.contains(name))
+            .collect()
     }
 
     /// The networks of this machine, except the selected one.
     pub fn other_networks(&self) -> Vec<&str> {
-        self.networks.iter().map(String::as_str).filter(|name| *name != self.network()).collect()
+        self.networks
+            .iter()
+            .map(String::as_str)
+            .filter(|name| *name != self.network())
+            .collect()
     }
 
     /// Whether this machine seems not to be in the selected network. A state directory that the user has named is not
@@ -114,7 +157,11 @@ impl<'w> Context<'w> {
     /// Without `--network`, on a machine in several networks of which none is the default.
     pub fn require_network(&self) -> Result<(), Failure> {
         let is_member = self.networks.iter().any(|name| name == self.network());
-        if is_member { Ok(()) } else { self.require_named_network() }
+        if is_member {
+            Ok(())
+        } else {
+            self.require_named_network()
+        }
     }
 
     /// Like [`Context::require_network`], for a command that cannot be undone: the default is not enough.
@@ -139,7 +186,10 @@ impl<'w> Context<'w> {
 
     /// The name of the selected network.
     pub fn network(&self) -> &str {
-        self.global.network.as_deref().unwrap_or_else(|| default_network(&self.networks))
+        self.global
+            .network
+            .as_deref()
+            .unwrap_or_else(|| default_network(&self.networks))
     }
 
     /// The `hopmesh` command with the options that select the same network.
@@ -179,8 +229,13 @@ impl<'w> Context<'w> {
     /// Adds `--network` to the commands in an error message, unless they select this network without it.
     pub fn adapt_hints(&self, failure: Failure) -> Failure {
         match (failure, &self.global.network) {
-            (Failure::Failed(message), Some(network)) if network != default_network(&self.networks) => {
-                Failure::Failed(hint::adapt(&message, &format!("hopmesh --network {network}")))
+            (Failure::Failed(message), Some(network))
+                if network != default_network(&self.networks) =>
+            {
+                Failure::Failed(hint::adapt(
+                    &message,
+                    &format!("hopmesh --network {network}"),
+                ))
             }
             (failure, _) => failure,
         }
@@ -197,7 +252,11 @@ impl<'w> Context<'w> {
         json: &impl Serialize,
         lines: impl IntoIterator<Item = impl Into<Line>>,
     ) -> Result<(), Failure> {
-        if self.json() { self.print_json(json) } else { self.print_lines(lines) }
+        if self.json() {
+            self.print_json(json)
+        } else {
+            self.print_lines(lines)
+        }
     }
 
     /// Prints one line of text. Removes control characters, because the text may contain data from the network.
@@ -207,7 +266,10 @@ impl<'w> Context<'w> {
     }
 
     /// Prints several lines like [`Context::print_line`].
-    pub fn print_lines(&mut self, lines: impl IntoIterator<Item = impl Into<Line>>) -> Result<(), Failure> {
+    pub fn print_lines(
+        &mut self,
+        lines: impl IntoIterator<Item = impl Into<Line>>,
+    ) -> Result<(), Failure> {
         lines.into_iter().try_for_each(|line| self.print_line(line))
     }
 
@@ -238,5 +300,9 @@ impl<'w> Context<'w> {
 /// A path as one word of a command line.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
-    if text.contains(char::is_whitespace) { format!("\"{text}\"") } else { text }
+    if text.contains(char::is_whitespace) {
+        format!("\"{text}\"")
+    } else {
+        text
+    }
 }

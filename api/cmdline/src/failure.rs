@@ -61,7 +61,10 @@ fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: 
 
 fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let rendered = error.render();
-    if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
+    if matches!(
+        error.kind(),
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
+    ) {
         let _lost = write!(out, "{rendered}");
         return 0;
     }
@@ -102,7 +105,11 @@ impl From<tonic::Status> for Failure {
         if status.code() == tonic::Code::Unimplemented {
             return Self::Failed(OUTDATED_DAEMON.to_owned());
         }
-        let failure = if status.code() == tonic::Code::InvalidArgument { Self::Usage } else { Self::Failed };
+        let failure = if status.code() == tonic::Code::InvalidArgument {
+            Self::Usage
+        } else {
+            Self::Failed
+        };
         failure(status.message().to_owned())
     }
 }
@@ -115,7 +122,11 @@ mod tests {
         let mut out = Vec::new();
         let mut err = Vec::new();
         let code = failure.report(json, &mut out, &mut err);
-        (code, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
+        (
+            code,
+            String::from_utf8(out).unwrap(),
+            String::from_utf8(err).unwrap(),
+        )
     }
 
     #[test]
@@ -123,16 +134,29 @@ mod tests {
         let failed = || Failure::Failed("the\x1b[2J disk is full".to_owned());
         let message = "hopmesh: the[2J disk is full\n".to_owned();
         assert_eq!(report(failed(), false), (1, String::new(), message.clone()));
-        assert_eq!(report(failed(), true), (1, "{\"error\":\"the[2J disk is full\"}\n".to_owned(), message));
+        assert_eq!(
+            report(failed(), true),
+            (
+                1,
+                "{\"error\":\"the[2J disk is full\"}\n".to_owned(),
+                message
+            )
+        );
         assert_eq!(report(Failure::Usage("no".to_owned()), false).0, 2);
-        assert_eq!(report(Failure::AlreadyReported, true), (1, String::new(), String::new()));
+        assert_eq!(
+            report(Failure::AlreadyReported, true),
+            (1, String::new(), String::new())
+        );
         let pipe = Failure::from(io::Error::from(io::ErrorKind::BrokenPipe));
         assert_eq!(report(pipe, true), (0, String::new(), String::new()));
         let full = Failure::from(io::Error::from(io::ErrorKind::StorageFull));
         assert_eq!(report(full, false).0, 1);
         let chain = anyhow::anyhow!("no such device").context("cannot open /dev/net/tun");
         let (code, _, printed) = report(chain.into(), false);
-        assert_eq!((code, printed.as_str()), (1, "hopmesh: cannot open /dev/net/tun: no such device\n"));
+        assert_eq!(
+            (code, printed.as_str()),
+            (1, "hopmesh: cannot open /dev/net/tun: no such device\n")
+        );
     }
 
     #[test]
@@ -149,8 +173,14 @@ mod tests {
             (tonic::Code::FailedPrecondition, 1),
             (tonic::Code::PermissionDenied, 1),
         ] {
-            let (exited, _, printed) = report(tonic::Status::new(code, "no node is called b").into(), false);
-            assert_eq!((exited, printed.as_str()), (exit, "hopmesh: no node is called b\n"));
+            let (exited, _, printed) = report(
+                tonic::Status::new(code, "no node is called b").into(),
+                false,
+            );
+            assert_eq!(
+                (exited, printed.as_str()),
+                (exit, "hopmesh: no node is called b\n")
+            );
         }
     }
 }

@@ -8,9 +8,18 @@ pub fn adapt(message: &str, program: &str) -> String {
         let is_quoted = index % 2 == 1;
         let is_bare = !part.contains("--network") && !part.contains("--state-dir");
         let is_ours = part.trim_start_matches("sudo ").starts_with("hopmesh ");
-        if is_quoted && is_bare && is_ours { part.replacen("hopmesh", program, 1) } else { part.to_owned() }
+        if is_quoted && is_bare && is_ours {
+            part.replacen("hopmesh", program, 1)
+        } else {
+            part.to_owned()
+        }
     };
-    message.split('`').enumerate().map(adapt_part).collect::<Vec<_>>().join("`")
+    message
+        .split('`')
+        .enumerate()
+        .map(adapt_part)
+        .collect::<Vec<_>>()
+        .join("`")
 }
 
 #[cfg(test)]
@@ -24,9 +33,11 @@ mod tests {
             adapted("run `hopmesh leave`, then `sudo hopmesh join`"),
             "run `hopmesh --network lab leave`, then `sudo hopmesh --network lab join`"
         );
-        for unchanged in
-            ["hopmesh needs `nft`", "`hopmesh up --network NAME`", "`systemctl start hopmesh@lab`"]
-        {
+        for unchanged in [
+            "hopmesh needs `nft`",
+            "`hopmesh up --network NAME`",
+            "`systemctl start hopmesh@lab`",
+        ] {
             assert_eq!(adapted(unchanged), unchanged);
         }
     }

@@ -31,7 +31,11 @@ impl JoinArguments {
     ///
     /// # Errors
     /// If the source cannot be read or contains no invite, or if the invite cannot be hidden.
-    pub fn read_invite(&self, is_member: bool, err: &mut dyn Write) -> Result<Option<Invite>, Failure> {
+    pub fn read_invite(
+        &self,
+        is_member: bool,
+        err: &mut dyn Write,
+    ) -> Result<Option<Invite>, Failure> {
         self.hide_invite()?;
         let text = match (&self.invite, self.file()) {
             (Some(invite), _) if invite != "-" => Zeroizing::new(invite.clone()),
@@ -52,7 +56,8 @@ impl JoinArguments {
                 text.map_err(|error| unreadable(&path.display().to_string(), &error))?
             }
             _ if io::stdin().is_terminal() => ask_line("Invite", err)?,
-            _ => read_all(io::stdin().lock()).map_err(|error| unreadable("standard input", &error))?,
+            _ => read_all(io::stdin().lock())
+                .map_err(|error| unreadable("standard input", &error))?,
         };
         match (text.trim(), &self.invite, self.file()) {
             ("", None, None) => Ok(None),
@@ -69,23 +74,38 @@ impl JoinArguments {
     /// # Errors
     /// If the environment has no valid invite, or the program cannot be started again.
     pub fn hide_invite(&self) -> Result<(), Failure> {
-        let variable =
-            Zeroizing::new(env::var_os(VARIABLE).unwrap_or_default().to_string_lossy().into_owned());
+        let variable = Zeroizing::new(
+            env::var_os(VARIABLE)
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned(),
+        );
         match &self.invite {
             // Any other text is not a secret, and is rejected soon anyway.
-            Some(text) => hide(text.trim().parse::<Invite>().is_ok().then_some(text.as_str())),
+            Some(text) => hide(
+                text.trim()
+                    .parse::<Invite>()
+                    .is_ok()
+                    .then_some(text.as_str()),
+            ),
             None if self.file().is_some() || variable.trim().is_empty() => hide(None),
             None => {
                 let invite = variable.trim().parse::<Invite>();
-                let invite = invite.map_err(|error| Failure::Failed(format!("in {VARIABLE}: {error}")))?;
+                let invite =
+                    invite.map_err(|error| Failure::Failed(format!("in {VARIABLE}: {error}")))?;
                 hide(Some(&Zeroizing::new(invite.to_string())))
             }
         }
     }
 
     fn file(&self) -> Option<PathBuf> {
-        let from_environment = env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
-        self.invite_file.clone().or(from_environment).or_else(|| service::credential(CREDENTIAL))
+        let from_environment = env::var_os(FILE_VARIABLE)
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from);
+        self.invite_file
+            .clone()
+            .or(from_environment)
+            .or_else(|| service::credential(CREDENTIAL))
     }
 }
 
@@ -99,7 +119,9 @@ pub fn forget_invite() -> Result<(), Failure> {
 
 fn hide(invite: Option<&str>) -> Result<(), Failure> {
     process::hide_secret(invite, VARIABLE).map_err(|error| {
-        Failure::Failed(format!("cannot hide the invite ({error}): run `hopmesh join` and paste it"))
+        Failure::Failed(format!(
+            "cannot hide the invite ({error}): run `hopmesh join` and paste it"
+        ))
     })
 }
 
@@ -132,7 +154,8 @@ pub fn ask_line(prompt: &str, err: &mut dyn Write) -> Result<Zeroizing<String>, 
     let mut text = Zeroizing::new(String::new());
     loop {
         let read = input.read_line(&mut text);
-        let length = read.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
+        let length =
+            read.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
         // A terminal returns one line at a time, even if several were pasted together.
         if length == 0 || !is_terminal || !terminal::has_input_within(PASTE_PAUSE) {
             return Ok(text);

@@ -41,7 +41,9 @@ pub fn require_membership(context: &Context<'_>, status: &api::StatusReply) -> R
         return Ok(());
     }
     let leave = context.command_line("leave");
-    Err(Failure::Failed(format!("this machine was revoked: run `{leave}`, then join with a new invite")))
+    Err(Failure::Failed(format!(
+        "this machine was revoked: run `{leave}`, then join with a new invite"
+    )))
 }
 
 /// Prints that the node is running, with its details and an invite or link for other machines.
@@ -55,7 +57,13 @@ pub fn announce(
     change: Change,
 ) -> Result<(), Failure> {
     let proxy_rows = proxy_rows(&status);
-    let api::Network { name, id, ipv4_range, ipv6_prefix, .. } = status.network.unwrap_or_default();
+    let api::Network {
+        name,
+        id,
+        ipv4_range,
+        ipv6_prefix,
+        ..
+    } = status.network.unwrap_or_default();
     let node = status.node.unwrap_or_default();
     let interface = status.interface.unwrap_or_default();
     let mut warnings = status.firewall.unwrap_or_default().problems;
@@ -76,7 +84,11 @@ pub fn announce(
             "warnings": warnings,
         }));
     }
-    let state = if change == Change::Nothing { "is already up" } else { "is up" };
+    let state = if change == Change::Nothing {
+        "is already up"
+    } else {
+        "is up"
+    };
     context.print_line(format!("{} {state} in the network {name}.", node.name))?;
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
@@ -84,13 +96,16 @@ pub fn announce(
     if let Some(dns) = status.dns {
         row("name", format!("{}.{}", node.name, dns.domain));
     }
-    proxy_rows.into_iter().for_each(|(what, value)| row(what, value));
+    proxy_rows
+        .into_iter()
+        .for_each(|(what, value)| row(what, value));
     if status.is_userspace {
         row("state", context.paths.state_dir.display().to_string());
     }
     context.print_lines(table.render(context.screen))?;
     if node.roles.iter().any(|role| role == "provisional") {
-        context.print_line("It is a provisional member until an admin is online and confirms it.")?;
+        context
+            .print_line("It is a provisional member until an admin is online and confirms it.")?;
     }
     if change == Change::NewMember && !context.other_networks().is_empty() {
         context.print_line(format!(
@@ -99,10 +114,15 @@ pub fn announce(
     }
     for warning in warnings {
         context.print_line("")?;
-        context.print_lines(sdk::wrap(&format!("Warning: {warning}"), context.screen.columns))?;
+        context.print_lines(sdk::wrap(
+            &format!("Warning: {warning}"),
+            context.screen.columns,
+        ))?;
     }
     let Some(invite) = invite else { return Ok(()) };
-    let is_link = invite.parse().is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
+    let is_link = invite
+        .parse()
+        .is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
     let advice = if is_link {
         [
             "Anyone can run `hopmesh join` with this link, and use the published services.",
@@ -122,10 +142,12 @@ pub fn announce(
 pub fn proxy_rows(status: &api::StatusReply) -> Vec<(&'static str, String)> {
     let mode = "userspace: programs need the proxy, `hopmesh forward` or `hopmesh nc`";
     let mode = status.is_userspace.then(|| ("mode", mode.to_owned()));
-    let proxy = status
-        .proxy
-        .as_ref()
-        .map(|address| ("proxy", format!("ALL_PROXY=socks5h://{address}, or http://{address}")));
+    let proxy = status.proxy.as_ref().map(|address| {
+        (
+            "proxy",
+            format!("ALL_PROXY=socks5h://{address}, or http://{address}"),
+        )
+    });
     mode.into_iter().chain(proxy).collect()
 }
 
@@ -152,7 +174,10 @@ mod tests {
                 addresses: vec![text("10.7.0.1"), text("fd12::1")],
                 roles: vec![text("admin")],
             }),
-            interface: Some(api::Interface { name: text("hm-home"), mtu: 1420 }),
+            interface: Some(api::Interface {
+                name: text("hm-home"),
+                mtu: 1420,
+            }),
             listen: vec![text("0.0.0.0:41641"), text("[::]:41641")],
             ..api::StatusReply::default()
         }
@@ -162,7 +187,10 @@ mod tests {
     fn the_json_output_is_one_line_with_stable_fields() {
         let print = |invite: Option<&str>| {
             let mut out = Vec::new();
-            let global = Global { json: true, ..Global::default() };
+            let global = Global {
+                json: true,
+                ..Global::default()
+            };
             announce(
                 &mut Context::new(global, &mut out),
                 status(),
@@ -170,7 +198,11 @@ mod tests {
                 Change::Started,
             )
             .unwrap();
-            assert_eq!(out.iter().filter(|&&byte| byte == b'\n').count(), 1, "the output must be one line");
+            assert_eq!(
+                out.iter().filter(|&&byte| byte == b'\n').count(),
+                1,
+                "the output must be one line"
+            );
             serde_json::from_slice::<serde_json::Value>(&out).unwrap()
         };
         let golden = json!({
@@ -203,13 +235,20 @@ mod tests {
             String::from_utf8(out).unwrap()
         };
         let output = print(INVITE);
-        for line in ["a is up in the network home.", "addresses  10.7.0.1  fd12::1", "hopmesh1abc"] {
+        for line in [
+            "a is up in the network home.",
+            "addresses  10.7.0.1  fd12::1",
+            "hopmesh1abc",
+        ] {
             assert!(
                 output.lines().any(|printed| printed == line),
                 "the output must contain {line:?}:\n{output}"
             );
         }
-        assert!(!output.contains('█') && output.lines().all(|line| line.len() <= 80), "{output}");
+        assert!(
+            !output.contains('█') && output.lines().all(|line| line.len() <= 80),
+            "{output}"
+        );
         let output = print(None);
         assert!(!output.contains("join"), "{output}");
     }

@@ -79,15 +79,21 @@ impl<'a> Position<'a> {
 
     /// The completions of `current`. Calls `names` only if the argument takes names.
     pub fn complete(&self, current: &str, names: impl Fn(Kind) -> Vec<String>) -> Completion {
-        let attached =
-            current.split_once('=').and_then(|(option, _)| Some((option, self.find_option(option)?)));
+        let attached = current
+            .split_once('=')
+            .and_then(|(option, _)| Some((option, self.find_option(option)?)));
         let mut completion = match (self.option, attached) {
             (Some(option), _) => values(option, "", &names),
             (None, Some((name, option))) => values(option, &format!("{name}="), &names),
             (None, None) if current.starts_with('-') => Completion::Words(self.options()),
-            (None, None) => match self.positional().map(|argument| values(argument, "", &names)) {
+            (None, None) => match self
+                .positional()
+                .map(|argument| values(argument, "", &names))
+            {
                 Some(Completion::Files) => Completion::Files,
-                Some(Completion::Words(words)) => Completion::Words([self.commands(), words].concat()),
+                Some(Completion::Words(words)) => {
+                    Completion::Words([self.commands(), words].concat())
+                }
                 None => Completion::Words(self.commands()),
             },
         };
@@ -109,8 +115,14 @@ impl<'a> Position<'a> {
                 self.globals.push(format!("--{name}={word}"));
             }
         } else if word.starts_with('-') {
-            self.option = self.find_option(word).filter(|option| option.get_action().takes_values());
-        } else if let Some(command) = self.command.find_subcommand(word).filter(|_| self.positionals == 0) {
+            self.option = self
+                .find_option(word)
+                .filter(|option| option.get_action().takes_values());
+        } else if let Some(command) = self
+            .command
+            .find_subcommand(word)
+            .filter(|_| self.positionals == 0)
+        {
             self.command = command;
             self.is_top_level = false;
         } else {
@@ -129,7 +141,10 @@ impl<'a> Position<'a> {
 
     /// The argument that takes the next word. Only the last one can take several.
     fn positional(&self) -> Option<&'a Arg> {
-        let takes_several = |last: &&Arg| last.get_num_args().is_some_and(|count| count.max_values() > 1);
+        let takes_several = |last: &&Arg| {
+            last.get_num_args()
+                .is_some_and(|count| count.max_values() > 1)
+        };
         let next = self.command.get_positionals().nth(self.positionals);
         next.or_else(|| self.command.get_positionals().last().filter(takes_several))
     }
@@ -140,21 +155,38 @@ impl<'a> Position<'a> {
             let name = long.or_else(|| Some(format!("-{}", option.get_short()?)))?;
             Some(format!("{name}\t{}", option.get_help().unwrap_or_default()))
         };
-        self.command.get_arguments().filter(|option| !option.is_hide_set()).filter_map(candidate).collect()
+        self.command
+            .get_arguments()
+            .filter(|option| !option.is_hide_set())
+            .filter_map(candidate)
+            .collect()
     }
 
     fn commands(&self) -> Vec<String> {
-        let visible = self.command.get_subcommands().filter(|command| !command.is_hide_set());
+        let visible = self
+            .command
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set());
         let candidate = |command: &Command| {
-            format!("{}\t{}", command.get_name(), command.get_about().unwrap_or_default())
+            format!(
+                "{}\t{}",
+                command.get_name(),
+                command.get_about().unwrap_or_default()
+            )
         };
-        visible.filter(|_| self.positionals == 0).map(candidate).collect()
+        visible
+            .filter(|_| self.positionals == 0)
+            .map(candidate)
+            .collect()
     }
 }
 
 /// The values of an argument, each after `prefix`.
 fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> Completion {
-    let choices = argument.get_possible_values().into_iter().filter(|choice| !choice.is_hide_set());
+    let choices = argument
+        .get_possible_values()
+        .into_iter()
+        .filter(|choice| !choice.is_hide_set());
     let mut words: Vec<String> = choices.map(|choice| choice.get_name().to_owned()).collect();
     let placeholders = argument.get_value_names().unwrap_or_default().iter();
     for placeholder in placeholders.flat_map(|placeholder| placeholder.split('|')) {
@@ -169,7 +201,10 @@ fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> 
         };
         words.extend(kinds.iter().copied().flat_map(&names));
         // As in `NODE|none`.
-        if placeholder.bytes().all(|letter| letter.is_ascii_lowercase()) {
+        if placeholder
+            .bytes()
+            .all(|letter| letter.is_ascii_lowercase())
+        {
             words.push(placeholder.to_owned());
         }
     }

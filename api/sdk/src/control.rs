@@ -36,16 +36,25 @@ pub async fn call<T: DeserializeOwned>(
 
     let exchange = async {
         write(&mut stream, request).await?;
-        timeout(REPLY_TIMEOUT, read::<Result<T, String>>(&mut stream, MESSAGE_MAX)).await?
+        timeout(
+            REPLY_TIMEOUT,
+            read::<Result<T, String>>(&mut stream, MESSAGE_MAX),
+        )
+        .await?
     };
-    let reply = exchange.await.with_context(|| format!("no reply; see `journalctl -u {unit}`"))?;
+    let reply = exchange
+        .await
+        .with_context(|| format!("no reply; see `journalctl -u {unit}`"))?;
     Ok((reply.map_err(|message| anyhow!(message))?, stream))
 }
 
 /// Explains why a connection to the socket at `path` has failed. `not_running` is the message if no service listens there.
 #[must_use]
 pub fn connect_error(error: io::Error, path: &Path, not_running: String) -> anyhow::Error {
-    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) {
+    if matches!(
+        error.kind(),
+        ErrorKind::NotFound | ErrorKind::ConnectionRefused
+    ) {
         return anyhow!(not_running);
     }
     anyhow!(error).context(format!("cannot connect to {}", path.display()))
@@ -62,19 +71,32 @@ pub struct Caller {
 }
 
 /// Calls `answer` for each request, in a task of its own.
-pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T, Caller) + 'static) -> ! {
+pub async fn serve<T: DeserializeOwned>(
+    socket: &Socket,
+    answer: impl AsyncFn(T, Caller) + 'static,
+) -> ! {
     let answer = Rc::new(answer);
     let quota = Quota::new(CONTROL_CONNECTIONS_MAX);
     loop {
-        let Ok(mut caller) = socket.listener.accept().await.and_then(|(stream, _)| Caller::new(stream))
+        let Ok(mut caller) = socket
+            .listener
+            .accept()
+            .await
+            .and_then(|(stream, _)| Caller::new(stream))
         else {
             sleep(RETRY).await;
             continue;
         };
-        let Some(permit) = quota.acquire(caller.uid) else { continue };
+        let Some(permit) = quota.acquire(caller.uid) else {
+            continue;
+        };
         let answer = answer.clone();
         tokio::task::spawn_local(async move {
-            let maximum = if caller.is_operator { MESSAGE_MAX } else { REQUEST_MAX };
+            let maximum = if caller.is_operator {
+                MESSAGE_MAX
+            } else {
+                REQUEST_MAX
+            };
             match timeout(REQUEST_TIMEOUT, read(&mut caller.stream, maximum)).await {
                 Ok(Ok(request)) => answer(request, caller).await,
                 Ok(Err(error)) => caller.reply::<()>(Err(error)).await,
@@ -88,7 +110,11 @@ pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T,
 impl Caller {
     fn new(stream: UnixStream) -> io::Result<Self> {
         let user = stream.peer_cred()?;
-        Ok(Self { uid: user.uid(), stream, is_operator: is_operator(user.uid(), user.gid()) })
+        Ok(Self {
+            uid: user.uid(),
+            stream,
+            is_operator: is_operator(user.uid(), user.gid()),
+        })
     }
 
     /// Accepts root, the service's own user and members of the group `hopmesh`.
@@ -96,7 +122,10 @@ impl Caller {
     /// # Errors
     /// For all other users.
     pub fn require_operator(&self) -> Result<()> {
-        ensure!(self.is_operator, "this user may not do that: {BECOME_OPERATOR}");
+        ensure!(
+            self.is_operator,
+            "this user may not do that: {BECOME_OPERATOR}"
+        );
         Ok(())
     }
 
@@ -114,7 +143,9 @@ pub fn is_operator(uid: u32, gid: u32) -> bool {
         return true;
     }
     let accounts = Accounts::read();
-    accounts.group_id("hopmesh").is_some_and(|group| group == gid || accounts.groups_of(uid).contains(&group))
+    accounts
+        .group_id("hopmesh")
+        .is_some_and(|group| group == gid || accounts.groups_of(uid).contains(&group))
 }
 
 /// The text of an error for people. The daemon's errors would otherwise print their metadata.
@@ -130,7 +161,9 @@ pub fn error_text(error: &anyhow::Error) -> String {
 /// If the stream fails.
 pub async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<()> {
     let json = serde_json::to_vec(message)?;
-    stream.write_all(&[&u32::try_from(json.len())?.to_be_bytes(), &json[..]].concat()).await?;
+    stream
+        .write_all(&[&u32::try_from(json.len())?.to_be_bytes(), &json[..]].concat())
+        .await?;
     Ok(stream.flush().await?)
 }
 
@@ -138,9 +171,15 @@ pub async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serial
 ///
 /// # Errors
 /// If the stream fails, or the message is too long or has another type.
-pub async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin), maximum: u32) -> Result<T> {
+pub async fn read<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+    maximum: u32,
+) -> Result<T> {
     let length = stream.read_u32().await?;
-    ensure!(length <= maximum, "the message has more than {maximum} bytes");
+    ensure!(
+        length <= maximum,
+        "the message has more than {maximum} bytes"
+    );
     let mut json = vec![0; length as usize];
     stream.read_exact(&mut json).await?;
     serde_json::from_slice(&json)

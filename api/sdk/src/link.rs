@@ -55,7 +55,11 @@ impl Links {
     /// Links to and from `peers`. Pass each connection to the port of `options` to one of the `serve_*` methods.
     #[must_use]
     pub fn new(peers: Peers, options: LinkOptions) -> Self {
-        Self { peers, options, shared: RefCell::default() }
+        Self {
+            peers,
+            options,
+            shared: RefCell::default(),
+        }
     }
 
     /// The other instances.
@@ -69,7 +73,9 @@ impl Links {
     /// # Errors
     /// The errors of [`Peers::connect`].
     pub async fn connect(&self, peer: &Peer) -> Result<(Sender, Connection)> {
-        self.options.handshake(self.peers.connect(peer, self.options.port).await?).await
+        self.options
+            .handshake(self.peers.connect(peer, self.options.port).await?)
+            .await
     }
 
     /// Runs `exchange` on the link to the node with this ID. All calls share one link, which opens on demand.
@@ -82,9 +88,17 @@ impl Links {
         timeouts: Timeouts,
         exchange: impl AsyncFnOnce(Sender) -> Result<T>,
     ) -> Result<T> {
-        let link = self.shared.borrow_mut().entry(node.into()).or_default().clone();
-        let call = async { exchange(timeout(timeouts.dial, self.sender(&link, node)).await??).await };
-        let result = timeout(timeouts.call, call).await.unwrap_or_else(|late| Err(late.into()));
+        let link = self
+            .shared
+            .borrow_mut()
+            .entry(node.into())
+            .or_default()
+            .clone();
+        let call =
+            async { exchange(timeout(timeouts.dial, self.sender(&link, node)).await??).await };
+        let result = timeout(timeouts.call, call)
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
         link.has_failed.set(result.is_err());
         result
     }
@@ -92,7 +106,10 @@ impl Links {
     /// Whether the latest call to a node has failed.
     #[must_use]
     pub fn has_failed(&self, node: &str) -> bool {
-        self.shared.borrow().get(node).is_some_and(|link| link.has_failed.get())
+        self.shared
+            .borrow()
+            .get(node)
+            .is_some_and(|link| link.has_failed.get())
     }
 
     /// Makes the next call to a node open a new link. Unfinished calls continue.
@@ -102,7 +119,9 @@ impl Links {
 
     /// Closes the links without an unfinished call, and forgets their failures.
     pub fn close_idle(&self) {
-        self.shared.borrow_mut().retain(|_, link| Rc::strong_count(link) > 1);
+        self.shared
+            .borrow_mut()
+            .retain(|_, link| Rc::strong_count(link) > 1);
     }
 
     /// Serves an accepted connection until it closes. An error of `respond` resets only its own request.
@@ -114,8 +133,14 @@ impl Links {
         mut socket: TcpStream,
         respond: impl Fn(&Peer, Request) -> F,
     ) -> Result<()> {
-        let (peer, _permit) = self.peers.accept(&mut socket).await.context(NOT_AN_INSTANCE)?;
-        self.options.serve(socket, None, |request| respond(&peer, request)).await
+        let (peer, _permit) = self
+            .peers
+            .accept(&mut socket)
+            .await
+            .context(NOT_AN_INSTANCE)?;
+        self.options
+            .serve(socket, None, |request| respond(&peer, request))
+            .await
     }
 
     /// Serves an accepted connection until it closes or is idle. Calls `serve` for each stream in a task of its own,
@@ -129,9 +154,15 @@ impl Links {
         streams: &StreamOptions<P>,
         serve: impl Fn(Peer, P, Stream) -> F + Clone + 'static,
     ) -> Result<()> {
-        let (peer, _permit) = self.peers.accept(&mut socket).await.context(NOT_AN_INSTANCE)?;
+        let (peer, _permit) = self
+            .peers
+            .accept(&mut socket)
+            .await
+            .context(NOT_AN_INSTANCE)?;
         streams
-            .serve(&self.options, socket, move |protocol, stream| serve(peer.clone(), protocol, stream))
+            .serve(&self.options, socket, move |protocol, stream| {
+                serve(peer.clone(), protocol, stream)
+            })
             .await
     }
 
@@ -176,7 +207,9 @@ impl Links {
     fn forget_departed_peers(&self) {
         let peers = self.peers.all();
         self.shared.borrow_mut().retain(|node, link| {
-            Rc::strong_count(link) > 1 || link.has_failed.get() || peers.iter().any(|peer| peer.id == *node)
+            Rc::strong_count(link) > 1
+                || link.has_failed.get()
+                || peers.iter().any(|peer| peer.id == *node)
         });
     }
 }

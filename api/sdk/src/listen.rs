@@ -17,7 +17,11 @@ use crate::limits::{BACKLOG, BIND_RETRY, RETRY};
 /// # Errors
 /// If the port is in use, or the address family is off.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM.nonblocking(),
+        None,
+    )?;
     socket.set_reuse_address(true)?;
     socket.set_tcp_nodelay(true)?;
     // Linux applies this option to IPv6 sockets too.
@@ -39,7 +43,11 @@ pub async fn accept(listener: TcpListener, serve: impl AsyncFn(TcpStream) + Clon
 }
 
 /// Like [`accept`], on a port of this node's mesh addresses. Follows changes of the addresses.
-pub async fn listen_on_mesh(node: Node, port: u16, serve: impl AsyncFn(TcpStream) + Clone + 'static) {
+pub async fn listen_on_mesh(
+    node: Node,
+    port: u16,
+    serve: impl AsyncFn(TcpStream) + Clone + 'static,
+) {
     // Dropping a set ends its task.
     let mut listeners = BTreeMap::<IpAddr, JoinSet<()>>::new();
     let mut changes = node.changes();
@@ -52,7 +60,12 @@ pub async fn listen_on_mesh(node: Node, port: u16, serve: impl AsyncFn(TcpStream
                 }
                 (address, task)
             };
-            listeners = own.addresses.iter().filter_map(|address| address.parse().ok()).map(listen).collect();
+            listeners = own
+                .addresses
+                .iter()
+                .filter_map(|address| address.parse().ok())
+                .map(listen)
+                .collect();
         }
         if changes.changed().await.is_err() {
             return;
@@ -65,7 +78,9 @@ async fn listen(address: SocketAddr, serve: impl AsyncFn(TcpStream) + Clone + 's
         match bind(address) {
             Ok(listener) => return accept(listener, serve).await,
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                tracing::warn!("another program listens on {address}: find it with `ss -tlnp`, and stop it");
+                tracing::warn!(
+                    "another program listens on {address}: find it with `ss -tlnp`, and stop it"
+                );
             }
             Err(error) => return tracing::warn!(%error, "cannot listen on {address}"),
         }

@@ -40,7 +40,11 @@ impl Node {
         let id = identify(&client).await?;
         let clients = watch::Sender::new(Some(client.clone()));
         let changes = watch::Sender::new(0);
-        let node = Self { id: id.clone(), client: clients.subscribe(), changes: changes.subscribe() };
+        let node = Self {
+            id: id.clone(),
+            client: clients.subscribe(),
+            changes: changes.subscribe(),
+        };
         spawn_local(async move {
             let mut client = client;
             loop {
@@ -80,8 +84,12 @@ impl Node {
 
     /// Waits until the daemon is running (`true`) or has stopped (`false`).
     pub async fn await_running(&self, is_running: bool) {
-        let is_replaced =
-            self.client.clone().wait_for(|client| client.is_some() == is_running).await.is_err();
+        let is_replaced = self
+            .client
+            .clone()
+            .wait_for(|client| client.is_some() == is_running)
+            .await
+            .is_err();
         if is_replaced {
             std::future::pending::<()>().await;
         }
@@ -100,7 +108,14 @@ impl Node {
     /// # Errors
     /// `NOT_FOUND` if it is not a member.
     pub async fn grants(&self, machine: &str) -> Result<api::GrantsReply, Status> {
-        Ok(self.client()?.policy().grants(api::GrantsRequest { machine: machine.into() }).await?.into_inner())
+        Ok(self
+            .client()?
+            .policy()
+            .grants(api::GrantsRequest {
+                machine: machine.into(),
+            })
+            .await?
+            .into_inner())
     }
 
     /// Follows the records whose names start with `prefix`. Waits for the first complete list, and keeps the last one
@@ -137,8 +152,15 @@ impl Node {
         bail!("this machine has joined the network as a new node: start this program again")
     }
 
-    async fn copy_records(&self, prefix: &str, records: &watch::Sender<Records>) -> Result<(), Status> {
-        let request = api::WatchRecordsRequest { prefix: prefix.into(), name: None };
+    async fn copy_records(
+        &self,
+        prefix: &str,
+        records: &watch::Sender<Records>,
+    ) -> Result<(), Status> {
+        let request = api::WatchRecordsRequest {
+            prefix: prefix.into(),
+            name: None,
+        };
         let mut stream = self.client()?.records().watch(request).await?.into_inner();
         let mut initial = Some(Records::new());
         while let Some(change) = stream.message().await? {
@@ -166,7 +188,10 @@ fn apply(records: &mut Records, change: api::WatchRecordsReply) {
 }
 
 async fn reconnect(path: &Path) -> Client {
-    tracing::warn!("waiting for the node at {}: start it with `hopmesh up`", path.display());
+    tracing::warn!(
+        "waiting for the node at {}: start it with `hopmesh up`",
+        path.display()
+    );
     loop {
         sleep(RETRY).await;
         if let Ok(client) = api::connect(path).await {
@@ -176,13 +201,21 @@ async fn reconnect(path: &Path) -> Client {
 }
 
 async fn identify(client: &Client) -> Result<String, Status> {
-    let status = client.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
+    let status = client
+        .diagnosis()
+        .status(api::StatusRequest::default())
+        .await?
+        .into_inner();
     Ok(status.node.unwrap_or_default().id)
 }
 
 /// Returns when the daemon stops.
 async fn count_changes(client: &Client, changes: &watch::Sender<u64>) -> Result<(), Status> {
-    let mut stream = client.policy().watch(api::WatchPolicyRequest {}).await?.into_inner();
+    let mut stream = client
+        .policy()
+        .watch(api::WatchPolicyRequest {})
+        .await?
+        .into_inner();
     while stream.message().await?.is_some() {
         changes.send_modify(|count| *count += 1);
     }

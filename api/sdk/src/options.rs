@@ -32,7 +32,10 @@ impl Options {
     /// The screen behind standard output.
     #[must_use]
     pub fn screen(&self) -> Screen {
-        Screen { is_wide: self.wide, ..Screen::of_stdout() }
+        Screen {
+            is_wide: self.wide,
+            ..Screen::of_stdout()
+        }
     }
 
     /// The daemon's control socket.
@@ -50,7 +53,11 @@ impl Options {
     /// The error message for a command that finds no service at the socket of `hopmesh-PROGRAM`.
     #[must_use]
     pub fn not_running(&self, program: &str) -> String {
-        let networks = if self.state_dir.is_some() { vec![self.network.clone()] } else { networks() };
+        let networks = if self.state_dir.is_some() {
+            vec![self.network.clone()]
+        } else {
+            networks()
+        };
         not_running(program, &self.network, &networks)
     }
 
@@ -63,20 +70,30 @@ impl Options {
             Some(directory) => directory.join(program),
             None => format!("/var/lib/hopmesh-{program}/{}", self.network).into(),
         };
-        let parents = path.parent().map_or(Ok(()), |parent| durable::create_directory(parent, 0o777));
+        let parents = path
+            .parent()
+            .map_or(Ok(()), |parent| durable::create_directory(parent, 0o777));
         let created = parents.and_then(|()| durable::create_directory(&path, 0o700));
-        created
-            .with_context(|| format!("cannot create {}; run this as root or as a service", path.display()))?;
+        created.with_context(|| {
+            format!(
+                "cannot create {}; run this as root or as a service",
+                path.display()
+            )
+        })?;
         Ok(path)
     }
 }
 
 fn not_running(program: &str, network: &String, networks: &[String]) -> String {
     if networks.is_empty() {
-        return "this machine is in no network: run `hopmesh up` or `hopmesh join` first".to_owned();
+        return "this machine is in no network: run `hopmesh up` or `hopmesh join` first"
+            .to_owned();
     }
     if !networks.contains(network) {
-        return format!("choose one of this machine's networks with --network: {}", networks.join(", "));
+        return format!(
+            "choose one of this machine's networks with --network: {}",
+            networks.join(", ")
+        );
     }
     format!(
         "hopmesh-{program} is not running: start it with `systemctl enable --now hopmesh-{program}@{network}`"
@@ -84,8 +101,13 @@ fn not_running(program: &str, network: &String, networks: &[String]) -> String {
 }
 
 fn label(text: &str) -> Result<String, &'static str> {
-    let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    is_valid.then(|| text.to_owned()).ok_or("use letters, digits and hyphens")
+    let is_valid = !text.is_empty()
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("use letters, digits and hyphens")
 }
 
 #[cfg(test)]
@@ -97,7 +119,8 @@ mod tests {
         let [home, lab] = ["home", "lab"].map(str::to_owned);
         assert!(not_running("hub", &home, &[]).contains("`hopmesh up`"));
         assert!(
-            not_running("hub", &home, &[lab.clone(), "work".to_owned()]).ends_with("--network: lab, work")
+            not_running("hub", &home, &[lab.clone(), "work".to_owned()])
+                .ends_with("--network: lab, work")
         );
         assert!(not_running("hub", &lab, &[home, lab.clone()]).ends_with("hopmesh-hub@lab`"));
     }

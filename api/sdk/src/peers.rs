@@ -72,7 +72,10 @@ impl Peers {
             if put.is_ok() {
                 // A daemon that restarts forgets its leases, and may receive the lease of our previous instance from
                 // its peers.
-                let is_lost = |all: &Records| all.get(&own).is_none_or(|found| found.value != request.value);
+                let is_lost = |all: &Records| {
+                    all.get(&own)
+                        .is_none_or(|found| found.value != request.value)
+                };
                 let _due = timeout(PRESENCE_TTL / 2, records.wait_for(is_lost)).await;
             }
         }
@@ -80,22 +83,32 @@ impl Peers {
 
     /// Deletes the record of this instance, if the daemon answers.
     pub async fn withdraw(&self) {
-        let request = api::DeleteRecordRequest { name: self.record.clone() };
-        let _expires =
-            timeout(PRESENCE_TIMEOUT, async { self.node.client()?.records().delete(request).await }).await;
+        let request = api::DeleteRecordRequest {
+            name: self.record.clone(),
+        };
+        let _expires = timeout(PRESENCE_TIMEOUT, async {
+            self.node.client()?.records().delete(request).await
+        })
+        .await;
     }
 
     /// The other instances that are currently known.
     #[must_use]
     pub fn all(&self) -> BTreeSet<Peer> {
-        self.records.borrow().values().filter_map(|record| self.peer(record)).collect()
+        self.records
+            .borrow()
+            .values()
+            .filter_map(|record| self.peer(record))
+            .collect()
     }
 
     /// The instance on the node with this ID.
     #[must_use]
     pub fn find(&self, node: &str) -> Option<Peer> {
         let records = self.records.borrow();
-        records.get(&(self.record.clone(), node.to_owned())).and_then(|record| self.peer(record))
+        records
+            .get(&(self.record.clone(), node.to_owned()))
+            .and_then(|record| self.peer(record))
     }
 
     /// Changes when [`Peers::all`] may have changed.
@@ -109,15 +122,28 @@ impl Peers {
     /// # Errors
     /// If the peer is not a member or refuses the connection, or another program answers.
     pub async fn connect(&self, peer: &Peer, port: u16) -> Result<TcpStream> {
-        let machine =
-            self.node.grants(&peer.id).await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
-        let address: IpAddr = machine.addresses.first().context("the node has no address")?.parse()?;
+        let machine = self
+            .node
+            .grants(&peer.id)
+            .await
+            .map_err(|status| anyhow::anyhow!("{}", status.message()))?;
+        let address: IpAddr = machine
+            .addresses
+            .first()
+            .context("the node has no address")?
+            .parse()?;
         let mut stream = TcpStream::connect((address, port)).await?;
         stream.set_nodelay(true)?;
         let [ours, theirs] = self.proofs(peer, &self.node.id, &peer.id);
         stream.write_u128(ours).await?;
-        let received = stream.read_u128().await.context("it does not accept this instance")?;
-        ensure!(is_equal(received, theirs), "another program listens on port {port}");
+        let received = stream
+            .read_u128()
+            .await
+            .context("it does not accept this instance")?;
+        ensure!(
+            is_equal(received, theirs),
+            "another program listens on port {port}"
+        );
         Ok(stream)
     }
 
@@ -125,21 +151,42 @@ impl Peers {
     pub async fn accept(&self, stream: &mut TcpStream) -> Option<(Peer, Permit)> {
         let address = stream.peer_addr().ok()?.ip();
         let permit = self.accepted.acquire(address)?;
-        Some((timeout(PRESENCE_TIMEOUT, self.authenticate(address, stream)).await.ok()??, permit))
+        Some((
+            timeout(PRESENCE_TIMEOUT, self.authenticate(address, stream))
+                .await
+                .ok()??,
+            permit,
+        ))
     }
 
     fn peer(&self, record: &api::Record) -> Option<Peer> {
         let key = *record.value.first_chunk()?;
         let is_other = record.name == self.record && record.owner_id != self.node.id;
-        is_other.then(|| Peer { name: record.owner.clone(), id: record.owner_id.clone(), key })
+        is_other.then(|| Peer {
+            name: record.owner.clone(),
+            id: record.owner_id.clone(),
+            key,
+        })
     }
 
     /// Waits for a record that matches the client's proof, because the connection can arrive first.
     async fn authenticate(&self, address: IpAddr, stream: &mut TcpStream) -> Option<Peer> {
         let received = stream.read_u128().await.ok()?;
         let mut changes = self.changes();
-        let request = api::WhoIsRequest { address: address.to_string(), ..Default::default() };
-        let id = self.node.client().ok()?.identity().who_is(request).await.ok()?.into_inner().id;
+        let request = api::WhoIsRequest {
+            address: address.to_string(),
+            ..Default::default()
+        };
+        let id = self
+            .node
+            .client()
+            .ok()?
+            .identity()
+            .who_is(request)
+            .await
+            .ok()?
+            .into_inner()
+            .id;
         loop {
             if let Some(peer) = self.find(&id) {
                 let [theirs, ours] = self.proofs(&peer, &peer.id, &self.node.id);
@@ -154,7 +201,10 @@ impl Peers {
     /// The proofs of the client and the server: the halves of an HMAC-SHA256, so that neither proof can be reflected as
     /// the other.
     fn proofs(&self, peer: &Peer, client: &str, server: &str) -> [u128; 2] {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.diffie_hellman(&peer.key.into()).as_bytes());
+        let key = hmac::Key::new(
+            hmac::HMAC_SHA256,
+            self.secret.diffie_hellman(&peer.key.into()).as_bytes(),
+        );
         let tag = hmac::sign(&key, format!("{client} {server}").as_bytes());
         [0, 1].map(|half| u128::from_be_bytes(tag.as_ref().as_chunks().0[half]))
     }

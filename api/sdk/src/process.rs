@@ -12,15 +12,22 @@ use tracing::Level;
 
 /// Runs a command on this thread, prints its error, and returns its exit code.
 pub fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     let result = runtime.map_err(Into::into).and_then(|runtime| {
         let result = tokio::task::LocalSet::new().block_on(&runtime, command);
         // A thread that reads standard input would never end.
         runtime.shutdown_background();
         result
     });
-    let Err(error) = result else { return ExitCode::SUCCESS };
-    match error.downcast_ref::<tonic::Status>().filter(|status| status.to_string() == error.to_string()) {
+    let Err(error) = result else {
+        return ExitCode::SUCCESS;
+    };
+    match error
+        .downcast_ref::<tonic::Status>()
+        .filter(|status| status.to_string() == error.to_string())
+    {
         Some(status) => eprintln!("error: {}", status.message()),
         None => eprintln!("error: {error:#}"),
     }
@@ -32,7 +39,10 @@ pub fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
 /// # Errors
 /// If the service fails.
 pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
-    let level = std::env::var("HOPMESH_LOG").ok().and_then(|level| level.parse().ok()).unwrap_or(Level::INFO);
+    let level = std::env::var("HOPMESH_LOG")
+        .ok()
+        .and_then(|level| level.parse().ok())
+        .unwrap_or(Level::INFO);
     tracing_subscriber::fmt()
         .with_max_level(level)
         .with_ansi(false)
@@ -46,7 +56,13 @@ pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
         std::process::abort();
     }));
     let maximum = getrlimit(Resource::Nofile).maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+    if let Err(error) = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    ) {
         tracing::warn!(%error, "cannot raise the limit of open files; set LimitNOFILE for many clients");
     }
     let mut terminate = signal(SignalKind::terminate())?;
@@ -83,7 +99,9 @@ pub fn print_line(line: impl AsRef<[u8]>) -> Result<()> {
 #[must_use]
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("getrandom(2) does not fail on a supported kernel");
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .expect("getrandom(2) does not fail on a supported kernel");
     bytes
 }
 

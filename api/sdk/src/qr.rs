@@ -17,7 +17,11 @@ pub fn exact_lines(text: &str) -> Vec<String> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
         return Vec::new();
     };
-    let image = code.render().dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build();
+    let image = code
+        .render()
+        .dark_color(Dense1x2::Light)
+        .light_color(Dense1x2::Dark)
+        .build();
     image.lines().map(str::to_owned).collect()
 }
 
@@ -27,7 +31,13 @@ pub fn modules(text: &str) -> Vec<String> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
         return Vec::new();
     };
-    code.render().dark_color('#').light_color(' ').build().lines().map(str::to_owned).collect()
+    code.render()
+        .dark_color('#')
+        .light_color(' ')
+        .build()
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
@@ -36,13 +46,27 @@ mod tests {
 
     #[test]
     fn a_code_is_square_and_fits_a_terminal() {
-        let lines = lines(&format!("hopmesh1{}", "abcdefghijklmnopqrstuvwxyz234567".repeat(8)));
+        let lines = lines(&format!(
+            "hopmesh1{}",
+            "abcdefghijklmnopqrstuvwxyz234567".repeat(8)
+        ));
         let width = lines[0].chars().count();
-        assert!(width <= 80, "the code must fit 80 columns, but needs {width}");
+        assert!(
+            width <= 80,
+            "the code must fit 80 columns, but needs {width}"
+        );
         assert_eq!(lines.len(), width.div_ceil(2));
         assert!(lines.iter().all(|line| line.chars().count() == width));
-        assert!(lines[0].chars().all(|c| c == '█'), "the quiet zone is light: {}", lines[0]);
-        assert!(lines.iter().any(|line| line.contains('▀') && line.contains(' ')));
+        assert!(
+            lines[0].chars().all(|c| c == '█'),
+            "the quiet zone is light: {}",
+            lines[0]
+        );
+        assert!(
+            lines
+                .iter()
+                .any(|line| line.contains('▀') && line.contains(' '))
+        );
     }
 
     #[test]

@@ -64,7 +64,14 @@ impl Report {
     /// Adds a metric. The name has lower-case letters, digits and underscores.
     pub fn add(&mut self, kind: Kind, name: &str, help: &str, value: impl TryInto<u64>) {
         let value = value.try_into().unwrap_or(u64::MAX);
-        self.metrics.insert(name.to_owned(), Metric { kind, help: help.to_owned(), value });
+        self.metrics.insert(
+            name.to_owned(),
+            Metric {
+                kind,
+                help: help.to_owned(),
+                value,
+            },
+        );
     }
 }
 

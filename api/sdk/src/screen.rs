@@ -49,7 +49,12 @@ pub struct Line(String);
 
 impl Default for Screen {
     fn default() -> Self {
-        Self { columns: COLUMNS_DEFAULT, is_wide: false, has_colour: false, is_terminal: false }
+        Self {
+            columns: COLUMNS_DEFAULT,
+            is_wide: false,
+            has_colour: false,
+            is_terminal: false,
+        }
     }
 }
 
@@ -97,7 +102,11 @@ impl Tone {
 impl Line {
     /// Appends text without its control characters, in colour if the screen has any.
     pub fn push(&mut self, screen: Screen, tone: Tone, text: &str) {
-        let style = if screen.has_colour { tone.style() } else { Style::new() };
+        let style = if screen.has_colour {
+            tone.style()
+        } else {
+            Style::new()
+        };
         self.0 += &format!("{style}{}{style:#}", clean(text));
     }
 }
@@ -120,8 +129,14 @@ mod tests {
 
     #[test]
     fn only_our_own_colours_reach_the_terminal() {
-        let terminal = Screen { has_colour: true, ..Screen::default() };
-        assert_eq!(terminal.line(Tone::Bad, "a\x1b[2J").to_string(), "\x1b[31ma[2J\x1b[0m");
+        let terminal = Screen {
+            has_colour: true,
+            ..Screen::default()
+        };
+        assert_eq!(
+            terminal.line(Tone::Bad, "a\x1b[2J").to_string(),
+            "\x1b[31ma[2J\x1b[0m"
+        );
         assert_eq!(terminal.line(Tone::Plain, "a ").to_string(), "a");
         assert_eq!(Screen::default().line(Tone::Bad, "a").to_string(), "a");
         assert_eq!(Line::from("\x1b[31ma").to_string(), "[31ma");

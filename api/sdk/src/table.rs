@@ -56,7 +56,11 @@ struct Column {
 
 impl<const COLUMNS: usize> Default for Table<COLUMNS> {
     fn default() -> Self {
-        Self { headings: None, kinds: [Kind::Whole; COLUMNS], rows: vec![] }
+        Self {
+            headings: None,
+            kinds: [Kind::Whole; COLUMNS],
+            rows: vec![],
+        }
     }
 }
 
@@ -70,7 +74,10 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     /// A table with a row of headings.
     #[must_use]
     pub fn with_headings(headings: [&str; COLUMNS]) -> Self {
-        Self { headings: Some(headings.map(str::to_owned)), ..Self::default() }
+        Self {
+            headings: Some(headings.map(str::to_owned)),
+            ..Self::default()
+        }
     }
 
     /// Shows the columns with these headings only with `--wide`.
@@ -87,7 +94,10 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
 
     /// Appends a row.
     pub fn row(&mut self, cells: [String; COLUMNS]) {
-        self.rows.push(cells.map(|text| Cell { text: clean(&text), tone: Tone::Plain }));
+        self.rows.push(cells.map(|text| Cell {
+            text: clean(&text),
+            tone: Tone::Plain,
+        }));
     }
 
     /// Colours the cell under this heading in the row that was appended last.
@@ -105,7 +115,11 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     /// The lines for this screen.
     #[must_use]
     pub fn render(&self, screen: Screen) -> Vec<Line> {
-        let room = if screen.is_wide { usize::MAX } else { screen.columns };
+        let room = if screen.is_wide {
+            usize::MAX
+        } else {
+            screen.columns
+        };
         let mut columns = self.narrowest_columns(screen);
         let mut omitted = vec![];
         while let Some(headings) = &self.headings
@@ -117,10 +131,15 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         }
         self.widen(&mut columns, room);
 
-        let heading = |text| Cell { text, tone: Tone::Heading };
+        let heading = |text| Cell {
+            text,
+            tone: Tone::Heading,
+        };
         let headings = self.headings.clone().map(|headings| headings.map(heading));
         let rows = headings.iter().chain(&self.rows);
-        let mut lines: Vec<Line> = rows.flat_map(|row| render_row(row, &columns, room, screen)).collect();
+        let mut lines: Vec<Line> = rows
+            .flat_map(|row| render_row(row, &columns, room, screen))
+            .collect();
         if !omitted.is_empty() {
             let note = wrap(&format!("(--wide adds {})", omitted.join(", ")), room);
             lines.extend(note.iter().map(|line| screen.line(Tone::Faint, line)));
@@ -136,7 +155,11 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     }
 
     fn index_of(&self, heading: &str) -> usize {
-        let index = self.headings.iter().flatten().position(|own| own == heading);
+        let index = self
+            .headings
+            .iter()
+            .flatten()
+            .position(|own| own == heading);
         index.expect("the caller names one of the headings that it has defined")
     }
 
@@ -146,7 +169,11 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         let last = (0..COLUMNS).rfind(is_wanted);
         let column = |index| {
             let wraps = Some(index) == last && self.kinds[index] == Kind::Whole;
-            let kind = if wraps { Kind::Wrapped } else { self.kinds[index] };
+            let kind = if wraps {
+                Kind::Wrapped
+            } else {
+                self.kinds[index]
+            };
             let width = match kind {
                 Kind::Abbreviated => self.widest(index, usize::MAX).min(ABBREVIATED_WIDTH_MIN),
                 Kind::Wrapped => self.widest(index, usize::MAX).min(WRAPPED_WIDTH_MIN),
@@ -160,7 +187,12 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     /// Distributes the spare room: first to the columns of whole cells, then to the others.
     fn widen(&self, columns: &mut [Column], room: usize) {
         let mut spare = room.saturating_sub(total_width(columns));
-        for kind in [Kind::Whole, Kind::WideOnly, Kind::Abbreviated, Kind::Wrapped] {
+        for kind in [
+            Kind::Whole,
+            Kind::WideOnly,
+            Kind::Abbreviated,
+            Kind::Wrapped,
+        ] {
             for column in columns.iter_mut().filter(|column| column.kind == kind) {
                 let available = column.width + spare;
                 let width = match kind {
@@ -176,21 +208,35 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
 
     /// The width of the widest text of a column, among those of at most `width_max`.
     fn widest(&self, index: usize, width_max: usize) -> usize {
-        self.texts(index).map(width).filter(|width| *width <= width_max).max().unwrap_or(0)
+        self.texts(index)
+            .map(width)
+            .filter(|width| *width <= width_max)
+            .max()
+            .unwrap_or(0)
     }
 
     fn widest_abbreviation(&self, index: usize, width_max: usize) -> usize {
-        self.texts(index).map(|text| width(&abbreviate(text, width_max))).max().unwrap_or(0)
+        self.texts(index)
+            .map(|text| width(&abbreviate(text, width_max)))
+            .max()
+            .unwrap_or(0)
     }
 
     fn texts(&self, index: usize) -> impl Iterator<Item = &str> {
-        let heading = self.headings.iter().map(move |headings| headings[index].as_str());
+        let heading = self
+            .headings
+            .iter()
+            .map(move |headings| headings[index].as_str());
         heading.chain(self.rows.iter().map(move |row| row[index].text.as_str()))
     }
 }
 
 fn total_width(columns: &[Column]) -> usize {
-    columns.iter().map(|column| column.width + GAP).sum::<usize>().saturating_sub(GAP)
+    columns
+        .iter()
+        .map(|column| column.width + GAP)
+        .sum::<usize>()
+        .saturating_sub(GAP)
 }
 
 /// The lines of one row. A cell that would touch the previous one starts a new line. A cell that would cross the right

@@ -81,22 +81,34 @@ mod tests {
 
     #[test]
     fn printable_keeps_words_separated() {
-        assert_eq!(printable("a\nb\u{200e}c\u{2029}d\u{202e}東京"), "a b c d 東京");
+        assert_eq!(
+            printable("a\nb\u{200e}c\u{2029}d\u{202e}東京"),
+            "a b c d 東京"
+        );
     }
 
     #[test]
     fn lines_break_between_words_and_never_within_a_command() {
         assert_eq!(wrap("one two three", 7), ["one two", "three"]);
         assert_eq!(wrap("one two three", 13), ["one two three"]);
-        assert_eq!(wrap("run `hopmesh leave` then", 10), ["run", "`hopmesh leave`", "then"]);
-        assert_eq!(wrap("überübergrößenträger ist", 8), ["überübergrößenträger", "ist"]);
+        assert_eq!(
+            wrap("run `hopmesh leave` then", 10),
+            ["run", "`hopmesh leave`", "then"]
+        );
+        assert_eq!(
+            wrap("überübergrößenträger ist", 8),
+            ["überübergrößenträger", "ist"]
+        );
         assert_eq!(wrap("  ", 8), Vec::<String>::new());
     }
 
     #[test]
     fn long_text_is_visibly_abbreviated() {
         assert_eq!(abbreviate("direct 192.0.2.1:55601", 21), "direct …");
-        assert_eq!(abbreviate("direct 192.0.2.1:55601", 22), "direct 192.0.2.1:55601");
+        assert_eq!(
+            abbreviate("direct 192.0.2.1:55601", 22),
+            "direct 192.0.2.1:55601"
+        );
         assert_eq!(abbreviate("größere", 6), "größe…");
         assert_eq!(abbreviate("東京東京", 6), "東京…");
         assert_eq!([0, 1].map(|width| abbreviate("abc", width)), ["", "…"]);

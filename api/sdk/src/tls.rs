@@ -41,7 +41,13 @@ impl Authority {
     pub fn generate(name: &'static str) -> Result<Self> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = authority_parameters(name).self_signed(&key)?.der().to_vec();
-        Ok(Self { name, identity: Identity { key: key.serialize_der(), certificate } })
+        Ok(Self {
+            name,
+            identity: Identity {
+                key: key.serialize_der(),
+                certificate,
+            },
+        })
     }
 
     /// The certificate that clients must trust, in PEM.
@@ -55,12 +61,23 @@ impl Authority {
     ///
     /// # Errors
     /// If the authority's key is damaged.
-    pub fn issue(&self, common_name: &str, address: IpAddr, dns_names: &[String]) -> Result<Identity> {
-        let dns_names = dns_names.iter().filter_map(|name| name.as_str().try_into().ok());
+    pub fn issue(
+        &self,
+        common_name: &str,
+        address: IpAddr,
+        dns_names: &[String],
+    ) -> Result<Identity> {
+        let dns_names = dns_names
+            .iter()
+            .filter_map(|name| name.as_str().try_into().ok());
         let mut server = CertificateParams::default();
-        server.distinguished_name.push(DnType::CommonName, common_name);
-        server.subject_alt_names =
-            dns_names.map(SanType::DnsName).chain([SanType::IpAddress(address)]).collect();
+        server
+            .distinguished_name
+            .push(DnType::CommonName, common_name);
+        server.subject_alt_names = dns_names
+            .map(SanType::DnsName)
+            .chain([SanType::IpAddress(address)])
+            .collect();
         server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         server.use_authority_key_identifier_extension = true;
 
@@ -70,7 +87,10 @@ impl Authority {
 
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = server.signed_by(&key, &issuer)?.der().to_vec();
-        Ok(Identity { key: key.serialize_der(), certificate })
+        Ok(Identity {
+            key: key.serialize_der(),
+            certificate,
+        })
     }
 }
 
@@ -83,7 +103,10 @@ impl Identity {
         let chain = vec![self.certificate.into()];
         let key = PrivateKeyDer::Pkcs8(self.key.into());
 
-        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but is our only provider"
+        )]
         let builder = ServerConfig::builder().with_no_client_auth();
         Ok(Arc::new(builder.with_single_cert(chain, key)?).into())
     }

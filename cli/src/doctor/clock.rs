@@ -30,7 +30,9 @@ struct ClockFacts {
 }
 
 pub(super) fn check(inputs: &Inputs) -> Outcome {
-    let peers = inputs.answers().map_or(vec![], |answers| reported_offsets(&answers.status));
+    let peers = inputs
+        .answers()
+        .map_or(vec![], |answers| reported_offsets(&answers.status));
     judge(&ClockFacts {
         now_s: clock::unix_s(),
         written_s: written_s(inputs),
@@ -40,20 +42,40 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
 }
 
 fn reported_offsets(status: &api::StatusReply) -> Vec<(String, i64)> {
-    let connected = status.peers.iter().filter(|peer| peer.state() == api::PeerState::Connected);
-    connected.filter_map(|peer| Some((peer.name.clone(), peer.clock_ahead_s?))).collect()
+    let connected = status
+        .peers
+        .iter()
+        .filter(|peer| peer.state() == api::PeerState::Connected);
+    connected
+        .filter_map(|peer| Some((peer.name.clone(), peer.clock_ahead_s?)))
+        .collect()
 }
 
 /// Uses the modification times of the executable and the state directory. The executable contains no build date, so
 /// that builds are reproducible.
 fn written_s(inputs: &Inputs) -> u64 {
-    let files = [std::env::current_exe().ok(), Some(inputs.paths.state_dir.clone())];
-    let times = files.into_iter().flatten().filter_map(|path| fs::metadata(path).ok()?.modified().ok());
-    times.filter_map(|time| time.duration_since(UNIX_EPOCH).ok()).map(|age| age.as_secs()).max().unwrap_or(0)
+    let files = [
+        std::env::current_exe().ok(),
+        Some(inputs.paths.state_dir.clone()),
+    ];
+    let times = files
+        .into_iter()
+        .flatten()
+        .filter_map(|path| fs::metadata(path).ok()?.modified().ok());
+    times
+        .filter_map(|time| time.duration_since(UNIX_EPOCH).ok())
+        .map(|age| age.as_secs())
+        .max()
+        .unwrap_or(0)
 }
 
 fn judge(facts: &ClockFacts) -> Outcome {
-    let ClockFacts { now_s, written_s, is_synchronised, peers } = facts;
+    let ClockFacts {
+        now_s,
+        written_s,
+        is_synchronised,
+        peers,
+    } = facts;
     if now_s.saturating_add(CLOCK_SKEW_S) < *written_s {
         return Outcome::failed(
             format!(
@@ -65,7 +87,10 @@ fn judge(facts: &ClockFacts) -> Outcome {
     }
     let by_peers = judge_peers(peers);
     let by_kernel = match is_synchronised {
-        Some(true) => Outcome::ok(format!("synchronized by a time service; {}", agreement(peers))),
+        Some(true) => Outcome::ok(format!(
+            "synchronized by a time service; {}",
+            agreement(peers)
+        )),
         Some(false) => Outcome::warning(
             "the clock is not synchronized; invites and links expire at the wrong time if it drifts",
             advice::SYNCHRONISE_CLOCK,
@@ -85,7 +110,10 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     let is_apart = |(_, ahead_s): &&(String, i64)| ahead_s.unsigned_abs() > CLOCK_SKEW_S;
     let apart: Vec<&(String, i64)> = peers.iter().filter(is_apart).collect();
     let (_, ahead_s) = apart.first()?;
-    let agree = apart.iter().filter(|(_, other)| other.abs_diff(*ahead_s) <= CLOCK_SKEW_S).count();
+    let agree = apart
+        .iter()
+        .filter(|(_, other)| other.abs_diff(*ahead_s) <= CLOCK_SKEW_S)
+        .count();
     if agree >= 2 && agree * 2 > peers.len() {
         let side = if *ahead_s > 0 { "behind" } else { "ahead of" };
         let reason = format!(
@@ -110,11 +138,21 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
 
 /// Compares our clock with those of peers if none of them differs much.
 fn agreement(peers: &[(String, i64)]) -> String {
-    match peers.iter().map(|(_, ahead_s)| ahead_s.unsigned_abs()).max() {
+    match peers
+        .iter()
+        .map(|(_, ahead_s)| ahead_s.unsigned_abs())
+        .max()
+    {
         None => "no peer has reported its time".to_owned(),
-        Some(apart_s) if apart_s <= AGREEMENT_S => format!("the clocks of {} peers agree", peers.len()),
+        Some(apart_s) if apart_s <= AGREEMENT_S => {
+            format!("the clocks of {} peers agree", peers.len())
+        }
         Some(apart_s) => {
-            format!("the clocks of {} peers differ by at most {}", peers.len(), rough_time(apart_s))
+            format!(
+                "the clocks of {} peers differ by at most {}",
+                peers.len(),
+                rough_time(apart_s)
+            )
         }
     }
 }
@@ -127,12 +165,23 @@ mod tests {
     const DAY: u64 = 1_790_000_000;
 
     fn facts(now_s: u64, written_s: u64, is_synchronised: Option<bool>) -> ClockFacts {
-        ClockFacts { now_s, written_s, is_synchronised, peers: vec![] }
+        ClockFacts {
+            now_s,
+            written_s,
+            is_synchronised,
+            peers: vec![],
+        }
     }
 
     fn beside(peers: &[(&str, i64)]) -> Outcome {
-        let peers = peers.iter().map(|&(name, ahead_s)| (name.to_owned(), ahead_s)).collect();
-        judge(&ClockFacts { peers, ..facts(DAY, 0, Some(true)) })
+        let peers = peers
+            .iter()
+            .map(|&(name, ahead_s)| (name.to_owned(), ahead_s))
+            .collect();
+        judge(&ClockFacts {
+            peers,
+            ..facts(DAY, 0, Some(true))
+        })
     }
 
     #[test]
@@ -181,8 +230,15 @@ mod tests {
             "warning: the clock of b was 60 minutes behind this one at the last handshake"
         );
         let ours = beside(&[("b", 7200), ("c", 7210), ("d", 0)]);
-        assert_eq!(describe(&ours), "failed: the clock is 2 hours behind those of 2 of 3 peers");
+        assert_eq!(
+            describe(&ours),
+            "failed: the clock is 2 hours behind those of 2 of 3 peers"
+        );
         let apart = beside(&[("b", 7200), ("c", -7200), ("d", 0)]);
-        assert_eq!(apart.word(), "warning", "peers that disagree must only cause a warning: {apart:?}");
+        assert_eq!(
+            apart.word(),
+            "warning",
+            "peers that disagree must only cause a warning: {apart:?}"
+        );
     }
 }

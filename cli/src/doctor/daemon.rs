@@ -29,8 +29,13 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
         Reached::Up(answers) => {
             // The firewall has its own check.
             let firewall = answers.status.firewall.clone().unwrap_or_default().problems;
-            let problems: Vec<String> =
-                answers.status.problems.iter().filter(|it| !firewall.contains(it)).cloned().collect();
+            let problems: Vec<String> = answers
+                .status
+                .problems
+                .iter()
+                .filter(|it| !firewall.contains(it))
+                .cloned()
+                .collect();
             if problems.is_empty() {
                 return Outcome::ok(format!("running, version {}", answers.status.version));
             }
@@ -41,7 +46,10 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
 
 /// The warning for the problems that a daemon or a service reports.
 pub(crate) fn repeat_problems(reporter: &str, problems: &[String], program: &str) -> Outcome {
-    let shown = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
+    let shown = problems
+        .iter()
+        .take(PROBLEMS_MAX)
+        .map(|problem| problem.trim_end_matches('.'));
     let shown = shown.collect::<Vec<_>>().join("; ");
     let more = match problems.len().saturating_sub(PROBLEMS_MAX) {
         0 => String::new(),
@@ -55,7 +63,9 @@ pub(crate) fn repeat_problems(reporter: &str, problems: &[String], program: &str
 
 /// Members find each other through the DHT after all their addresses have changed.
 pub(super) fn judge_dht(dht: Option<&api::Dht>) -> Outcome {
-    let Some(dht) = dht else { return Outcome::skipped("the daemon does not report the state of the DHT") };
+    let Some(dht) = dht else {
+        return Outcome::skipped("the daemon does not report the state of the DHT");
+    };
     if !dht.enabled {
         return Outcome::ok("disabled in the configuration");
     }
@@ -75,31 +85,65 @@ mod tests {
 
     fn up(problems: &[&str]) -> Reached {
         let problems = problems.iter().map(|&problem| problem.to_owned()).collect();
-        let status = api::StatusReply { problems, version: "0.1.0".to_owned(), ..<_>::default() };
-        Reached::Up(Box::new(Answers { status, netcheck: <_>::default() }))
+        let status = api::StatusReply {
+            problems,
+            version: "0.1.0".to_owned(),
+            ..<_>::default()
+        };
+        Reached::Up(Box::new(Answers {
+            status,
+            netcheck: <_>::default(),
+        }))
     }
 
     #[test]
     fn a_stopped_daemon_fails_the_check_but_denied_access_does_not() {
-        assert_eq!(judge(&up(&[]), "home", "hopmesh"), Outcome::ok("running, version 0.1.0"));
+        assert_eq!(
+            judge(&up(&[]), "home", "hopmesh"),
+            Outcome::ok("running, version 0.1.0")
+        );
         let down = judge(&Reached::Down, "lab", "hopmesh --network lab");
-        assert!(down.rank() == 3 && down.to_do().unwrap().contains("`hopmesh --network lab up`"), "{down:?}");
-        assert_eq!(judge(&Reached::NotPermitted, "home", "hopmesh").word(), "skipped");
-        let silent = judge(&Reached::Silent("late".to_owned()), "lab", "hopmesh --network lab");
-        assert!(silent.to_do().unwrap().contains("hopmesh@lab.service"), "{silent:?}");
+        assert!(
+            down.rank() == 3 && down.to_do().unwrap().contains("`hopmesh --network lab up`"),
+            "{down:?}"
+        );
+        assert_eq!(
+            judge(&Reached::NotPermitted, "home", "hopmesh").word(),
+            "skipped"
+        );
+        let silent = judge(
+            &Reached::Silent("late".to_owned()),
+            "lab",
+            "hopmesh --network lab",
+        );
+        assert!(
+            silent.to_do().unwrap().contains("hopmesh@lab.service"),
+            "{silent:?}"
+        );
     }
 
     #[test]
     fn the_daemons_problems_are_repeated_up_to_a_limit() {
-        let outcome = judge(&up(&["UDP is blocked: open a port.", "b", "c", "d"]), "home", "hopmesh");
+        let outcome = judge(
+            &up(&["UDP is blocked: open a port.", "b", "c", "d"]),
+            "home",
+            "hopmesh",
+        );
         let expected_text = "the daemon reports: UDP is blocked: open a port; b; c; and 1 more";
-        assert_eq!((outcome.word(), outcome.reason()), ("warning", expected_text));
+        assert_eq!(
+            (outcome.word(), outcome.reason()),
+            ("warning", expected_text)
+        );
     }
 
     #[test]
     fn a_disabled_dht_passes_and_an_unreachable_one_warns() {
-        let dht =
-            |enabled, bootstrapped, nodes| api::Dht { enabled, bootstrapped, nodes, last_published_s: None };
+        let dht = |enabled, bootstrapped, nodes| api::Dht {
+            enabled,
+            bootstrapped,
+            nodes,
+            last_published_s: None,
+        };
         assert_eq!(judge_dht(Some(&dht(true, true, 120))).word(), "ok");
         assert_eq!(judge_dht(Some(&dht(false, false, 0))).word(), "ok");
         assert_eq!(judge_dht(Some(&dht(true, false, 3))).word(), "warning");

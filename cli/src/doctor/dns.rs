@@ -46,9 +46,17 @@ pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
     let node = status.node.clone().unwrap_or_default();
     let name = format!("{}.{}", node.name, dns.domain);
     judge(&DnsFacts {
-        own: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
+        own: node
+            .addresses
+            .iter()
+            .filter_map(|address| address.parse().ok())
+            .collect(),
         server: ask_server(&dns.listen, &name),
-        is_host_off: inputs.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
+        is_host_off: inputs
+            .settings
+            .as_ref()
+            .ok()
+            .map(|settings| settings.dns.host == DnsHost::Off),
         obstacle: doctor::dns_obstacle(),
         host: ask_host(&name),
         described: dns.host_resolver.clone(),
@@ -57,8 +65,10 @@ pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
 }
 
 fn ask_server(listen: &[String], name: &str) -> Result<BTreeSet<IpAddr>, String> {
-    let address: SocketAddr =
-        listen.iter().find_map(|text| text.parse().ok()).ok_or("it is not listening".to_owned())?;
+    let address: SocketAddr = listen
+        .iter()
+        .find_map(|text| text.parse().ok())
+        .ok_or("it is not listening".to_owned())?;
     let mut found = BTreeSet::new();
     for kind in [RecordType::A, RecordType::AAAA] {
         found.extend(query(address, name, kind).map_err(|error| format!("{address}: {error}"))?);
@@ -67,20 +77,38 @@ fn ask_server(listen: &[String], name: &str) -> Result<BTreeSet<IpAddr>, String>
 }
 
 fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<IpAddr>> {
-    let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    let socket = UdpSocket::bind(if address.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    })?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(QUERY_TIME_MAX))?;
     // The server is on this machine, and only it can reply to a connected socket, so the id need not be random.
     let mut message = Message::new(1, MessageType::Query, OpCode::Query);
-    message.add_query(Query::query(Name::from_ascii(format!("{name}.")).map_err(io::Error::other)?, kind));
+    message.add_query(Query::query(
+        Name::from_ascii(format!("{name}.")).map_err(io::Error::other)?,
+        kind,
+    ));
     socket.send(&message.to_vec().map_err(io::Error::other)?)?;
     let mut answer = [0; ANSWER_LENGTH_MAX];
     let length = socket.recv(&mut answer).map_err(|error| {
-        let is_late = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
-        if is_late { io::Error::other("no answer") } else { error }
+        let is_late = matches!(
+            error.kind(),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
+        );
+        if is_late {
+            io::Error::other("no answer")
+        } else {
+            error
+        }
     })?;
     let answer = Message::from_vec(&answer[..length]).map_err(io::Error::other)?;
-    Ok(answer.answers.iter().filter_map(|record| record.data.ip_addr()).collect())
+    Ok(answer
+        .answers
+        .iter()
+        .filter_map(|record| record.data.ip_addr())
+        .collect())
 }
 
 /// Resolves the name with the C library, like any program. It runs in its own thread because the C library has no
@@ -89,16 +117,27 @@ fn ask_host(name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let (sender, answer) = mpsc::channel();
     let asked = (name.to_owned(), 0);
     thread::spawn(move || {
-        let found = asked.to_socket_addrs().map(|all| all.map(|address| address.ip()).collect());
+        let found = asked
+            .to_socket_addrs()
+            .map(|all| all.map(|address| address.ip()).collect());
         let _nobody_waits = sender.send(found.map_err(|error| error.to_string()));
     });
-    answer
-        .recv_timeout(HOST_TIME_MAX)
-        .unwrap_or(Err(format!("no answer within {} s", HOST_TIME_MAX.as_secs())))
+    answer.recv_timeout(HOST_TIME_MAX).unwrap_or(Err(format!(
+        "no answer within {} s",
+        HOST_TIME_MAX.as_secs()
+    )))
 }
 
 fn judge(facts: &DnsFacts) -> Outcome {
-    let DnsFacts { name, own, server, is_host_off, obstacle, host, described } = facts;
+    let DnsFacts {
+        name,
+        own,
+        server,
+        is_host_off,
+        obstacle,
+        host,
+        described,
+    } = facts;
     match server {
         Err(why) => {
             return Outcome::failed(
@@ -128,12 +167,17 @@ fn judge(facts: &DnsFacts) -> Outcome {
             "`[dns] host` is off, so this machine's resolver does not know names of the mesh",
         ),
         Ok(found) => Outcome::failed(
-            format!("programs get {} for {name}, but the node has {}", listed(found), listed(own)),
+            format!(
+                "programs get {} for {name}, but the node has {}",
+                listed(found),
+                listed(own)
+            ),
             "remove that name from /etc/hosts, or from the other DNS server that has it",
         ),
-        Err(why) if let Some(Trouble { reason, to_do }) = obstacle => {
-            Outcome::failed(format!("programs cannot resolve {name} ({why}): {reason}"), to_do)
-        }
+        Err(why) if let Some(Trouble { reason, to_do }) = obstacle => Outcome::failed(
+            format!("programs cannot resolve {name} ({why}): {reason}"),
+            to_do,
+        ),
         Err(why) => Outcome::failed(
             format!(
                 "programs cannot resolve {name} ({why}), although the daemon's DNS server can; {described}"
@@ -147,7 +191,11 @@ fn listed(addresses: &BTreeSet<IpAddr>) -> String {
     if addresses.is_empty() {
         return "nothing".to_owned();
     }
-    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    addresses
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 #[cfg(test)]
@@ -155,7 +203,10 @@ mod tests {
     use super::*;
 
     fn set(addresses: &[&str]) -> BTreeSet<IpAddr> {
-        addresses.iter().map(|address| address.parse().unwrap()).collect()
+        addresses
+            .iter()
+            .map(|address| address.parse().unwrap())
+            .collect()
     }
 
     fn healthy() -> DnsFacts {
@@ -174,22 +225,78 @@ mod tests {
     #[test]
     fn names_the_step_of_resolution_that_fails() {
         let unknown = || Err("Name or service not known".to_owned());
-        let no_dns = Trouble { reason: "nsswitch.conf has no DNS".to_owned(), to_do: String::new() };
+        let no_dns = Trouble {
+            reason: "nsswitch.conf has no DNS".to_owned(),
+            to_do: String::new(),
+        };
         assert_eq!(judge(&healthy()).word(), "ok");
-        assert_eq!(judge(&DnsFacts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
-        assert_eq!(judge(&DnsFacts { server: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
+        assert_eq!(
+            judge(&DnsFacts {
+                host: Ok(set(&["10.77.0.1"])),
+                ..healthy()
+            })
+            .word(),
+            "ok"
+        );
+        assert_eq!(
+            judge(&DnsFacts {
+                server: Ok(set(&["10.77.0.1"])),
+                ..healthy()
+            })
+            .word(),
+            "ok"
+        );
         for (facts, word) in [
-            (DnsFacts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
-            (DnsFacts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
-            (DnsFacts { host: unknown(), obstacle: Some(no_dns), ..healthy() }, "nsswitch"),
-            (DnsFacts { host: unknown(), ..healthy() }, "systemd-resolved"),
-            (DnsFacts { host: Ok(set(&["192.0.2.1"])), ..healthy() }, "192.0.2.1"),
+            (
+                DnsFacts {
+                    server: Err("10.77.0.1:53: no answer".to_owned()),
+                    ..healthy()
+                },
+                "no answer",
+            ),
+            (
+                DnsFacts {
+                    server: Ok(set(&[])),
+                    ..healthy()
+                },
+                "returns nothing",
+            ),
+            (
+                DnsFacts {
+                    host: unknown(),
+                    obstacle: Some(no_dns),
+                    ..healthy()
+                },
+                "nsswitch",
+            ),
+            (
+                DnsFacts {
+                    host: unknown(),
+                    ..healthy()
+                },
+                "systemd-resolved",
+            ),
+            (
+                DnsFacts {
+                    host: Ok(set(&["192.0.2.1"])),
+                    ..healthy()
+                },
+                "192.0.2.1",
+            ),
         ] {
             let outcome = judge(&facts);
-            assert!(outcome.word() == "failed" && outcome.reason().contains(word), "{word}: {outcome:?}");
+            assert!(
+                outcome.word() == "failed" && outcome.reason().contains(word),
+                "{word}: {outcome:?}"
+            );
         }
         assert_eq!(
-            judge(&DnsFacts { host: unknown(), is_host_off: Some(true), ..healthy() }).word(),
+            judge(&DnsFacts {
+                host: unknown(),
+                is_host_off: Some(true),
+                ..healthy()
+            })
+            .word(),
             "skipped"
         );
     }

@@ -10,11 +10,14 @@ const FIREWALL_CODE: &str = "firewall-drops";
 
 /// Evaluates the rules as they are now. A user who may not read them gets the daemon's result.
 pub(super) fn check(status: &api::StatusReply) -> Outcome {
-    let outcome = inspect(status).map_or_else(Outcome::skipped, |(found, audience)| found.outcome(audience));
+    let outcome = inspect(status).map_or_else(Outcome::skipped, |(found, audience)| {
+        found.outcome(audience)
+    });
     match (&outcome, &status.firewall) {
-        (Outcome::Skipped(_), Some(reported)) if !reported.problems.is_empty() => {
-            Outcome::warning(reported.problems.join(" "), "follow the advice in the message")
-        }
+        (Outcome::Skipped(_), Some(reported)) if !reported.problems.is_empty() => Outcome::warning(
+            reported.problems.join(" "),
+            "follow the advice in the message",
+        ),
         _ => outcome,
     }
 }
@@ -27,18 +30,26 @@ pub(crate) fn add_legacy_problems(status: &mut api::StatusReply) {
     {
         let found = findings.problems(audience);
 
-        status.problems.retain(|problem| !reported.problems.contains(problem));
+        status
+            .problems
+            .retain(|problem| !reported.problems.contains(problem));
         reported.problems = found.iter().map(ToString::to_string).collect();
         status.problems.splice(..0, reported.problems.clone());
 
-        status.problem_details.retain(|problem| problem.code != FIREWALL_CODE);
-        status.problem_details.splice(..0, found.iter().map(api::Problem::from));
+        status
+            .problem_details
+            .retain(|problem| problem.code != FIREWALL_CODE);
+        status
+            .problem_details
+            .splice(..0, found.iter().map(api::Problem::from));
     }
 }
 
 fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
     if status.is_userspace {
-        return Err("not checked in userspace; `hopmesh netcheck` shows whether UDP works".to_owned());
+        return Err(
+            "not checked in userspace; `hopmesh netcheck` shows whether UDP works".to_owned(),
+        );
     }
     let (Some(reported), Some(port)) = (&status.firewall, port::listening_port(status)) else {
         return Err("the daemon does not report its ports".to_owned());
@@ -50,11 +61,19 @@ fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
         two_way: reported.two_way.iter().filter_map(prefix).collect(),
         port,
         stream_port: reported.stream_port.and_then(|port| port.try_into().ok()),
-        routes: reported.routes.iter().filter_map(|(known, real)| prefix(known).zip(prefix(real))).collect(),
+        routes: reported
+            .routes
+            .iter()
+            .filter_map(|(known, real)| prefix(known).zip(prefix(real)))
+            .collect(),
     };
     let findings = firewall::inspect(&needs).map_err(|error| error.to_string())?;
     Ok((
         findings,
-        Audience { is_dialled: reported.is_dialled, is_server: reported.is_server, expects_clients: false },
+        Audience {
+            is_dialled: reported.is_dialled,
+            is_server: reported.is_server,
+            expects_clients: false,
+        },
     ))
 }

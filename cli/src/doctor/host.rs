@@ -15,8 +15,10 @@ pub(super) fn capabilities(inputs: &Inputs) -> Outcome {
 
 pub(super) fn routes(status: &api::StatusReply) -> Outcome {
     let network = status.network.clone().unwrap_or_default();
-    let ranges: Vec<IpNet> =
-        [network.ipv4_range, network.ipv6_prefix].iter().filter_map(|text| text.parse().ok()).collect();
+    let ranges: Vec<IpNet> = [network.ipv4_range, network.ipv6_prefix]
+        .iter()
+        .filter_map(|text| text.parse().ok())
+        .collect();
     doctor::check_routes(&ranges, &status.interface.clone().unwrap_or_default().name)
 }
 
@@ -24,13 +26,23 @@ pub(super) fn routes(status: &api::StatusReply) -> Outcome {
 pub(super) fn state(inputs: &Inputs) -> Outcome {
     let daemon = match hopmeshd::find() {
         Ok(daemon) => daemon,
-        Err(why) => return Outcome::failed(why, "no node can start until both programs are installed"),
+        Err(why) => {
+            return Outcome::failed(why, "no node can start until both programs are installed");
+        }
     };
-    let mut arguments =
-        vec!["check-state".into(), "--state-dir".into(), inputs.paths.state_dir.clone().into()];
-    arguments.extend(inputs.daemon.map(|(_, user)| format!("--user={user}").into()));
+    let mut arguments = vec![
+        "check-state".into(),
+        "--state-dir".into(),
+        inputs.paths.state_dir.clone().into(),
+    ];
+    arguments.extend(
+        inputs
+            .daemon
+            .map(|(_, user)| format!("--user={user}").into()),
+    );
     let outcome = subprocess::run_path(&daemon, &arguments).and_then(|output| {
-        serde_json::from_str(&output).map_err(|error| format!("cannot parse the output of hopmeshd: {error}"))
+        serde_json::from_str(&output)
+            .map_err(|error| format!("cannot parse the output of hopmeshd: {error}"))
     });
     outcome.unwrap_or_else(Outcome::skipped)
 }

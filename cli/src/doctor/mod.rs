@@ -43,10 +43,19 @@ pub(crate) struct Doctor {}
 
 impl Doctor {
     pub(crate) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let settings = ConfigFile::of(context).read().map(|configuration| configuration.settings);
+        let settings = ConfigFile::of(context)
+            .read()
+            .map(|configuration| configuration.settings);
         let findings = examine(context, &mut inputs(context, settings)?);
-        context.print(&findings_json(&findings), lines(findings.clone(), context.screen))?;
-        if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
+        context.print(
+            &findings_json(&findings),
+            lines(findings.clone(), context.screen),
+        )?;
+        if count(&findings, "failed") > 0 {
+            Err(Failure::AlreadyReported)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -96,7 +105,11 @@ pub(crate) struct Answers {
 impl Inputs {
     /// Whether the node runs, or would run, without a TUN device.
     fn is_userspace(&self) -> bool {
-        let mode = self.settings.as_ref().ok().and_then(|settings| settings.interface.mode);
+        let mode = self
+            .settings
+            .as_ref()
+            .ok()
+            .and_then(|settings| settings.interface.mode);
         match (&self.reached, mode) {
             (Reached::Up(answers), _) => answers.status.is_userspace,
             (_, Some(mode)) => mode != config::Mode::Tun,
@@ -142,10 +155,13 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
         Err(error @ ConnectError::Os(_)) => return Ok(Reached::Silent(error.to_string())),
     };
     let status = daemon.status();
-    let netcheck = daemon.call(async |client| client.diagnosis().netcheck(api::NetcheckRequest {}).await);
+    let netcheck =
+        daemon.call(async |client| client.diagnosis().netcheck(api::NetcheckRequest {}).await);
     Ok(match (status, netcheck) {
         (Ok(status), Ok(netcheck)) => Reached::Up(Box::new(Answers { status, netcheck })),
-        (Err(refusal), _) | (_, Err(refusal)) if refusal.code() == tonic::Code::PermissionDenied => {
+        (Err(refusal), _) | (_, Err(refusal))
+            if refusal.code() == tonic::Code::PermissionDenied =>
+        {
             Reached::NotPermitted
         }
         (Err(refusal), _) | (_, Err(refusal)) => Reached::Silent(refusal.message().to_owned()),
@@ -171,33 +187,62 @@ pub(crate) fn examine(context: &Context<'_>, current: &mut Inputs) -> Vec<Findin
 /// Runs each check after those that it depends on. This takes a few seconds at most, because every wait has a
 /// timeout.
 fn run_checks(inputs: &Inputs) -> Vec<Finding> {
-    let with_answers =
-        |check: &dyn Fn(&Answers) -> Outcome| inputs.answers().map_or_else(|skipped| skipped, check);
+    let with_answers = |check: &dyn Fn(&Answers) -> Outcome| {
+        inputs.answers().map_or_else(|skipped| skipped, check)
+    };
     // These checks are about the machine's side of a TUN device.
     let with_tun = |check: &dyn Fn() -> Outcome| {
-        if inputs.is_userspace() { Outcome::ok("not needed in userspace") } else { check() }
+        if inputs.is_userspace() {
+            Outcome::ok("not needed in userspace")
+        } else {
+            check()
+        }
     };
     let outcomes = [
-        ("daemon", daemon::judge(&inputs.reached, &inputs.network, &inputs.program)),
+        (
+            "daemon",
+            daemon::judge(&inputs.reached, &inputs.network, &inputs.program),
+        ),
         ("TUN", with_tun(&platform::doctor::check_tun)),
         ("capabilities", with_tun(&|| host::capabilities(inputs))),
         ("clock", clock::check(inputs)),
         ("state", host::state(inputs)),
         ("port", port::check(inputs)),
-        ("firewall", with_answers(&|answers| firewall::check(&answers.status))),
-        ("routes", with_tun(&|| with_answers(&|answers| host::routes(&answers.status)))),
-        ("MTU", with_tun(&|| with_answers(&|answers| mtu::check(inputs, &answers.status)))),
-        ("names", with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status)))),
-        ("DHT", with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref()))),
+        (
+            "firewall",
+            with_answers(&|answers| firewall::check(&answers.status)),
+        ),
+        (
+            "routes",
+            with_tun(&|| with_answers(&|answers| host::routes(&answers.status))),
+        ),
+        (
+            "MTU",
+            with_tun(&|| with_answers(&|answers| mtu::check(inputs, &answers.status))),
+        ),
+        (
+            "names",
+            with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status))),
+        ),
+        (
+            "DHT",
+            with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref())),
+        ),
         ("version", version::check(inputs)),
     ];
     let findings = outcomes.map(|(check, outcome)| Finding { check, outcome });
-    findings.into_iter().chain(inputs.add_ons.findings(&inputs.program)).collect()
+    findings
+        .into_iter()
+        .chain(inputs.add_ons.findings(&inputs.program))
+        .collect()
 }
 
 /// The number of checks whose outcome has this name.
 fn count(findings: &[Finding], outcome: &str) -> usize {
-    findings.iter().filter(|finding| finding.outcome.word() == outcome).count()
+    findings
+        .iter()
+        .filter(|finding| finding.outcome.word() == outcome)
+        .count()
 }
 
 /// The JSON output of `doctor`. Its field names must not change.
@@ -233,12 +278,18 @@ fn lines(mut findings: Vec<Finding>, screen: Screen) -> Vec<Line> {
         table.row(row);
         table.colour_at(0, tone);
     }
-    [headline.into(), Line::default()].into_iter().chain(table.render(screen)).collect()
+    [headline.into(), Line::default()]
+        .into_iter()
+        .chain(table.render(screen))
+        .collect()
 }
 
 /// The output as one text without colours, for a file.
 pub(crate) fn plain_text(findings: Vec<Finding>) -> String {
-    lines(findings, Screen::default()).iter().map(|line| format!("{line}\n")).collect()
+    lines(findings, Screen::default())
+        .iter()
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 fn headline(findings: &[Finding]) -> String {

@@ -31,12 +31,18 @@ struct MtuFacts {
 
 pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
     let api::Interface { name, mtu } = status.interface.clone().unwrap_or_default();
-    let found = status.peers.iter().filter_map(|peer| peer.path.as_ref()?.mtu);
+    let found = status
+        .peers
+        .iter()
+        .filter_map(|peer| peer.path.as_ref()?.mtu);
     judge(&MtuFacts {
         actual: inspect::interface_mtu(&name),
         interface: name,
         wanted: mtu,
-        is_automatic: inputs.settings.as_ref().is_ok_and(|settings| settings.interface.mtu.is_none()),
+        is_automatic: inputs
+            .settings
+            .as_ref()
+            .is_ok_and(|settings| settings.interface.mtu.is_none()),
         widest: found.max(),
         underlay: doctor::default_interface()
             .and_then(|name| Some((name.clone(), inspect::interface_mtu(&name)?))),
@@ -44,7 +50,14 @@ pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
 }
 
 fn judge(facts: &MtuFacts) -> Outcome {
-    let MtuFacts { interface, wanted, is_automatic, actual, widest, underlay } = facts;
+    let MtuFacts {
+        interface,
+        wanted,
+        is_automatic,
+        actual,
+        widest,
+        underlay,
+    } = facts;
     let mut found = Vec::new();
     match actual {
         None => found.push(Outcome::failed(
@@ -60,7 +73,8 @@ fn judge(facts: &MtuFacts) -> Outcome {
         )),
         Some(_) => {}
     }
-    if !is_automatic && let Some(widest) = widest.filter(|widest| *widest >= MESH_MTU_MIN && widest < wanted)
+    if !is_automatic
+        && let Some(widest) = widest.filter(|widest| *widest >= MESH_MTU_MIN && widest < wanted)
     {
         found.push(Outcome::warning(
             format!("{interface} has an MTU of {wanted}, but no path supports more than {widest}"),
@@ -74,8 +88,12 @@ fn judge(facts: &MtuFacts) -> Outcome {
         ));
     }
     Outcome::worst(found, || match widest {
-        Some(widest) => Outcome::ok(format!("{interface} has {wanted}, the widest path supports {widest}")),
-        None => Outcome::ok(format!("{interface} has {wanted}; no path has been measured yet")),
+        Some(widest) => Outcome::ok(format!(
+            "{interface} has {wanted}, the widest path supports {widest}"
+        )),
+        None => Outcome::ok(format!(
+            "{interface} has {wanted}; no path has been measured yet"
+        )),
     })
 }
 
@@ -85,24 +103,46 @@ mod tests {
 
     fn facts(wanted: u32, actual: Option<u32>, widest: Option<u32>, underlay: u32) -> MtuFacts {
         let underlay = Some(("eth0".to_owned(), underlay));
-        MtuFacts { interface: "hm-home".to_owned(), wanted, is_automatic: false, actual, widest, underlay }
+        MtuFacts {
+            interface: "hm-home".to_owned(),
+            wanted,
+            is_automatic: false,
+            actual,
+            widest,
+            underlay,
+        }
     }
 
     #[test]
     fn an_mtu_mismatch_is_named() {
-        assert_eq!(judge(&facts(1440, Some(1440), Some(1440), 1500)).word(), "ok");
+        assert_eq!(
+            judge(&facts(1440, Some(1440), Some(1440), 1500)).word(),
+            "ok"
+        );
         assert_eq!(judge(&facts(1420, Some(1420), None, 1500)).word(), "ok");
         let changed = judge(&facts(1440, Some(9000), Some(1440), 1500));
-        assert!(changed.word() == "failed" && changed.reason().contains("9000"), "{changed:?}");
+        assert!(
+            changed.word() == "failed" && changed.reason().contains("9000"),
+            "{changed:?}"
+        );
         assert_eq!(judge(&facts(1440, None, None, 1500)).word(), "failed");
-        assert_eq!(judge(&facts(1440, Some(1440), Some(1280), 1500)).word(), "warning");
+        assert_eq!(
+            judge(&facts(1440, Some(1440), Some(1280), 1500)).word(),
+            "warning"
+        );
         let narrow = judge(&facts(1420, Some(1420), None, 1300));
-        assert!(narrow.word() == "warning" && narrow.reason().contains("eth0"), "{narrow:?}");
+        assert!(
+            narrow.word() == "warning" && narrow.reason().contains("eth0"),
+            "{narrow:?}"
+        );
     }
 
     #[test]
     fn an_mtu_that_the_daemon_will_lower_by_itself_is_no_fault() {
-        let facts = MtuFacts { is_automatic: true, ..facts(1440, Some(1440), Some(1420), 1500) };
+        let facts = MtuFacts {
+            is_automatic: true,
+            ..facts(1440, Some(1440), Some(1420), 1500)
+        };
         assert_eq!(judge(&facts).word(), "ok");
     }
 }

@@ -20,7 +20,10 @@ struct PortFacts {
 }
 
 pub(super) fn check(inputs: &Inputs) -> Outcome {
-    let reported = inputs.answers().ok().and_then(|answers| listening_port(&answers.status));
+    let reported = inputs
+        .answers()
+        .ok()
+        .and_then(|answers| listening_port(&answers.status));
     let port = match (reported, &inputs.settings) {
         (Some(port), _) => port,
         (None, Ok(settings)) if settings.listen.port != 0 => settings.listen.port,
@@ -43,7 +46,11 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
         Ok(sockets) => judge(&PortFacts {
             port,
             sockets: sockets.len(),
-            holders: if sockets.is_empty() { vec![] } else { inspect::holders(&sockets) },
+            holders: if sockets.is_empty() {
+                vec![]
+            } else {
+                inspect::holders(&sockets)
+            },
             daemon: inputs.daemon.map(|(pid, _)| pid),
         }),
         Err(error) => Outcome::skipped(format!("cannot list the UDP sockets: {error}")),
@@ -56,7 +63,12 @@ pub(super) fn listening_port(status: &api::StatusReply) -> Option<u16> {
 }
 
 fn judge(facts: &PortFacts) -> Outcome {
-    let PortFacts { port, sockets, holders, daemon } = facts;
+    let PortFacts {
+        port,
+        sockets,
+        holders,
+        daemon,
+    } = facts;
     let others: Vec<String> = holders
         .iter()
         .filter(|(pid, _)| Some(*pid) != *daemon)
@@ -64,7 +76,9 @@ fn judge(facts: &PortFacts) -> Outcome {
         .collect();
     match (daemon, *sockets, others.is_empty()) {
         (Some(_), 0, _) => Outcome::failed(
-            format!("no program listens on UDP port {port}, although the daemon reports that it does"),
+            format!(
+                "no program listens on UDP port {port}, although the daemon reports that it does"
+            ),
             "run this command in the daemon's network namespace, or restart the daemon",
         ),
         (Some(_), _, true) => Outcome::ok(format!("the daemon uses UDP port {port}")),
@@ -74,7 +88,11 @@ fn judge(facts: &PortFacts) -> Outcome {
         ),
         (None, 0, _) => Outcome::ok(format!("UDP port {port} is free")),
         (None, _, _) => {
-            let by = if others.is_empty() { "another user's program".to_owned() } else { others.join(", ") };
+            let by = if others.is_empty() {
+                "another user's program".to_owned()
+            } else {
+                others.join(", ")
+            };
             Outcome::failed(
                 format!("UDP port {port} is used by {by}, so the daemon cannot use it"),
                 format!(
@@ -95,7 +113,10 @@ mod tests {
         let facts = |sockets, holders: &[(u32, &str)], daemon| PortFacts {
             port: 41641,
             sockets,
-            holders: holders.iter().map(|&(pid, name)| (pid, name.to_owned())).collect(),
+            holders: holders
+                .iter()
+                .map(|&(pid, name)| (pid, name.to_owned()))
+                .collect(),
             daemon,
         };
         assert_eq!(judge(&facts(2, &[(7, "hopmesh")], Some(7))).word(), "ok");
@@ -105,17 +126,30 @@ mod tests {
             "the check must pass for a user who cannot see processes"
         );
         let shared = judge(&facts(3, &[(7, "hopmesh"), (8, "nc")], Some(7)));
-        assert_eq!((shared.word(), shared.reason().contains("nc (process 8)")), ("warning", true));
+        assert_eq!(
+            (shared.word(), shared.reason().contains("nc (process 8)")),
+            ("warning", true)
+        );
         assert_eq!(judge(&facts(0, &[], Some(7))).word(), "failed");
         assert_eq!(judge(&facts(0, &[], None)).word(), "ok");
         let taken = judge(&facts(1, &[(8, "nc")], None));
-        assert!(taken.word() == "failed" && taken.reason().contains("nc (process 8)"), "{taken:?}");
-        assert!(judge(&facts(1, &[], None)).reason().contains("another user"));
+        assert!(
+            taken.word() == "failed" && taken.reason().contains("nc (process 8)"),
+            "{taken:?}"
+        );
+        assert!(
+            judge(&facts(1, &[], None))
+                .reason()
+                .contains("another user")
+        );
     }
 
     #[test]
     fn the_port_is_parsed_from_the_daemons_status() {
-        let status = |listen: &str| api::StatusReply { listen: vec![listen.to_owned()], ..<_>::default() };
+        let status = |listen: &str| api::StatusReply {
+            listen: vec![listen.to_owned()],
+            ..<_>::default()
+        };
         assert_eq!(listening_port(&status("[::]:41641")), Some(41641));
         assert_eq!(listening_port(&status("nowhere")), None);
     }

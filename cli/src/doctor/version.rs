@@ -32,15 +32,27 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
     judge(&VersionFacts {
         ours: env!("CARGO_PKG_VERSION"),
         daemon: status.map(|status| status.version.clone()),
-        peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(revision_of)).collect(),
-        is_replaced: inputs.daemon.is_some_and(|(pid, _)| doctor::is_replaced(pid)),
+        peers: status
+            .into_iter()
+            .flat_map(|status| status.peers.iter().filter_map(revision_of))
+            .collect(),
+        is_replaced: inputs
+            .daemon
+            .is_some_and(|(pid, _)| doctor::is_replaced(pid)),
         unit: doctor::service_program(&inputs.network).filter(|_| !inputs.is_userspace()),
         called: std::env::current_exe().ok(),
     })
 }
 
 fn judge(facts: &VersionFacts) -> Outcome {
-    let VersionFacts { ours, daemon, is_replaced, unit, called, peers } = facts;
+    let VersionFacts {
+        ours,
+        daemon,
+        is_replaced,
+        unit,
+        called,
+        peers,
+    } = facts;
     let mut found = Vec::new();
     if let Some(daemon) = daemon.as_ref().filter(|daemon| daemon != ours) {
         found.push(Outcome::warning(
@@ -60,19 +72,25 @@ fn judge(facts: &VersionFacts) -> Outcome {
         && *unit != process::daemon_beside(called)
     {
         found.push(Outcome::warning(
-            format!("the unit starts {}, but this command is {}", unit.display(), called.display()),
+            format!(
+                "the unit starts {}, but this command is {}",
+                unit.display(),
+                called.display()
+            ),
             "remove one of the two, or run `hopmesh install` so that the unit starts this one",
         ));
     }
     found.extend(judge_peers(peers));
     Outcome::worst(found, || match daemon {
-        Some(_) if peers.is_empty() => {
-            Outcome::ok(format!("daemon and command are both {ours}; peers' versions are unknown"))
-        }
-        Some(_) => {
-            Outcome::ok(format!("daemon and command are both {ours}; no peer has a later protocol revision"))
-        }
-        None => Outcome::ok(format!("this command is {ours}; the daemon's version is unknown")),
+        Some(_) if peers.is_empty() => Outcome::ok(format!(
+            "daemon and command are both {ours}; peers' versions are unknown"
+        )),
+        Some(_) => Outcome::ok(format!(
+            "daemon and command are both {ours}; no peer has a later protocol revision"
+        )),
+        None => Outcome::ok(format!(
+            "this command is {ours}; the daemon's version is unknown"
+        )),
     })
 }
 
@@ -81,9 +99,17 @@ fn judge_peers(peers: &[(String, u32)]) -> Option<Outcome> {
     let ours = u32::from(Revision::CURRENT.number());
     let later: Vec<&(String, u32)> = peers.iter().filter(|(_, theirs)| *theirs > ours).collect();
     let latest = later.iter().map(|(_, theirs)| theirs).max()?;
-    let names: Vec<&str> = later.iter().take(NAMED_MAX).map(|(name, _)| name.as_str()).collect();
+    let names: Vec<&str> = later
+        .iter()
+        .take(NAMED_MAX)
+        .map(|(name, _)| name.as_str())
+        .collect();
     let more = later.len() - names.len();
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let more = if more > 0 {
+        format!(" and {more} more")
+    } else {
+        String::new()
+    };
     Some(Outcome::warning(
         format!(
             "this machine is older than {}{more}: they support protocol revision {latest}, this machine {ours}",
@@ -114,16 +140,38 @@ mod tests {
             "the unit of an earlier version must pass"
         );
         assert_eq!(judge(&facts("0.2.0", false, bin)).word(), "ok");
-        assert_eq!(judge(&VersionFacts { ours: "0.2.0", ..VersionFacts::default() }).word(), "ok");
-        assert!(judge(&facts("0.1.0", false, bin)).reason().contains("0.1.0"));
-        assert!(judge(&facts("0.2.0", true, bin)).reason().contains("replaced"));
-        assert!(judge(&facts("0.2.0", false, "/usr/local/bin/hopmeshd")).reason().contains("/usr/local/bin"));
+        assert_eq!(
+            judge(&VersionFacts {
+                ours: "0.2.0",
+                ..VersionFacts::default()
+            })
+            .word(),
+            "ok"
+        );
+        assert!(
+            judge(&facts("0.1.0", false, bin))
+                .reason()
+                .contains("0.1.0")
+        );
+        assert!(
+            judge(&facts("0.2.0", true, bin))
+                .reason()
+                .contains("replaced")
+        );
+        assert!(
+            judge(&facts("0.2.0", false, "/usr/local/bin/hopmeshd"))
+                .reason()
+                .contains("/usr/local/bin")
+        );
     }
 
     #[test]
     fn peers_of_a_later_version_are_named() {
         let beside = |peers: &[(&str, u32)]| {
-            let peers = peers.iter().map(|(name, revision)| ((*name).to_owned(), *revision)).collect();
+            let peers = peers
+                .iter()
+                .map(|(name, revision)| ((*name).to_owned(), *revision))
+                .collect();
             judge(&VersionFacts {
                 ours: "0.2.0",
                 daemon: Some("0.2.0".to_owned()),
@@ -133,12 +181,22 @@ mod tests {
         };
         let ours = u32::from(Revision::CURRENT.number());
         let same = beside(&[("b", ours), ("c", 1)]);
-        assert!(same.word() == "ok" && same.reason().contains("no peer has a later"), "{same:?}");
+        assert!(
+            same.word() == "ok" && same.reason().contains("no peer has a later"),
+            "{same:?}"
+        );
         let late = beside(&[("b", ours), ("c", 900), ("d", 901)]);
         let expected_text =
             format!("older than c, d: they support protocol revision 901, this machine {ours}");
-        assert!(late.word() == "warning" && late.reason().contains(&expected_text), "{late:?}");
+        assert!(
+            late.word() == "warning" && late.reason().contains(&expected_text),
+            "{late:?}"
+        );
         let many: Vec<(&str, u32)> = ["b", "c", "d", "e", "f"].map(|name| (name, 900)).to_vec();
-        assert!(beside(&many).reason().contains("older than b, c, d and 2 more"));
+        assert!(
+            beside(&many)
+                .reason()
+                .contains("older than b, c, d and 2 more")
+        );
     }
 }

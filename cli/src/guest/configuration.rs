@@ -24,29 +24,58 @@ impl Configuration<'_> {
 
     /// Notes for the user, as comments.
     pub(crate) fn remarks(&self) -> Vec<String> {
-        let name = self.reply.guest.as_ref().map_or("", |guest| guest.name.as_str());
+        let name = self
+            .reply
+            .guest
+            .as_ref()
+            .map_or("", |guest| guest.name.as_str());
         let mut remarks = vec![];
         if self.secret.is_some() {
-            remarks.push(format!("# This is the only copy of {name}'s private key. It is not shown again."));
+            remarks.push(format!(
+                "# This is the only copy of {name}'s private key. It is not shown again."
+            ));
         }
-        remarks.extend(self.reply.warning.iter().map(|warning| format!("# ! {warning}")));
+        remarks.extend(
+            self.reply
+                .warning
+                .iter()
+                .map(|warning| format!("# ! {warning}")),
+        );
         if let [_, others @ ..] = &self.reply.endpoints[..]
             && !others.is_empty()
         {
-            remarks.push(format!("# Other addresses that may work as Endpoint: {}", others.join(" ")));
+            remarks.push(format!(
+                "# Other addresses that may work as Endpoint: {}",
+                others.join(" ")
+            ));
         }
         remarks
     }
 
     /// The text of the configuration. Our own daemon provides all values except names, so no other node can inject lines.
     pub(crate) fn text(&self) -> Zeroizing<String> {
-        let api::AddGuestReply { guest, host_public_key, endpoints, allowed_ips, dns, domain, mtu, .. } =
-            self.reply;
-        let addresses = guest.iter().flat_map(|guest| &guest.addresses).map(|address| host_prefix(address));
-        let secret = self.secret.map(|secret| Zeroizing::new(BASE64.encode(secret)));
+        let api::AddGuestReply {
+            guest,
+            host_public_key,
+            endpoints,
+            allowed_ips,
+            dns,
+            domain,
+            mtu,
+            ..
+        } = self.reply;
+        let addresses = guest
+            .iter()
+            .flat_map(|guest| &guest.addresses)
+            .map(|address| host_prefix(address));
+        let secret = self
+            .secret
+            .map(|secret| Zeroizing::new(BASE64.encode(secret)));
         let mut text = Zeroizing::new(String::with_capacity(1024));
         let mut line = |key: &str, value: &str| {
-            [key, " = ", value, "\n"].iter().for_each(|part| text.push_str(part));
+            [key, " = ", value, "\n"]
+                .iter()
+                .for_each(|part| text.push_str(part));
         };
         match &secret {
             Some(secret) => line("[Interface]\nPrivateKey", secret),
@@ -54,14 +83,21 @@ impl Configuration<'_> {
         }
         line("Address", &addresses.collect::<Vec<_>>().join(", "));
         if !dns.is_empty() {
-            let all: Vec<&str> = dns.iter().map(String::as_str).chain([domain.as_str()]).collect();
+            let all: Vec<&str> = dns
+                .iter()
+                .map(String::as_str)
+                .chain([domain.as_str()])
+                .collect();
             line("DNS", &all.join(", "));
         }
         line("MTU", &mtu.to_string());
         line("\n[Peer]\nPublicKey", &BASE64.encode(host_public_key));
         match endpoints.first() {
             Some(endpoint) => line("Endpoint", endpoint),
-            None => line("# Endpoint", "the public address of this machine, as ADDRESS:PORT"),
+            None => line(
+                "# Endpoint",
+                "the public address of this machine, as ADDRESS:PORT",
+            ),
         }
         line("AllowedIPs", &allowed_ips.join(", "));
         line("PersistentKeepalive", &KEEPALIVE_S.to_string());
@@ -103,7 +139,10 @@ mod tests {
     fn the_configuration_has_the_format_of_wg_quick() {
         let reply = reply();
         let secret = [3; 32];
-        let configuration = Configuration { reply: &reply, secret: Some(&secret) };
+        let configuration = Configuration {
+            reply: &reply,
+            secret: Some(&secret),
+        };
         assert!(configuration.is_complete());
         let expected = "[Interface]\n\
             PrivateKey = AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwM=\n\
@@ -118,18 +157,33 @@ mod tests {
             PersistentKeepalive = 25\n";
         assert_eq!(*configuration.text(), expected);
         let remarks = configuration.remarks();
-        assert!(remarks.iter().all(|remark| remark.starts_with("# ")), "{remarks:?}");
-        assert!(remarks[1].contains("No peer has reached") && remarks[2].ends_with("10.0.0.2:41820"));
+        assert!(
+            remarks.iter().all(|remark| remark.starts_with("# ")),
+            "{remarks:?}"
+        );
+        assert!(
+            remarks[1].contains("No peer has reached") && remarks[2].ends_with("10.0.0.2:41820")
+        );
     }
 
     #[test]
     fn unknown_values_become_comments_for_the_user() {
-        let reply = api::AddGuestReply { endpoints: vec![], dns: vec![], warning: None, ..reply() };
-        let configuration = Configuration { reply: &reply, secret: None };
+        let reply = api::AddGuestReply {
+            endpoints: vec![],
+            dns: vec![],
+            warning: None,
+            ..reply()
+        };
+        let configuration = Configuration {
+            reply: &reply,
+            secret: None,
+        };
         assert!(!configuration.is_complete() && configuration.remarks().is_empty());
         let text = configuration.text();
         assert!(
-            text.contains("\n# PrivateKey = ") && text.contains("\n# Endpoint = ") && !text.contains("DNS")
+            text.contains("\n# PrivateKey = ")
+                && text.contains("\n# Endpoint = ")
+                && !text.contains("DNS")
         );
     }
 }

@@ -11,7 +11,14 @@ fn bytes<const N: usize>(numbers: &mut SplitMix64) -> [u8; N] {
 
 fn redactor() -> Redactor {
     let mesh = ["10.77.0.0/16", "fd12:3456:789a::/48"].map(|prefix| prefix.parse().unwrap());
-    Redactor::new(["Seed.example.org.".to_owned(), "example.org".to_owned(), "192.0.2.7".to_owned()], mesh)
+    Redactor::new(
+        [
+            "Seed.example.org.".to_owned(),
+            "example.org".to_owned(),
+            "192.0.2.7".to_owned(),
+        ],
+        mesh,
+    )
 }
 
 /// Contexts in which a value may occur; `@` marks its place.
@@ -34,12 +41,19 @@ fn secrets_are_always_masked() {
     for _ in 0..500 {
         let key: [u8; 32] = bytes(&mut numbers);
         let half: [u8; 16] = bytes(&mut numbers);
-        let mut spelt =
-            vec![format!("hopmesh1{}", BASE32_NOPAD.encode(&bytes::<120>(&mut numbers)).to_lowercase())];
+        let mut spelt = vec![format!(
+            "hopmesh1{}",
+            BASE32_NOPAD
+                .encode(&bytes::<120>(&mut numbers))
+                .to_lowercase()
+        )];
         for bytes in [key.as_slice(), &half] {
             spelt.extend([HEXLOWER.encode(bytes), HEXUPPER.encode(bytes)]);
             spelt.extend([BASE64.encode(bytes), BASE64URL_NOPAD.encode(bytes)]);
-            spelt.extend([BASE32_NOPAD.encode(bytes), BASE32_NOPAD.encode(bytes).to_lowercase()]);
+            spelt.extend([
+                BASE32_NOPAD.encode(bytes),
+                BASE32_NOPAD.encode(bytes).to_lowercase(),
+            ]);
         }
         for secret in &spelt {
             for around in AROUND {
@@ -59,7 +73,12 @@ fn public_addresses_are_masked_and_private_ones_are_not() {
     let mut numbers = SplitMix64::new(2);
     let redactor = redactor();
     for _ in 0..500 {
-        let v4 = Ipv4Addr::from([203, bytes::<1>(&mut numbers)[0], bytes::<1>(&mut numbers)[0], 77]);
+        let v4 = Ipv4Addr::from([
+            203,
+            bytes::<1>(&mut numbers)[0],
+            bytes::<1>(&mut numbers)[0],
+            77,
+        ]);
         let mut octets: [u8; 16] = bytes(&mut numbers);
         octets[..4].copy_from_slice(&[0x20, 0x01, 0x0d, 0xb8]);
         // A run of zeros, which the short form abbreviates.
@@ -69,7 +88,10 @@ fn public_addresses_are_masked_and_private_ones_are_not() {
         let long = groups.map(|group| format!("{group:04x}")).join(":");
         let spelt = [
             (v4.to_string(), "public-v4-1"),
-            (v4.octets().map(|octet| format!("{octet:03}")).join("."), "public-v4-1"),
+            (
+                v4.octets().map(|octet| format!("{octet:03}")).join("."),
+                "public-v4-1",
+            ),
             (v4.to_ipv6_mapped().to_string(), "public-v4-1"),
             (
                 format!(
@@ -81,13 +103,24 @@ fn public_addresses_are_masked_and_private_ones_are_not() {
             ),
             (v6.to_string(), "public-v6-1"),
             (v6.to_string().to_uppercase(), "public-v6-1"),
-            (groups.map(|group| format!("{group:x}")).join(":"), "public-v6-1"),
+            (
+                groups.map(|group| format!("{group:x}")).join(":"),
+                "public-v6-1",
+            ),
             (long, "public-v6-1"),
         ];
         for (address, mask) in &spelt {
             let is_v6 = address.contains(':');
-            let mut ways = vec![address.clone(), format!("{address}/64"), format!("{address}%eth0")];
-            ways.push(if is_v6 { format!("[{address}]:41820") } else { format!("{address}:41820") });
+            let mut ways = vec![
+                address.clone(),
+                format!("{address}/64"),
+                format!("{address}%eth0"),
+            ];
+            ways.push(if is_v6 {
+                format!("[{address}]:41820")
+            } else {
+                format!("{address}:41820")
+            });
             for way in &ways {
                 for around in AROUND {
                     let masked = redactor.mask(&around.replace('@', way));
@@ -103,7 +136,8 @@ fn public_addresses_are_masked_and_private_ones_are_not() {
 
 #[test]
 fn all_spellings_of_a_value_get_the_same_mask() {
-    let text = "203.0.113.5:1 ::ffff:203.0.113.5 198.51.100.1 [2001:db8::1]:5 2001:DB8:0::1 203.0.113.5";
+    let text =
+        "203.0.113.5:1 ::ffff:203.0.113.5 198.51.100.1 [2001:db8::1]:5 2001:DB8:0::1 203.0.113.5";
     assert_eq!(
         redactor().mask(text),
         "public-v4-1:1 public-v4-1 public-v4-2 [public-v6-1]:5 public-v6-1 public-v4-1"
@@ -111,7 +145,10 @@ fn all_spellings_of_a_value_get_the_same_mask() {
     let text = "52:54:00:AB:cd:ef 52-54-00-ab-cd-ef fe80::5054:ff:feab:cdef 52:54:00:ab:cd:ee";
     assert_eq!(redactor().mask(text), "mac-1 mac-1 local-v6-1 mac-2");
     let text = "seed.example.org:1 SEED.example.ORG www.example.org notexample.org 192.0.2.7";
-    assert_eq!(redactor().mask(text), "host-1:1 host-1 www.host-2 notexample.org public-v4-1");
+    assert_eq!(
+        redactor().mask(text),
+        "host-1:1 host-1 www.host-2 notexample.org public-v4-1"
+    );
 }
 
 #[test]

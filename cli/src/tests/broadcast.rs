@@ -10,7 +10,12 @@ fn broadcast_names_the_machines_that_do_not_take_part() {
         api::BroadcastRequest { is_on: Some(false) },
     );
     let older_machines = vec!["nas".to_owned()];
-    let reply = api::BroadcastReply { is_on: true, takes_part: true, is_partial: false, older_machines };
+    let reply = api::BroadcastReply {
+        is_on: true,
+        takes_part: true,
+        is_partial: false,
+        older_machines,
+    };
     let daemon = FakeDaemon::new().on(move |_: api::BroadcastRequest| Ok(reply.clone()));
     let out = daemon.run(&["broadcast", "on"]).out;
     assert!(
@@ -25,5 +30,8 @@ fn status_shows_that_this_machine_refuses_broadcast() {
     reply.network.as_mut().unwrap().is_broadcast_on = true;
     let daemon = FakeDaemon::new().on(move |_: api::StatusRequest| Ok(reply.clone()));
     let out = daemon.run(&["status"]).out;
-    assert!(out.contains("on, but this machine does not take part"), "{out}");
+    assert!(
+        out.contains("on, but this machine does not take part"),
+        "{out}"
+    );
 }

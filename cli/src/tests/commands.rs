@@ -31,7 +31,11 @@ fn daemon() -> FakeDaemon {
     FakeDaemon::new()
         .on(|_: api::StatusRequest| Ok(status()))
         // Every selector matches, as if it were the beginning of an ID.
-        .on(move |_: api::ListMachinesRequest| Ok(api::ListMachinesReply { machines: machines.clone() }))
+        .on(move |_: api::ListMachinesRequest| {
+            Ok(api::ListMachinesReply {
+                machines: machines.clone(),
+            })
+        })
         .on(|_: api::ListServicesRequest| Ok(services()))
         .on(|request: api::ResolveRequest| match request.name.as_str() {
             "web" => Ok(api::ResolveReply {
@@ -41,7 +45,10 @@ fn daemon() -> FakeDaemon {
             _ => Err(Status::not_found("no such service")),
         })
         .on_stream(|_: api::WatchRequest| {
-            vec![Ok(api::WatchReply { change: api::ChangeKind::Present.into(), ..<_>::default() })]
+            vec![Ok(api::WatchReply {
+                change: api::ChangeKind::Present.into(),
+                ..<_>::default()
+            })]
         })
 }
 
@@ -66,17 +73,30 @@ fn every_command_is_in_exactly_one_group() {
 #[test]
 fn the_help_fits_about_one_screen() {
     let text = |is_wide| {
-        let screen = Screen { is_wide, ..Screen::default() };
-        help::grouped(&BTreeSet::new(), screen).term_width(80).render_help().to_string()
+        let screen = Screen {
+            is_wide,
+            ..Screen::default()
+        };
+        help::grouped(&BTreeSet::new(), screen)
+            .term_width(80)
+            .render_help()
+            .to_string()
     };
     assert!(text(false).lines().count() <= 32, "{}", text(false));
     assert_snapshot("help", &text(false));
     assert_snapshot("help-wide", &text(true));
     for arguments in [&["--help"][..], &["-h"], &["help"]] {
-        assert!(hopmesh(arguments).out.contains("\nEvery day:\n  status "), "{arguments:?}");
+        assert!(
+            hopmesh(arguments).out.contains("\nEvery day:\n  status "),
+            "{arguments:?}"
+        );
     }
     assert!(hopmesh(&[]).err.contains("\nEvery day:\n"));
-    assert!(hopmesh(&["--help", "--wide"]).out.contains("\nFind faults:\n"));
+    assert!(
+        hopmesh(&["--help", "--wide"])
+            .out
+            .contains("\nFind faults:\n")
+    );
 }
 
 #[test]
@@ -91,11 +111,16 @@ fn former_spellings_behave_like_the_new_ones() {
     ] {
         let [former, new] = [former, new].map(|line| daemon.run(&Vec::from_iter(line.split(' '))));
         assert!(!new.out.is_empty(), "{new:?}");
-        assert_eq!((former.code, former.out, former.err), (new.code, new.out, new.err));
+        assert_eq!(
+            (former.code, former.out, former.err),
+            (new.code, new.out, new.err)
+        );
     }
     let root = tempfile::tempdir().unwrap();
     for (command, word) in [("service install", "installed "), ("uninstall", "removed ")] {
-        let arguments = command.split(' ').chain(["--root", root.path().to_str().unwrap()]);
+        let arguments = command
+            .split(' ')
+            .chain(["--root", root.path().to_str().unwrap()]);
         let done = hopmesh(&Vec::from_iter(arguments));
         assert!(done.out.starts_with(word), "{done:?}");
     }
@@ -104,10 +129,21 @@ fn former_spellings_behave_like_the_new_ones() {
 #[test]
 fn manual_pages_exist_only_for_current_spellings() {
     let directory = tempfile::tempdir().unwrap();
-    assert_eq!(hopmesh(&["man", directory.path().to_str().unwrap()]).code, 0);
+    assert_eq!(
+        hopmesh(&["man", directory.path().to_str().unwrap()]).code,
+        0
+    );
     let exists = |name: &str| directory.path().join(format!("hopmesh-{name}.1")).exists();
-    assert!(["ip", "install", "services-resolve"].into_iter().all(exists));
-    assert!(!["swarm", "resolve", "service", "services-install"].into_iter().any(exists));
+    assert!(
+        ["ip", "install", "services-resolve"]
+            .into_iter()
+            .all(exists)
+    );
+    assert!(
+        !["swarm", "resolve", "service", "services-install"]
+            .into_iter()
+            .any(exists)
+    );
 }
 
 #[test]
@@ -130,19 +166,31 @@ fn ip_prints_exactly_one_address() {
         daemon.run(&["ip", "b", "--json"]).json()["addresses"],
         serde_json::json!(["10.7.0.2", "fd12::2"])
     );
-    for (line, error) in
-        [("ip -4 phone", "phone has no IPv4 address"), ("ip db", "no healthy service is called db")]
-    {
+    for (line, error) in [
+        ("ip -4 phone", "phone has no IPv4 address"),
+        ("ip db", "no healthy service is called db"),
+    ] {
         let done = daemon.run(&Vec::from_iter(line.split(' ')));
-        assert!(done.code == 1 && done.out.is_empty() && done.err.contains(error), "{done:?}");
+        assert!(
+            done.code == 1 && done.out.is_empty() && done.err.contains(error),
+            "{done:?}"
+        );
     }
 }
 
 #[test]
 fn ping_refers_guests_to_the_ordinary_ping() {
     let daemon = daemon().on(|_: api::PingRequest| Err::<(), _>(Status::not_found("no such node")));
-    assert!(daemon.run(&["ping", "phone"]).err.ends_with("use `ping fd12::9`\n"));
-    assert_eq!(daemon.run(&["ping", "nobody"]).err, "hopmesh: no such node\n");
+    assert!(
+        daemon
+            .run(&["ping", "phone"])
+            .err
+            .ends_with("use `ping fd12::9`\n")
+    );
+    assert_eq!(
+        daemon.run(&["ping", "nobody"]).err,
+        "hopmesh: no such node\n"
+    );
 }
 
 #[test]
@@ -150,10 +198,20 @@ fn completions_depend_on_the_position() {
     let daemon = daemon();
     let state_dir = daemon.directory().to_str().unwrap();
     let complete = |line: &str| {
-        let arguments = ["complete", "--", "--state-dir", "=", state_dir].into_iter().chain(line.split(' '));
+        let arguments = ["complete", "--", "--state-dir", "=", state_dir]
+            .into_iter()
+            .chain(line.split(' '));
         let done = hopmesh(&Vec::from_iter(arguments));
-        let words: Vec<&str> = done.out.lines().filter_map(|line| line.split('\t').next()).collect();
-        if done.code == 0 { words.join(" ") } else { "FILES".to_owned() }
+        let words: Vec<&str> = done
+            .out
+            .lines()
+            .filter_map(|line| line.split('\t').next())
+            .collect();
+        if done.code == 0 {
+            words.join(" ")
+        } else {
+            "FILES".to_owned()
+        }
     };
     for (line, words) in [
         ("serv", "services"),
@@ -184,6 +242,9 @@ fn completions_depend_on_the_position() {
 fn completion_is_silent_without_a_node() {
     for state_dir in ["/nonexistent", ""] {
         let done = hopmesh(&["complete", "--", "--state-dir", state_dir, "ping", ""]);
-        assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, "", ""));
+        assert_eq!(
+            (done.code, done.out.as_str(), done.err.as_str()),
+            (0, "", "")
+        );
     }
 }

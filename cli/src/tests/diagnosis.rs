@@ -23,12 +23,23 @@ fn hard_nat() -> api::NatProfile {
 }
 
 fn path(kind: api::PathKind) -> api::Path {
-    api::Path { kind: kind.into(), rtt_ms: Some(12.4), ..api::Path::default() }
+    api::Path {
+        kind: kind.into(),
+        rtt_ms: Some(12.4),
+        ..api::Path::default()
+    }
 }
 
 fn netcheck() -> api::NetcheckReply {
-    let seen = |address, by| api::Observation { address: text(address), observer: text(by) };
-    let anchor = api::Anchor { name: text("b"), id: text("b0"), path: Some(path(api::PathKind::Direct)) };
+    let seen = |address, by| api::Observation {
+        address: text(address),
+        observer: text(by),
+    };
+    let anchor = api::Anchor {
+        name: text("b"),
+        id: text("b0"),
+        path: Some(path(api::PathKind::Direct)),
+    };
     api::NetcheckReply {
         nat: Some(hard_nat()),
         observed: vec![
@@ -46,14 +57,24 @@ fn netcheck() -> api::NetcheckReply {
         }),
         udp: api::Reachability::Works.into(),
         tcp: api::Reachability::Blocked.into(),
-        ipv6: Some(api::Ipv6 { has_address: true, reachability: api::Reachability::Unspecified.into() }),
+        ipv6: Some(api::Ipv6 {
+            has_address: true,
+            reachability: api::Reachability::Unspecified.into(),
+        }),
         anchors: vec![anchor],
         is_anchor: false,
         lan: Some(api::Lan { beacons: 2 }),
-        dht: Some(api::Dht { enabled: true, nodes: 120, bootstrapped: true, last_published_s: Some(305.0) }),
+        dht: Some(api::Dht {
+            enabled: true,
+            nodes: 120,
+            bootstrapped: true,
+            last_published_s: Some(305.0),
+        }),
         keepalive_s: Some(25.0),
         nat64_prefix: None,
-        web_access: Some(api::WebAccess { members: vec![text("b")] }),
+        web_access: Some(api::WebAccess {
+            members: vec![text("b")],
+        }),
         problems: vec![text("The NAT is hard: do something.")],
         problem_details: vec![],
     }
@@ -65,9 +86,16 @@ fn why() -> api::WhyReply {
         shaping: None,
         node: text("b"),
         id: text("b0"),
-        path: Some(api::Path { hops, loss_per_mille: Some(0), ..path(api::PathKind::Via) }),
+        path: Some(api::Path {
+            hops,
+            loss_per_mille: Some(0),
+            ..path(api::PathKind::Via)
+        }),
         local_nat: Some(hard_nat()),
-        remote_nat: Some(api::NatProfile { summary: text("a NAT at b"), ..api::NatProfile::default() }),
+        remote_nat: Some(api::NatProfile {
+            summary: text("a NAT at b"),
+            ..api::NatProfile::default()
+        }),
         attempts: vec![
             api::Attempt {
                 strategy: text("birthday"),
@@ -91,12 +119,12 @@ fn why() -> api::WhyReply {
 }
 
 fn daemon() -> FakeDaemon {
-    FakeDaemon::new().on(|_: api::NetcheckRequest| Ok(netcheck())).on(
-        |request: api::WhyRequest| match request.node.as_str() {
+    FakeDaemon::new()
+        .on(|_: api::NetcheckRequest| Ok(netcheck()))
+        .on(|request: api::WhyRequest| match request.node.as_str() {
             "b" => Ok(why()),
             _ => Err(Status::not_found("no node is called so")),
-        },
-    )
+        })
 }
 
 #[test]
@@ -224,24 +252,59 @@ keepalive     not known yet
 #[test]
 fn netcheck_shows_the_anchor_role_and_the_dht_state() {
     let said = |reply: api::NetcheckReply| {
-        FakeDaemon::new().on(move |_: api::NetcheckRequest| Ok(reply.clone())).run(&["netcheck"]).out
+        FakeDaemon::new()
+            .on(move |_: api::NetcheckRequest| Ok(reply.clone()))
+            .run(&["netcheck"])
+            .out
     };
-    let out = said(api::NetcheckReply { is_anchor: true, ..<_>::default() });
-    assert!(out.contains("anchors       this node is one; others: none known\n"), "{out}");
-    let out = said(api::NetcheckReply { web_access: Some(<_>::default()), ..<_>::default() });
-    assert!(out.contains("web access    none: no member") && out.contains("`stream.url`"), "{out}");
-    let seen = |n| api::Observation { address: format!("192.0.2.{n}:7"), observer: text("b") };
-    let out = said(api::NetcheckReply { observed: (1..=9).map(seen).collect(), ..<_>::default() });
+    let out = said(api::NetcheckReply {
+        is_anchor: true,
+        ..<_>::default()
+    });
+    assert!(
+        out.contains("anchors       this node is one; others: none known\n"),
+        "{out}"
+    );
+    let out = said(api::NetcheckReply {
+        web_access: Some(<_>::default()),
+        ..<_>::default()
+    });
+    assert!(
+        out.contains("web access    none: no member") && out.contains("`stream.url`"),
+        "{out}"
+    );
+    let seen = |n| api::Observation {
+        address: format!("192.0.2.{n}:7"),
+        observer: text("b"),
+    };
+    let out = said(api::NetcheckReply {
+        observed: (1..=9).map(seen).collect(),
+        ..<_>::default()
+    });
     assert!(out.contains(" by b; and 5 more\n"), "{out}");
     for (dht, words) in [
         (api::Dht::default(), "DHT           off\n"),
-        (api::Dht { enabled: true, ..<_>::default() }, "DHT           does not answer yet\n"),
         (
-            api::Dht { enabled: true, bootstrapped: true, nodes: 3, ..<_>::default() },
+            api::Dht {
+                enabled: true,
+                ..<_>::default()
+            },
+            "DHT           does not answer yet\n",
+        ),
+        (
+            api::Dht {
+                enabled: true,
+                bootstrapped: true,
+                nodes: 3,
+                ..<_>::default()
+            },
             "DHT           3 nodes known, not published yet\n",
         ),
     ] {
-        let out = said(api::NetcheckReply { dht: Some(dht), ..<_>::default() });
+        let out = said(api::NetcheckReply {
+            dht: Some(dht),
+            ..<_>::default()
+        });
         assert!(out.contains(words), "{out}");
     }
 }
@@ -264,16 +327,26 @@ plain     30         150 ms    no answer  1 min 10 s ago
 ";
     assert_eq!(daemon().run(&["why", "b"]).out, golden);
     let done = daemon().run(&["why", "x"]);
-    assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (1, "", "hopmesh: no node is called so\n"));
+    assert_eq!(
+        (done.code, done.out.as_str(), done.err.as_str()),
+        (1, "", "hopmesh: no node is called so\n")
+    );
 }
 
 #[test]
 fn why_omits_the_reason_for_a_direct_path_and_figures_for_a_silent_node() {
     let said = |reply: api::WhyReply| {
-        FakeDaemon::new().on(move |_: api::WhyRequest| Ok(reply.clone())).run(&["why", "b"]).out
+        FakeDaemon::new()
+            .on(move |_: api::WhyRequest| Ok(reply.clone()))
+            .run(&["why", "b"])
+            .out
     };
     let remote = Some(text("203.0.113.5:41641"));
-    let direct = api::Path { remote, mtu: Some(1440), ..path(api::PathKind::Direct) };
+    let direct = api::Path {
+        remote,
+        mtu: Some(1440),
+        ..path(api::PathKind::Direct)
+    };
     let reply = api::WhyReply {
         node: text("b"),
         path: Some(direct),
@@ -287,29 +360,73 @@ NAT here   not known yet
 NAT there  not known yet
 ";
     assert_eq!(said(reply), golden);
-    let out = said(api::WhyReply { node: text("b"), reason: text("silence"), ..<_>::default() });
-    assert!(out.starts_with("b: no path\n\nreason     silence\n"), "{out}");
-    let out = said(api::WhyReply { attempts: vec![api::Attempt::default(); 13], ..<_>::default() });
-    assert!(out.ends_with("\nand 3 earlier attempts: see --json\n"), "{out}");
-    let evil = api::Attempt { result: text("\x1b[2J"), duration_s: f64::NAN, age_s: -1.0, ..<_>::default() };
-    let out = said(api::WhyReply { node: text("b\x1b"), attempts: vec![evil], ..<_>::default() });
-    assert!(!out.contains(|c: char| c != '\n' && c.is_control()), "{out:?}");
+    let out = said(api::WhyReply {
+        node: text("b"),
+        reason: text("silence"),
+        ..<_>::default()
+    });
+    assert!(
+        out.starts_with("b: no path\n\nreason     silence\n"),
+        "{out}"
+    );
+    let out = said(api::WhyReply {
+        attempts: vec![api::Attempt::default(); 13],
+        ..<_>::default()
+    });
+    assert!(
+        out.ends_with("\nand 3 earlier attempts: see --json\n"),
+        "{out}"
+    );
+    let evil = api::Attempt {
+        result: text("\x1b[2J"),
+        duration_s: f64::NAN,
+        age_s: -1.0,
+        ..<_>::default()
+    };
+    let out = said(api::WhyReply {
+        node: text("b\x1b"),
+        attempts: vec![evil],
+        ..<_>::default()
+    });
+    assert!(
+        !out.contains(|c: char| c != '\n' && c.is_control()),
+        "{out:?}"
+    );
 }
 
 #[test]
 fn peers_show_hops_and_streams() {
     let shown = |path: api::Path| {
-        let peer = api::Peer { name: text("b"), path: Some(path), ..api::Peer::default() };
-        let reply = api::StatusReply { peers: vec![peer], ..<_>::default() };
+        let peer = api::Peer {
+            name: text("b"),
+            path: Some(path),
+            ..api::Peer::default()
+        };
+        let reply = api::StatusReply {
+            peers: vec![peer],
+            ..<_>::default()
+        };
         let daemon = FakeDaemon::new().on(move |_: api::StatusRequest| Ok(reply.clone()));
         ["peers", "status"].map(|command| daemon.run(&[command]).out)
     };
     let hops = vec![text("b"), text("c")];
-    let via = api::Path { hops, ..path(api::PathKind::Via) };
-    let stream = api::Path { remote: Some(text("203.0.113.5:443")), ..path(api::PathKind::Stream) };
+    let via = api::Path {
+        hops,
+        ..path(api::PathKind::Via)
+    };
+    let stream = api::Path {
+        remote: Some(text("203.0.113.5:443")),
+        ..path(api::PathKind::Stream)
+    };
     for (path, words) in [
         (via.clone(), " via b, c  12.4 ms\n"),
-        (api::Path { pending: true, ..via }, " via b, c (being set up)  12.4 ms\n"),
+        (
+            api::Path {
+                pending: true,
+                ..via
+            },
+            " via b, c (being set up)  12.4 ms\n",
+        ),
         (stream, " stream (TCP) 203.0.113.5:443  12.4 ms\n"),
     ] {
         for out in shown(path) {

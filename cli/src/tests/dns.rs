@@ -14,9 +14,17 @@ fn dns_says_which_entries_apply_and_why_others_do_not() {
     let entries = [
         ["printer.home.internal", "A", "192.168.9.20", ""],
         ["git.example.com", "CNAME", "nas.home.internal", ""],
-        ["everything", "forward", "pihole", "the exit in use resolves all other names"],
+        [
+            "everything",
+            "forward",
+            "pihole",
+            "the exit in use resolves all other names",
+        ],
     ];
-    let reply = api::DnsEntries { entries: entries.map(entry).into(), ignored_by: vec!["old".to_owned()] };
+    let reply = api::DnsEntries {
+        entries: entries.map(entry).into(),
+        ignored_by: vec!["old".to_owned()],
+    };
     let daemon = FakeDaemon::new().on(move |_: api::ListDnsRequest| Ok(reply.clone()));
     assert_snapshot("dns", &daemon.run(&["dns"]).out);
 }
@@ -24,11 +32,22 @@ fn dns_says_which_entries_apply_and_why_others_do_not() {
 #[test]
 fn dns_arguments_reach_the_daemon() {
     let name = || "printer".to_owned();
-    let add = api::AddDnsRecordRequest { name: name(), kind: "TXT".to_owned(), value: "-x y".to_owned() };
+    let add = api::AddDnsRecordRequest {
+        name: name(),
+        kind: "TXT".to_owned(),
+        value: "-x y".to_owned(),
+    };
     assert_sends::<_, api::DnsEntries>(&["dns", "add", "printer", "TXT", "--", "-x y"], add);
-    let remove = api::RemoveDnsRecordsRequest { name: name(), kind: Some("A".to_owned()), value: None };
+    let remove = api::RemoveDnsRecordsRequest {
+        name: name(),
+        kind: Some("A".to_owned()),
+        value: None,
+    };
     assert_sends::<_, api::DnsEntries>(&["dns", "remove", "printer", "A"], remove);
-    let forward = |servers| api::ForwardDnsRequest { domain: "everything".to_owned(), servers };
+    let forward = |servers| api::ForwardDnsRequest {
+        domain: "everything".to_owned(),
+        servers,
+    };
     assert_sends::<_, api::DnsEntries>(
         &["dns", "forward", "everything", "pi"],
         forward(vec!["pi".to_owned()]),

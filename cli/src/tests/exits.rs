@@ -26,10 +26,17 @@ fn exits() -> api::ListExitsReply {
 
 #[test]
 fn in_userspace_an_exit_is_said_to_cover_only_the_proxy() {
-    let reply = api::SelectExitReply { node: "b".to_owned(), is_userspace: true, ..<_>::default() };
+    let reply = api::SelectExitReply {
+        node: "b".to_owned(),
+        is_userspace: true,
+        ..<_>::default()
+    };
     let daemon = FakeDaemon::new().on(move |_: api::SelectExitRequest| Ok(reply.clone()));
     let said = daemon.run(&["exit", "use", "b"]).out;
-    assert_eq!(said, "only the connections of the proxy, forward and nc now go through b\n");
+    assert_eq!(
+        said,
+        "only the connections of the proxy, forward and nc now go through b\n"
+    );
 }
 
 #[test]
@@ -42,7 +49,10 @@ office       reachable        -                  IPv4
 ";
     assert_eq!(daemon.run(&["exit", "list"]).out, golden);
     let listed = daemon.run(&["exit", "list", "--json"]).json();
-    assert_eq!((&listed["allow_lan"], &listed["is_exit"]), (&json!(true), &json!(false)));
+    assert_eq!(
+        (&listed["allow_lan"], &listed["is_exit"]),
+        (&json!(true), &json!(false))
+    );
     assert_eq!(
         listed["exits"][0],
         json!({
@@ -53,17 +63,32 @@ office       reachable        -                  IPv4
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
     let said = none.run(&["exit", "list"]).out;
     assert!(said.starts_with("no exits yet: run `hopmesh"), "{said}");
-    let offered = || api::ListExitsReply { is_exit: true, ..<_>::default() };
+    let offered = || api::ListExitsReply {
+        is_exit: true,
+        ..<_>::default()
+    };
     let alone = FakeDaemon::new().on(move |_: api::ListExitsRequest| Ok(offered()));
-    assert_eq!(alone.run(&["exit", "list"]).out, "this machine is an exit\nthere are no other exits\n");
+    assert_eq!(
+        alone.run(&["exit", "list"]).out,
+        "this machine is an exit\nthere are no other exits\n"
+    );
 }
 
 #[test]
 fn exit_use_selects_an_exit_or_none() {
-    let daemon = FakeDaemon::new().on(|api::SelectExitRequest { node, allow_lan, .. }| {
-        let (node, id) = node.map_or_else(Default::default, |node| (node, "b0b1".to_owned()));
-        Ok(api::SelectExitReply { node, id, allow_lan, ..<_>::default() })
-    });
+    let daemon = FakeDaemon::new().on(
+        |api::SelectExitRequest {
+             node, allow_lan, ..
+         }| {
+            let (node, id) = node.map_or_else(Default::default, |node| (node, "b0b1".to_owned()));
+            Ok(api::SelectExitReply {
+                node,
+                id,
+                allow_lan,
+                ..<_>::default()
+            })
+        },
+    );
     let words = ["exit", "use", "b", "--allow-lan"];
     assert_eq!(
         daemon.run(&words).out,
@@ -74,8 +99,14 @@ fn exit_use_selects_an_exit_or_none() {
         json,
         json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "is_userspace": false })
     );
-    assert_eq!(daemon.run(&["exit", "use", "none"]).out, "this machine uses no exit\n");
-    assert_eq!(daemon.run(&["exit", "use", "none", "--json"]).json(), json!({ "node": null }));
+    assert_eq!(
+        daemon.run(&["exit", "use", "none"]).out,
+        "this machine uses no exit\n"
+    );
+    assert_eq!(
+        daemon.run(&["exit", "use", "none", "--json"]).json(),
+        json!({ "node": null })
+    );
     assert_eq!(daemon.run(&["exit", "use", "none", "--allow-lan"]).code, 2);
 }
 
@@ -84,12 +115,28 @@ fn an_exit_that_cannot_forward_is_shown_with_its_problem() {
     let problem = || "The exit office cannot forward.".to_owned();
     let mut listed = exits();
     listed.exits[1].problem = problem();
-    let daemon = FakeDaemon::new().on(move |_: api::ListExitsRequest| Ok(listed.clone())).on(
-        move |_: api::SelectExitRequest| Ok(api::SelectExitReply { problem: problem(), ..<_>::default() }),
+    let daemon = FakeDaemon::new()
+        .on(move |_: api::ListExitsRequest| Ok(listed.clone()))
+        .on(move |_: api::SelectExitRequest| {
+            Ok(api::SelectExitReply {
+                problem: problem(),
+                ..<_>::default()
+            })
+        });
+    assert!(
+        daemon
+            .run(&["exit", "list"])
+            .out
+            .contains("office       cannot forward")
     );
-    assert!(daemon.run(&["exit", "list"]).out.contains("office       cannot forward"));
     for words in [&["exit", "list"][..], &["exit", "use", "office"]] {
-        assert!(daemon.run(words).out.ends_with("! The exit office cannot forward.\n"), "{words:?}");
+        assert!(
+            daemon
+                .run(words)
+                .out
+                .ends_with("! The exit office cannot forward.\n"),
+            "{words:?}"
+        );
     }
 }
 
@@ -99,7 +146,10 @@ fn exit_use_none_works_without_a_daemon() {
     let state = parent.path().join("never-there");
     let words = ["--state-dir", state.to_str().unwrap(), "exit", "use"];
     let done = hopmesh(&[&words[..], &["none"]].concat());
-    assert_eq!((done.code, done.out.as_str()), (0, "this machine uses no exit\n"));
+    assert_eq!(
+        (done.code, done.out.as_str()),
+        (0, "this machine uses no exit\n")
+    );
     assert!(!state.exists());
     let done = hopmesh(&[&words[..], &["b"]].concat());
     assert_eq!(done.code, 1);
@@ -112,7 +162,10 @@ fn exit_arguments_reach_the_daemon() {
         assert_sends::<_, api::OfferExitReply>(&["exit", word], api::OfferExitRequest { withdraw });
     }
     for (word, node) in [("b", Some("b".to_owned())), ("none", None)] {
-        let request = api::SelectExitRequest { node, ..<_>::default() };
+        let request = api::SelectExitRequest {
+            node,
+            ..<_>::default()
+        };
         assert_sends::<_, api::SelectExitReply>(&["exit", "use", word], request);
     }
     assert_sends::<_, api::ListExitsReply>(&["exit", "list"], api::ListExitsRequest {});

@@ -49,7 +49,8 @@ impl FakeDaemon {
             let methods = methods.clone();
             move |request: Request<Incoming>| {
                 let method = methods.lock().unwrap().get(request.uri().path()).cloned();
-                let unexpected = || Status::unimplemented("the test does not expect this call").into_http();
+                let unexpected =
+                    || Status::unimplemented("the test does not expect this call").into_http();
                 method.map_or_else(
                     || -> GrpcFuture { Box::pin(ready(Ok(unexpected()))) },
                     |method| method(request.map(Body::new)),
@@ -59,7 +60,10 @@ impl FakeDaemon {
         let (stop, stopped) = oneshot::channel::<()>();
         let (bound, is_bound) = std::sync::mpsc::channel();
         let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
             runtime.block_on(async {
                 let listener = UnixListener::bind(&path).unwrap();
                 bound.send(()).unwrap();
@@ -67,7 +71,8 @@ impl FakeDaemon {
                     while let Ok((stream, _)) = listener.accept().await {
                         let server = http2::Builder::new(TokioExecutor::new());
                         tokio::spawn(
-                            server.serve_connection(TokioIo::new(stream), service_fn(answer.clone())),
+                            server
+                                .serve_connection(TokioIo::new(stream), service_fn(answer.clone())),
                         );
                     }
                 });
@@ -76,11 +81,19 @@ impl FakeDaemon {
             });
         });
         is_bound.recv().unwrap();
-        Self { methods, directory: Some(directory), stop: Some(stop), thread: Some(thread) }
+        Self {
+            methods,
+            directory: Some(directory),
+            stop: Some(stop),
+            thread: Some(thread),
+        }
     }
 
     /// Answers requests of type `R` with the result of `answer`.
-    pub(crate) fn on<R, A>(self, answer: impl FnMut(R) -> Result<A, Status> + Send + 'static) -> Self
+    pub(crate) fn on<R, A>(
+        self,
+        answer: impl FnMut(R) -> Result<A, Status> + Send + 'static,
+    ) -> Self
     where
         R: Message + Default + 'static,
         A: Message + 'static,
@@ -101,7 +114,11 @@ impl FakeDaemon {
         let answer = Arc::new(Mutex::new(answer));
         self.answer(path, move |request| {
             let answer = Closure(answer.clone());
-            Box::pin(async move { Ok(Grpc::new(ProstCodec::<A, R>::default()).unary(answer, request).await) })
+            Box::pin(async move {
+                Ok(Grpc::new(ProstCodec::<A, R>::default())
+                    .unary(answer, request)
+                    .await)
+            })
         })
     }
 
@@ -118,7 +135,9 @@ impl FakeDaemon {
         self.answer(&path_of::<R>(), move |request| {
             let answer = Closure(answer.clone());
             Box::pin(async move {
-                Ok(Grpc::new(ProstCodec::<A, R>::default()).server_streaming(answer, request).await)
+                Ok(Grpc::new(ProstCodec::<A, R>::default())
+                    .server_streaming(answer, request)
+                    .await)
             })
         })
     }
@@ -128,18 +147,26 @@ impl FakeDaemon {
         path: &str,
         method: impl Fn(Request<Body>) -> GrpcFuture + Send + Sync + 'static,
     ) -> Self {
-        self.methods.lock().unwrap().insert(path.to_owned(), Arc::new(method));
+        self.methods
+            .lock()
+            .unwrap()
+            .insert(path.to_owned(), Arc::new(method));
         self
     }
 
     /// The directory of its socket.
     pub(crate) fn directory(&self) -> &Path {
-        self.directory.as_ref().expect("only `stop` takes the directory").path()
+        self.directory
+            .as_ref()
+            .expect("only `stop` takes the directory")
+            .path()
     }
 
     /// Stops the daemon and returns its directory for another one.
     pub(crate) fn stop(mut self) -> tempfile::TempDir {
-        self.directory.take().expect("only `stop` takes the directory")
+        self.directory
+            .take()
+            .expect("only `stop` takes the directory")
     }
 
     /// Runs `hopmesh` with these arguments against this daemon.
@@ -182,8 +209,12 @@ fn path_of<R>() -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/proto/hopmesh/v1");
     for file in folder.read_dir().unwrap() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap();
-        let service = text.lines().find_map(|line| line.strip_prefix("service ")?.strip_suffix(" {"));
-        let mut methods = text.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
+        let service = text
+            .lines()
+            .find_map(|line| line.strip_prefix("service ")?.strip_suffix(" {"));
+        let mut methods = text
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("rpc "));
         let method = methods.find_map(|method| Some(method.split_once(&takes)?.0));
         if let (Some(service), Some(method)) = (service, method) {
             return format!("/hopmesh.v1.{service}/{method}");

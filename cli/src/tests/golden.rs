@@ -70,7 +70,10 @@ fn status_and_peers() {
             }],
         })
     );
-    assert_eq!(daemon.run(&["--json", "peers"]).json(), json!({ "peers": peers, "guests": [] }));
+    assert_eq!(
+        daemon.run(&["--json", "peers"]).json(),
+        json!({ "peers": peers, "guests": [] })
+    );
 }
 
 #[test]
@@ -82,18 +85,32 @@ fn metrics_and_reload() {
         at_joining: vec![],
     };
     let daemon = FakeDaemon::new()
-        .on(move |_: api::MetricsRequest| Ok(api::MetricsReply { text: text.to_owned() }))
+        .on(move |_: api::MetricsRequest| {
+            Ok(api::MetricsReply {
+                text: text.to_owned(),
+            })
+        })
         .on(move |_: api::ReloadRequest| Ok(reloaded.clone()));
     assert_eq!(daemon.run(&["metrics"]).out, text);
-    assert_eq!(daemon.run(&["metrics", "--json"]).json(), json!({ "text": text }));
-    let reloaded = json!({ "applied": ["log.level"], "at_start": ["listen.port"], "at_joining": [] });
+    assert_eq!(
+        daemon.run(&["metrics", "--json"]).json(),
+        json!({ "text": text })
+    );
+    let reloaded =
+        json!({ "applied": ["log.level"], "at_start": ["listen.port"], "at_joining": [] });
     assert_eq!(daemon.run(&["reload", "--json"]).json(), reloaded);
-    let refusal =
-        || Err::<(), _>(Status::failed_precondition("the node keeps its current configuration: line 2: no"));
+    let refusal = || {
+        Err::<(), _>(Status::failed_precondition(
+            "the node keeps its current configuration: line 2: no",
+        ))
+    };
     let refused = FakeDaemon::new().on(move |_: api::ReloadRequest| refusal());
     let done = refused.run(&["reload"]);
     assert_eq!((done.code, done.out.as_str()), (1, ""));
-    assert_eq!(done.err, "hopmesh: the node keeps its current configuration: line 2: no\n");
+    assert_eq!(
+        done.err,
+        "hopmesh: the node keeps its current configuration: line 2: no\n"
+    );
 }
 
 #[test]
@@ -109,30 +126,53 @@ fn every_kind_of_path() {
         ),
         (
             api::PathKind::Direct,
-            api::Path { remote: remote(), ..plain() },
+            api::Path {
+                remote: remote(),
+                ..plain()
+            },
             json!({ "kind": "direct", "remote": "203.0.113.5:443", "hops": [], "pending": false }),
         ),
         (
             api::PathKind::Stream,
-            api::Path { remote: remote(), ..plain() },
+            api::Path {
+                remote: remote(),
+                ..plain()
+            },
             json!({ "kind": "stream", "remote": "203.0.113.5:443", "hops": [], "pending": false }),
         ),
         (
             api::PathKind::Via,
-            api::Path { hops: hops(), ..plain() },
+            api::Path {
+                hops: hops(),
+                ..plain()
+            },
             json!({ "kind": "via", "remote": null, "hops": ["b", "c"], "pending": false }),
         ),
         (
             api::PathKind::Via,
-            api::Path { hops: hops(), pending: true, ..plain() },
+            api::Path {
+                hops: hops(),
+                pending: true,
+                ..plain()
+            },
             json!({ "kind": "via", "remote": null, "hops": ["b", "c"], "pending": true }),
         ),
     ] {
-        let path = api::Path { kind: kind.into(), ..path };
+        let path = api::Path {
+            kind: kind.into(),
+            ..path
+        };
         let daemon = FakeDaemon::new().on(move |_: api::StatusRequest| {
             let state = api::PeerState::Connecting.into();
-            let peer = api::Peer { state, path: Some(path.clone()), ..api::Peer::default() };
-            Ok(api::StatusReply { peers: vec![peer], ..<_>::default() })
+            let peer = api::Peer {
+                state,
+                path: Some(path.clone()),
+                ..api::Peer::default()
+            };
+            Ok(api::StatusReply {
+                peers: vec![peer],
+                ..<_>::default()
+            })
         });
         let mut peer = daemon.run(&["peers", "--json"]).json()["peers"][0].take();
         assert_eq!(peer["state"], "connecting");
@@ -156,7 +196,10 @@ fn invite_assign_revoke_down_leave() {
             &["assign", "b", "10.7.0.9"],
             json!({ "node": "b", "id": "b0", "address": "10.7.0.9", "warnings": [] }),
         ),
-        (&["delegate", "b", "web"], json!({ "node": "b", "id": "b0", "services": ["web"], "warnings": [] })),
+        (
+            &["delegate", "b", "web"],
+            json!({ "node": "b", "id": "b0", "services": ["web"], "warnings": [] }),
+        ),
         (
             &["revoke", "b"],
             json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [] }),
@@ -181,7 +224,15 @@ fn ping_counts_replies() {
         }
         Ok(pong())
     });
-    let done = daemon.run(&["ping", "10.7.0.2", "-c", "3", "--interval-ms", "0", "--json"]);
+    let done = daemon.run(&[
+        "ping",
+        "10.7.0.2",
+        "-c",
+        "3",
+        "--interval-ms",
+        "0",
+        "--json",
+    ]);
     assert_eq!(done.code, 0);
     let path = json!({
         "kind": "direct", "remote": "203.0.113.5:41641", "rtt_ms": null, "loss_per_mille": null, "mtu": null,
@@ -200,11 +251,17 @@ fn ping_counts_replies() {
 fn ping_fails_for_silent_and_unknown_nodes() {
     let done = silent().run(&["ping", "b", "-c", "1", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (1, ""));
-    assert_eq!(done.json(), json!({ "node": "b", "sent": 1, "received": 0, "replies": [] }));
+    assert_eq!(
+        done.json(),
+        json!({ "node": "b", "sent": 1, "received": 0, "replies": [] })
+    );
     let refusal = || Err::<(), _>(Status::not_found("no node is called b"));
     let unknown = FakeDaemon::new().on(move |_: api::PingRequest| refusal());
     let done = unknown.run(&["ping", "b", "--json"]);
-    assert_eq!((done.code, done.err.as_str()), (1, "hopmesh: no node is called b\n"));
+    assert_eq!(
+        (done.code, done.err.as_str()),
+        (1, "hopmesh: no node is called b\n")
+    );
     assert_eq!(done.json(), json!({ "error": "no node is called b" }));
 }
 
@@ -220,12 +277,28 @@ pub(super) fn admin() -> FakeDaemon {
             })
         })
         .on(move |api::AssignRequest { node, address }| {
-            Ok(api::AssignReply { node, id: id(), address, warnings: vec![] })
+            Ok(api::AssignReply {
+                node,
+                id: id(),
+                address,
+                warnings: vec![],
+            })
         })
         .on(move |api::DelegateRequest { node, services }| {
-            Ok(api::DelegateReply { node, id: id(), services, warnings: vec![] })
+            Ok(api::DelegateReply {
+                node,
+                id: id(),
+                services,
+                warnings: vec![],
+            })
         })
-        .on(move |api::RevokeRequest { node }| Ok(api::RevokeReply { node, id: id(), ..<_>::default() }))
+        .on(move |api::RevokeRequest { node }| {
+            Ok(api::RevokeReply {
+                node,
+                id: id(),
+                ..<_>::default()
+            })
+        })
         .on(|_: api::DownRequest| Ok(api::DownReply {}))
         .on(|_: api::LeaveRequest| Ok(api::LeaveReply {}))
 }
@@ -252,8 +325,16 @@ pub(super) fn pong() -> api::PingReply {
 #[test]
 fn version_and_completions() {
     let version = super::hopmesh(&["version", "--json"]);
-    assert_eq!((version.code, version.json()), (0, json!({ "version": env!("CARGO_PKG_VERSION") })));
+    assert_eq!(
+        (version.code, version.json()),
+        (0, json!({ "version": env!("CARGO_PKG_VERSION") }))
+    );
     let script = super::hopmesh(&["completions", "zsh", "--json"]).json();
     assert_eq!(script["shell"], "zsh");
-    assert!(script["script"].as_str().unwrap().starts_with("#compdef hopmesh"));
+    assert!(
+        script["script"]
+            .as_str()
+            .unwrap()
+            .starts_with("#compdef hopmesh")
+    );
 }

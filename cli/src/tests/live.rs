@@ -20,7 +20,9 @@ struct Pipe(mpsc::Sender<Vec<u8>>);
 
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.send(bytes.to_vec()).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+        self.0
+            .send(bytes.to_vec())
+            .map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         Ok(bytes.len())
     }
 
@@ -42,12 +44,26 @@ impl Watching {
         let state_dir = Some(state_dir.to_owned());
         let watch = std::thread::spawn(move || {
             let mut pipe = Pipe(sender);
-            let mut context =
-                Context::new(Global { state_dir, json, wide: true, ..Global::default() }, &mut pipe);
+            let mut context = Context::new(
+                Global {
+                    state_dir,
+                    json,
+                    wide: true,
+                    ..Global::default()
+                },
+                &mut pipe,
+            );
             let ended = watch_status(&mut context, Duration::from_millis(5), output);
-            ended.map_or_else(|failure| failure.report(false, &mut vec![], &mut vec![]), |()| 99)
+            ended.map_or_else(
+                |failure| failure.report(false, &mut vec![], &mut vec![]),
+                |()| 99,
+            )
         });
-        Self { heard: String::new(), pipe, watch }
+        Self {
+            heard: String::new(),
+            pipe,
+            watch,
+        }
     }
 
     /// Reads until `words` has appeared `count` times.
@@ -93,7 +109,11 @@ fn a_pipe_gets_one_block_per_change() {
     let mut watching = Watching::new(daemon.directory(), Output::Pipe, false);
     watching.read_until("fd12::4\n", 3);
     let said = watching.close();
-    let epochs: Vec<_> = said.lines().filter_map(|line| line.split_once("epoch ")).map(|(_, n)| n).collect();
+    let epochs: Vec<_> = said
+        .lines()
+        .filter_map(|line| line.split_once("epoch "))
+        .map(|(_, n)| n)
+        .collect();
     assert_eq!(epochs, ["0", "1", "2"]);
     assert_eq!(
         said.matches("fd12::4\n\n! UDP is blocked").count(),
@@ -108,7 +128,11 @@ fn a_terminal_is_cleared_before_each_update() {
     let daemon = growing();
     let mut watching = Watching::new(daemon.directory(), Output::Terminal, false);
     watching.read_until("\x1b[H\x1b[2J! UDP is blocked", 2);
-    assert!(watching.close().starts_with("\x1b[H\x1b[2J! UDP is blocked: open port 41641\n\nnetwork "));
+    assert!(
+        watching
+            .close()
+            .starts_with("\x1b[H\x1b[2J! UDP is blocked: open port 41641\n\nnetwork ")
+    );
 }
 
 #[test]
@@ -117,8 +141,9 @@ fn json_has_one_line_per_update() {
     let mut watching = Watching::new(daemon.directory(), Output::Terminal, true);
     watching.read_until("\n", 2);
     let said = watching.close();
-    let epoch =
-        |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["network"]["epoch"].clone();
+    let epoch = |line: &str| {
+        serde_json::from_str::<serde_json::Value>(line).unwrap()["network"]["epoch"].clone()
+    };
     assert_eq!(said.lines().map(epoch).collect::<Vec<_>>(), [0, 1]);
 }
 
@@ -128,7 +153,10 @@ fn watching_survives_a_restart_of_the_daemon() {
     let mut watching = Watching::new(first.directory(), Output::Pipe, false);
     watching.read_until("network    home", 1);
     let directory = first.stop();
-    watching.read_until("\n! the daemon of network home is not running: waiting for it\n", 1);
+    watching.read_until(
+        "\n! the daemon of network home is not running: waiting for it\n",
+        1,
+    );
     let _second = growing_at(directory);
     watching.read_until("epoch ", watching.heard.matches("epoch ").count() + 2);
     watching.close();

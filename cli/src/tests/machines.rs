@@ -10,7 +10,10 @@ fn texts(texts: &[&str]) -> Vec<String> {
 fn machines() -> Vec<api::Machine> {
     let machine = |name: &str, last: u8, roles: &[&str], system: &str| api::Machine {
         name: name.to_owned(),
-        addresses: vec![format!("10.7.0.{last}"), format!("fd12:3456:789a:7c3f:19b2:ee01:a2b3:{last}")],
+        addresses: vec![
+            format!("10.7.0.{last}"),
+            format!("fd12:3456:789a:7c3f:19b2:ee01:a2b3:{last}"),
+        ],
         roles: texts(roles),
         is_online: Some(true),
         system: system.to_owned(),
@@ -29,8 +32,15 @@ fn machines() -> Vec<api::Machine> {
     };
     vec![
         machine("desk", 1, &["admin"], "Debian 12"),
-        api::Machine { revision: Some(4), ..machine("nas", 3, &["member"], "") },
-        api::Machine { is_online: None, host: "nas".to_owned(), ..machine("phone", 224, &["guest"], "") },
+        api::Machine {
+            revision: Some(4),
+            ..machine("nas", 3, &["member"], "")
+        },
+        api::Machine {
+            is_online: None,
+            host: "nas".to_owned(),
+            ..machine("phone", 224, &["guest"], "")
+        },
         machine("runner-7", 9, &["member", "ephemeral"], "Alpine\x1b 3.20"),
         laptop,
     ]
@@ -38,11 +48,19 @@ fn machines() -> Vec<api::Machine> {
 
 #[test]
 fn machines_fit_80_columns() {
-    let reply = api::ListMachinesReply { machines: machines() };
+    let reply = api::ListMachinesReply {
+        machines: machines(),
+    };
     let daemon = FakeDaemon::new().on(move |_: api::ListMachinesRequest| Ok(reply.clone()));
     assert_snapshot("machines", &daemon.run(&["machines"]).out);
-    assert_snapshot("machines-show", &daemon.run(&["machines", "show", "laptop"]).out);
-    assert_eq!(daemon.run(&["machines", "--json"]).json()["machines"][4]["last_seen_unix"], 1_800_000_000);
+    assert_snapshot(
+        "machines-show",
+        &daemon.run(&["machines", "show", "laptop"]).out,
+    );
+    assert_eq!(
+        daemon.run(&["machines", "--json"]).json()["machines"][4]["last_seen_unix"],
+        1_800_000_000
+    );
 }
 
 #[test]
@@ -50,10 +68,15 @@ fn commands_name_their_machine() {
     let node = || "b".to_owned();
     assert_sends::<_, api::ListMachinesReply>(
         &["machines", "show", "b"],
-        api::ListMachinesRequest { machine: Some(node()) },
+        api::ListMachinesRequest {
+            machine: Some(node()),
+        },
     );
     assert_sends::<_, api::RoleReply>(&["promote", "b"], api::PromoteRequest { node: node() });
-    let rename = api::RenameRequest { name: "nas".to_owned(), node: Some(node()) };
+    let rename = api::RenameRequest {
+        name: "nas".to_owned(),
+        node: Some(node()),
+    };
     assert_sends::<_, api::RenameReply>(&["rename", "b", "nas"], rename.clone());
     assert_sends::<_, api::RenameReply>(&["rename", "nas", "--node", "b"], rename);
 }
@@ -63,7 +86,13 @@ fn changes_that_older_machines_ignore_print_a_warning() {
     let warnings = || texts(&["upgrade c"]);
     let demote = move |api::DemoteRequest { node }| {
         let kept_members = texts(&["d", "e"]);
-        Ok(api::RoleReply { node, id: String::new(), is_changed: true, kept_members, warnings: warnings() })
+        Ok(api::RoleReply {
+            node,
+            id: String::new(),
+            is_changed: true,
+            kept_members,
+            warnings: warnings(),
+        })
     };
     let revoke = move |api::RevokeRequest { node }| {
         Ok(api::RevokeReply {
@@ -76,15 +105,40 @@ fn changes_that_older_machines_ignore_print_a_warning() {
     let daemon = FakeDaemon::new()
         .on(demote)
         .on(revoke)
-        .on(move |_: api::TagRequest| Ok(api::TagReply { warnings: warnings(), ..<_>::default() }))
-        .on(move |_: api::RenameRequest| Ok(api::RenameReply { warnings: warnings(), ..<_>::default() }))
-        .on(move |_: api::AssignRequest| Ok(api::AssignReply { warnings: warnings(), ..<_>::default() }));
-    for command in [["tag", "b", "prod"], ["rename", "b", "nas"], ["assign", "b", "10.7.0.9"]] {
-        assert!(daemon.run(&command).out.ends_with("\nWarning: upgrade c\n"), "{command:?}");
+        .on(move |_: api::TagRequest| {
+            Ok(api::TagReply {
+                warnings: warnings(),
+                ..<_>::default()
+            })
+        })
+        .on(move |_: api::RenameRequest| {
+            Ok(api::RenameReply {
+                warnings: warnings(),
+                ..<_>::default()
+            })
+        })
+        .on(move |_: api::AssignRequest| {
+            Ok(api::AssignReply {
+                warnings: warnings(),
+                ..<_>::default()
+            })
+        });
+    for command in [
+        ["tag", "b", "prod"],
+        ["rename", "b", "nas"],
+        ["assign", "b", "10.7.0.9"],
+    ] {
+        assert!(
+            daemon.run(&command).out.ends_with("\nWarning: upgrade c\n"),
+            "{command:?}"
+        );
     }
     assert_eq!(
         daemon.run(&["demote", "b"]).out,
         "b is now a member\nthe machines that it had admitted stay members: d, e\nWarning: upgrade c\n"
     );
-    assert_eq!(daemon.run(&["revoke", "phone"]).out, "removed phone, a guest of c\nWarning: upgrade c\n");
+    assert_eq!(
+        daemon.run(&["revoke", "phone"]).out,
+        "removed phone, a guest of c\nWarning: upgrade c\n"
+    );
 }

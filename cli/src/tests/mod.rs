@@ -54,7 +54,11 @@ fn hopmesh_on(screen: Screen, arguments: &[&str]) -> Done {
     let mut err = Vec::new();
     let arguments = ["hopmesh"].iter().chain(arguments).map(Into::into);
     let code = super::run(arguments, screen, &mut out, &mut err);
-    Done { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
+    Done {
+        code,
+        out: String::from_utf8(out).unwrap(),
+        err: String::from_utf8(err).unwrap(),
+    }
 }
 
 /// A proxied printer.
@@ -104,7 +108,10 @@ pub(super) fn status() -> api::StatusReply {
         path,
         ..api::Peer::default()
     };
-    let none = api::Path { kind: api::PathKind::None.into(), ..api::Path::default() };
+    let none = api::Path {
+        kind: api::PathKind::None.into(),
+        ..api::Path::default()
+    };
     api::StatusReply {
         newer_version: None,
         nat64_prefix: None,
@@ -125,7 +132,10 @@ pub(super) fn status() -> api::StatusReply {
             addresses: vec![text("10.7.0.1"), text("fd12::1")],
             roles: vec![text("admin")],
         }),
-        interface: Some(api::Interface { name: text("hm-home"), mtu: 1420 }),
+        interface: Some(api::Interface {
+            name: text("hm-home"),
+            mtu: 1420,
+        }),
         listen: vec![text("0.0.0.0:41641"), text("[::]:41641")],
         uptime_s: 7500,
         peers: vec![
@@ -136,11 +146,19 @@ pub(super) fn status() -> api::StatusReply {
                 rx_packets: 900,
                 tx_packets: 8,
                 last_handshake_s: Some(61.5),
-                ..peer("b", "b0b1b2b3b4b5b6b7", 2, api::PeerState::Connected, Some(direct))
+                ..peer(
+                    "b",
+                    "b0b1b2b3b4b5b6b7",
+                    2,
+                    api::PeerState::Connected,
+                    Some(direct),
+                )
             },
             peer("d", "d0d1", 4, api::PeerState::Revoked, Some(none)),
         ],
-        drops: [("replay", 2), ("no route", 30)].map(|(reason, count)| (text(reason), count)).into(),
+        drops: [("replay", 2), ("no route", 30)]
+            .map(|(reason, count)| (text(reason), count))
+            .into(),
         dns: Some(api::DnsServer {
             domain: text("home.internal"),
             listen: vec![text("10.7.0.1:53")],

@@ -8,7 +8,12 @@ use super::{FakeDaemon, hopmesh, status};
 #[test]
 fn peers_without_any_advises_an_invite() {
     let alone = FakeDaemon::new().on(|_: api::StatusRequest| Ok(api::StatusReply::default()));
-    assert!(alone.run(&["peers"]).out.starts_with("no peers yet: `hopmesh --state-dir "));
+    assert!(
+        alone
+            .run(&["peers"])
+            .out
+            .starts_with("no peers yet: `hopmesh --state-dir ")
+    );
 }
 
 #[test]
@@ -22,7 +27,10 @@ fn names_cannot_inject_terminal_escapes() {
     for command in ["status", "peers"] {
         let out = daemon.run(&[command]).out;
         assert!(out.contains("evil]0;ownedb "), "{out}");
-        assert!(!out.contains(|c: char| c != '\n' && c.is_control()), "{out:?}");
+        assert!(
+            !out.contains(|c: char| c != '\n' && c.is_control()),
+            "{out:?}"
+        );
         assert!(!out.contains('\u{202e}'));
     }
     let refusal = || Err::<(), _>(Status::not_found("no\x1b[1m node\n is"));
@@ -40,8 +48,16 @@ fn ping_prints_one_line_per_reply_and_a_summary() {
             2 => Err(Status::deadline_exceeded("no answer")),
             _ => {
                 let kind = api::PathKind::Via.into();
-                let path = api::Path { kind, hops: vec!["c".to_owned()], ..api::Path::default() };
-                Ok(api::PingReply { rtt_ms: 2.4, path: Some(path), ..pong() })
+                let path = api::Path {
+                    kind,
+                    hops: vec!["c".to_owned()],
+                    ..api::Path::default()
+                };
+                Ok(api::PingReply {
+                    rtt_ms: 2.4,
+                    path: Some(path),
+                    ..pong()
+                })
             }
         }
     });
@@ -56,7 +72,11 @@ from b 10.7.0.2: sequence 3, via c, 2.4 ms
     let done = silent().run(&["ping", "b", "-c1"]);
     assert_eq!(done.code, 1);
     let has_hint = done.out.ends_with(" why b`\n");
-    assert!(has_hint && done.out.contains("1 sent, 0 received: no answer"), "{}", done.out);
+    assert!(
+        has_hint && done.out.contains("1 sent, 0 received: no answer"),
+        "{}",
+        done.out
+    );
 }
 
 #[test]
@@ -64,24 +84,46 @@ fn an_admins_commands_answer_in_one_line() {
     let daemon = admin();
     for (arguments, said) in [
         (&["invite"][..], "hopmesh1x\n"),
-        (&["assign", "b", "10.7.0.9"], "b now has the address 10.7.0.9\n"),
+        (
+            &["assign", "b", "10.7.0.9"],
+            "b now has the address 10.7.0.9\n",
+        ),
         (&["delegate", "b", "web", "db"], "b owns web, db\n"),
-        (&["delegate", "b"], "b no longer has reserved service names\n"),
-        (&["revoke", "b"], "revoked b (id b0); rotating the network key\n"),
+        (
+            &["delegate", "b"],
+            "b no longer has reserved service names\n",
+        ),
+        (
+            &["revoke", "b"],
+            "revoked b (id b0); rotating the network key\n",
+        ),
         (&["down"], "network home: the node is down\n"),
-        (&["leave"], "network home: this machine is no longer a member\n"),
+        (
+            &["leave"],
+            "network home: this machine is no longer a member\n",
+        ),
     ] {
         let done = daemon.run(arguments);
-        assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, said, ""), "{arguments:?}");
+        assert_eq!(
+            (done.code, done.out.as_str(), done.err.as_str()),
+            (0, said, ""),
+            "{arguments:?}"
+        );
     }
 }
 
 #[test]
 fn version_and_completions_are_plain() {
-    assert_eq!(hopmesh(&["version"]).out, format!("hopmesh {}\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!(
+        hopmesh(&["version"]).out,
+        format!("hopmesh {}\n", env!("CARGO_PKG_VERSION"))
+    );
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let done = hopmesh(&["completions", shell]);
         assert_eq!(done.code, 0);
-        assert!(done.out.contains("complete -- ") || done.out.contains("invite"), "{shell}");
+        assert!(
+            done.out.contains("complete -- ") || done.out.contains("invite"),
+            "{shell}"
+        );
     }
 }

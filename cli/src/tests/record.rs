@@ -31,19 +31,41 @@ fn daemon(records: Vec<api::Record>, is_complete: bool) -> FakeDaemon {
     let all = records.clone();
     FakeDaemon::new()
         .on(move |request: api::GetRecordRequest| {
-            let found = all.iter().filter(|record| record.name == request.name).cloned();
+            let found = all
+                .iter()
+                .filter(|record| record.name == request.name)
+                .cloned();
             match found.collect::<Vec<_>>() {
-                none if none.is_empty() => Err(Status::not_found("no machine has a record notes/x")),
+                none if none.is_empty() => {
+                    Err(Status::not_found("no machine has a record notes/x"))
+                }
                 records => Ok(api::GetRecordReply { records }),
             }
         })
         .on_stream(move |request: api::ListRecordsRequest| {
-            let wanted = records.iter().filter(|record| record.name.starts_with(&request.prefix)).cloned();
+            let wanted = records
+                .iter()
+                .filter(|record| record.name.starts_with(&request.prefix))
+                .cloned();
             let wanted: Vec<api::Record> = wanted.collect();
             // Two messages, and one for an empty list.
-            let parts = wanted.chunks(wanted.len().div_ceil(2).max(1)).map(<[_]>::to_vec);
-            let parts = if wanted.is_empty() { vec![vec![]] } else { parts.collect() };
-            parts.into_iter().map(|records| Ok(api::ListRecordsReply { records, is_complete })).collect()
+            let parts = wanted
+                .chunks(wanted.len().div_ceil(2).max(1))
+                .map(<[_]>::to_vec);
+            let parts = if wanted.is_empty() {
+                vec![vec![]]
+            } else {
+                parts.collect()
+            };
+            parts
+                .into_iter()
+                .map(|records| {
+                    Ok(api::ListRecordsReply {
+                        records,
+                        is_complete,
+                    })
+                })
+                .collect()
         })
 }
 
@@ -57,16 +79,27 @@ notes/door  b      1 min 5 s  closed
 notes/key   a      -          3 B: 00ff10
 notes/poem  a      -          one two one two one two one two one two one two …
 ";
-    assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, golden, ""));
+    assert_eq!(
+        (done.code, done.out.as_str(), done.err.as_str()),
+        (0, golden, "")
+    );
 }
 
 #[test]
 fn list_gives_advice_when_it_is_empty_or_incomplete() {
-    let out = daemon(records(), true).run(&["record", "list", "other"]).out;
-    assert!(out.starts_with("no records yet: `hopmesh --state-dir "), "{out}");
+    let out = daemon(records(), true)
+        .run(&["record", "list", "other"])
+        .out;
+    assert!(
+        out.starts_with("no records yet: `hopmesh --state-dir "),
+        "{out}"
+    );
     let done = daemon(records(), false).run(&["record", "list", "notes"]);
     let last = done.out.lines().last().unwrap();
-    assert!(last.starts_with("this node holds only a part of all records: `hopmesh "), "{last}");
+    assert!(
+        last.starts_with("this node holds only a part of all records: `hopmesh "),
+        "{last}"
+    );
     assert_eq!(done.out.lines().count(), 6, "{}", done.out);
 }
 
@@ -87,10 +120,19 @@ fn json_has_each_value_as_bytes_and_as_text_if_valid() {
     ];
     let list = json!({ "records": [open, closed, key], "is_complete": true });
     assert_eq!(daemon.run(&["record", "list", "--json"]).json(), list);
-    let get =
-        |words: &[&str]| daemon.run(&[&["record", "get", "notes/door", "--json"], words].concat()).json();
-    assert_eq!(get(&[]), json!({ "name": "notes/door", "records": [open, closed] }));
-    assert_eq!(get(&["--owner", "B"]), json!({ "name": "notes/door", "records": [closed] }));
+    let get = |words: &[&str]| {
+        daemon
+            .run(&[&["record", "get", "notes/door", "--json"], words].concat())
+            .json()
+    };
+    assert_eq!(
+        get(&[]),
+        json!({ "name": "notes/door", "records": [open, closed] })
+    );
+    assert_eq!(
+        get(&["--owner", "B"]),
+        json!({ "name": "notes/door", "records": [closed] })
+    );
 }
 
 #[test]
@@ -98,15 +140,27 @@ fn get_prints_one_value() {
     let daemon = daemon(records(), true);
     let get = |words: &[&str]| daemon.run(&[&["record", "get"], words].concat());
     // A terminal gets a line break after the value.
-    assert_eq!(get(&["notes/door", "--owner", "b"]).out.trim_end(), "closed");
+    assert_eq!(
+        get(&["notes/door", "--owner", "b"]).out.trim_end(),
+        "closed"
+    );
     for (words, sentence) in [
-        (&["notes/door"][..], "a and b each have a record notes/door: choose one with --owner NODE"),
-        (&["notes/door", "--owner", "c"], "c has no record notes/door: there are records of a and b"),
+        (
+            &["notes/door"][..],
+            "a and b each have a record notes/door: choose one with --owner NODE",
+        ),
+        (
+            &["notes/door", "--owner", "c"],
+            "c has no record notes/door: there are records of a and b",
+        ),
         (&["notes/x"], "no machine has a record notes/x"),
     ] {
         let done = get(words);
         let golden = format!("hopmesh: {sentence}\n");
-        assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (1, "", golden.as_str()));
+        assert_eq!(
+            (done.code, done.out.as_str(), done.err.as_str()),
+            (1, "", golden.as_str())
+        );
     }
 }
 
@@ -123,9 +177,14 @@ fn arguments_of_put_and_delete_reach_the_daemon() {
         (&["-5", "--ttl", "10m"], put("-5", Some(600))),
         (&["--", "--open"], put("--open", None)),
     ] {
-        assert_sends::<_, api::PutRecordReply>(&[&["record", "put", "notes/door"], words].concat(), request);
+        assert_sends::<_, api::PutRecordReply>(
+            &[&["record", "put", "notes/door"], words].concat(),
+            request,
+        );
     }
-    let request = api::DeleteRecordRequest { name: "notes/door".to_owned() };
+    let request = api::DeleteRecordRequest {
+        name: "notes/door".to_owned(),
+    };
     assert_sends::<_, api::DeleteRecordReply>(&["record", "delete", "notes/door"], request);
 }
 
@@ -135,8 +194,14 @@ fn put_and_delete_print_a_confirmation() {
         .on(|_: api::PutRecordRequest| Ok(api::PutRecordReply {}))
         .on(|_: api::DeleteRecordRequest| Ok(api::DeleteRecordReply {}));
     for (words, said) in [
-        (&["record", "put", "notes/door", "open"][..], "notes/door is put\n"),
-        (&["record", "delete", "notes/door"], "notes/door is deleted\n"),
+        (
+            &["record", "put", "notes/door", "open"][..],
+            "notes/door is put\n",
+        ),
+        (
+            &["record", "delete", "notes/door"],
+            "notes/door is deleted\n",
+        ),
     ] {
         assert_eq!(daemon.run(words).out, said);
         let json = daemon.run(&[words, &["--json"]].concat()).json();
@@ -146,7 +211,10 @@ fn put_and_delete_print_a_confirmation() {
 
 /// A daemon that sends changes and then stops.
 fn changing() -> FakeDaemon {
-    let change = |kind: RecordChangeKind, record| api::WatchRecordsReply { change: kind.into(), record };
+    let change = |kind: RecordChangeKind, record| api::WatchRecordsReply {
+        change: kind.into(),
+        record,
+    };
     let door = |value: &[u8]| Some(record("notes/door", "a", value, None));
     let changes = [
         change(RecordChangeKind::Added, door(b"open")),
@@ -170,9 +238,16 @@ fn watch_prints_existing_records_and_then_each_change() {
 - notes/door of a: 1 B: 00
 ";
     assert_eq!(done.out, golden);
-    assert_eq!((done.code, done.err.as_str()), (1, "hopmesh: the daemon is going down\n"));
+    assert_eq!(
+        (done.code, done.err.as_str()),
+        (1, "hopmesh: the daemon is going down\n")
+    );
     let done = changing().run(&["record", "watch", "--json"]);
-    let lines: Vec<Value> = done.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let lines: Vec<Value> = done
+        .out
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
     let door = |value, value_base64| json_of("notes/door", "a", value, value_base64, json!(null));
     assert_eq!(
         lines,
@@ -195,7 +270,10 @@ fn watch_asks_for_one_name_for_a_namespace_or_for_all() {
     for (words, wanted) in [
         (&["record", "watch"][..], request("", None)),
         (&["record", "watch", "Notes"], request("notes/", None)),
-        (&["record", "watch", "notes/Door"], request("", Some("notes/Door"))),
+        (
+            &["record", "watch", "notes/Door"],
+            request("", Some("notes/Door")),
+        ),
     ] {
         let (sender, asked) = std::sync::mpsc::channel();
         let daemon = FakeDaemon::new().on_stream(move |request: api::WatchRecordsRequest| {

@@ -14,8 +14,11 @@ fn routes() -> api::ListRoutesReply {
         is_advertised,
         ..api::SubnetRouter::default()
     };
-    let mapped =
-        api::SubnetRouter { behind: Some(text("192.168.1.0/24")), no_snat: true, ..router("b", true, true) };
+    let mapped = api::SubnetRouter {
+        behind: Some(text("192.168.1.0/24")),
+        no_snat: true,
+        ..router("b", true, true)
+    };
     api::ListRoutesReply {
         routes: vec![
             api::Route {
@@ -37,11 +40,19 @@ fn routes() -> api::ListRoutesReply {
 }
 
 fn advertised(request: api::AdvertiseRouteRequest) -> api::AdvertiseRouteReply {
-    let api::AdvertiseRouteRequest { prefix, behind, no_snat } = request;
+    let api::AdvertiseRouteRequest {
+        prefix,
+        behind,
+        no_snat,
+    } = request;
     assert_eq!(prefix, "10.50.1.0/24");
     assert_eq!(behind.as_deref(), Some("192.168.1.0/24"));
     assert!(no_snat);
-    api::AdvertiseRouteReply { node: "b".to_owned(), prefix, is_approved: false }
+    api::AdvertiseRouteReply {
+        node: "b".to_owned(),
+        prefix,
+        is_approved: false,
+    }
 }
 
 #[test]
@@ -52,10 +63,18 @@ fn route_commands_print_their_results() {
         .on(|request: api::AdvertiseRouteRequest| Ok(advertised(request)))
         .on(|_: api::WithdrawRouteRequest| Ok(api::WithdrawRouteReply {}))
         .on(move |api::ApproveRouteRequest { node, .. }| {
-            Ok(api::ApproveRouteReply { node, id: id(), warnings: vec![] })
+            Ok(api::ApproveRouteReply {
+                node,
+                id: id(),
+                warnings: vec![],
+            })
         })
         .on(move |api::RejectRouteRequest { node, .. }| {
-            Ok(api::RejectRouteReply { node, id: id(), warnings: vec![] })
+            Ok(api::RejectRouteReply {
+                node,
+                id: id(),
+                warnings: vec![],
+            })
         });
     let listed = daemon.run(&["route", "list", "--json"]).json();
     assert_eq!(
@@ -72,15 +91,32 @@ fn route_commands_print_their_results() {
             ],
         })
     );
-    assert_eq!(listed["routes"][1]["reason"], "it overlaps with 192.168.0.0/16");
-    let advertise = ["route", "advertise", "192.168.1.0/24", "--as", "10.50.1.0/24", "--no-snat", "--json"];
+    assert_eq!(
+        listed["routes"][1]["reason"],
+        "it overlaps with 192.168.0.0/16"
+    );
+    let advertise = [
+        "route",
+        "advertise",
+        "192.168.1.0/24",
+        "--as",
+        "10.50.1.0/24",
+        "--no-snat",
+        "--json",
+    ];
     assert_eq!(
         daemon.run(&advertise).json(),
         json!({ "node": "b", "prefix": "10.50.1.0/24", "is_approved": false })
     );
-    for (word, is) in [("approve", "is approved"), ("reject", "is no longer a router")] {
+    for (word, is) in [
+        ("approve", "is approved"),
+        ("reject", "is no longer a router"),
+    ] {
         let arguments = ["route", word, "b", "10.50.1.0/24"];
-        assert!(daemon.run(&arguments).out.starts_with(&format!("b {is}")), "{word}");
+        assert!(
+            daemon.run(&arguments).out.starts_with(&format!("b {is}")),
+            "{word}"
+        );
         assert_eq!(
             daemon.run(&[&["--json"], &arguments[..]].concat()).json(),
             json!({ "node": "b", "id": "b0b1", "prefix": "10.50.1.0/24", "warnings": [] })
@@ -103,15 +139,24 @@ PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             H
 192.168.9.0/24  b       yes         yes       snat                             rejected: it overlaps with 192.168.0.0/16
 ";
     assert_eq!(daemon.run(&["route", "list", "--wide"]).out, golden);
-    let none = FakeDaemon::new().on(|_: api::ListRoutesRequest| Ok(api::ListRoutesReply::default()));
-    assert!(none.run(&["route", "list"]).out.starts_with("no routes yet: run `hopmesh --state-dir "));
+    let none =
+        FakeDaemon::new().on(|_: api::ListRoutesRequest| Ok(api::ListRoutesReply::default()));
+    assert!(
+        none.run(&["route", "list"])
+            .out
+            .starts_with("no routes yet: run `hopmesh --state-dir ")
+    );
 }
 
 #[test]
 fn route_arguments_reach_the_daemon() {
     let node = || "b".to_owned();
     let prefix = || "10.9.0.0/16".to_owned();
-    let offer = api::AdvertiseRouteRequest { prefix: prefix(), behind: None, no_snat: false };
+    let offer = api::AdvertiseRouteRequest {
+        prefix: prefix(),
+        behind: None,
+        no_snat: false,
+    };
     let known_as = api::AdvertiseRouteRequest {
         prefix: prefix(),
         behind: Some("192.168.0.0/16".to_owned()),
@@ -120,15 +165,31 @@ fn route_arguments_reach_the_daemon() {
     for (words, request) in [
         (&["route", "advertise", "10.9.0.0/16"][..], offer.clone()),
         (&["route", "advertise", "10.9.0.0/16", "--snat"], offer),
-        (&["route", "advertise", "192.168.0.0/16", "--as", "10.9.0.0/16", "--no-snat"], known_as),
+        (
+            &[
+                "route",
+                "advertise",
+                "192.168.0.0/16",
+                "--as",
+                "10.9.0.0/16",
+                "--no-snat",
+            ],
+            known_as,
+        ),
     ] {
         assert_sends::<_, api::AdvertiseRouteReply>(words, request);
     }
     assert_sends::<_, api::ListRoutesReply>(&["route", "list"], api::ListRoutesRequest {});
     let request = api::WithdrawRouteRequest { prefix: prefix() };
     assert_sends::<_, api::WithdrawRouteReply>(&["route", "withdraw", "10.9.0.0/16"], request);
-    let request = api::ApproveRouteRequest { node: node(), prefix: prefix() };
+    let request = api::ApproveRouteRequest {
+        node: node(),
+        prefix: prefix(),
+    };
     assert_sends::<_, api::ApproveRouteReply>(&["route", "approve", "b", "10.9.0.0/16"], request);
-    let request = api::RejectRouteRequest { node: node(), prefix: prefix() };
+    let request = api::RejectRouteRequest {
+        node: node(),
+        prefix: prefix(),
+    };
     assert_sends::<_, api::RejectRouteReply>(&["route", "reject", "b", "10.9.0.0/16"], request);
 }

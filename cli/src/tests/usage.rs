@@ -94,20 +94,31 @@ const WITHOUT_DAEMON: &[&str] = &[
 ];
 
 fn parse(arguments: &[&str]) -> Cli {
-    Cli::try_parse_from([&["hopmesh"], arguments].concat()).unwrap_or_else(|error| panic!("{error}"))
+    Cli::try_parse_from([&["hopmesh"], arguments].concat())
+        .unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[test]
 fn the_parser_is_valid_and_has_exactly_the_expected_commands() {
     Cli::command().debug_assert();
-    let known: Vec<_> =
-        Cli::command().get_subcommands().map(|command| command.get_name().to_owned()).collect();
+    let known: Vec<_> = Cli::command()
+        .get_subcommands()
+        .map(|command| command.get_name().to_owned())
+        .collect();
     assert_eq!(known, Vec::from_iter(COMMANDS.iter().map(|words| words[0])));
 }
 
 #[test]
 fn global_arguments_work_before_and_after_every_command() {
-    let globals = ["--network", "Lab", "--state-dir", "/tmp/x", "--config", "c.toml", "--json"];
+    let globals = [
+        "--network",
+        "Lab",
+        "--state-dir",
+        "/tmp/x",
+        "--config",
+        "c.toml",
+        "--json",
+    ];
     for &words in COMMANDS {
         for arguments in [[&globals, words].concat(), [words, &globals].concat()] {
             let global = parse(&arguments).global;
@@ -117,19 +128,33 @@ fn global_arguments_work_before_and_after_every_command() {
             assert!(global.json);
         }
         let global = parse(words).global;
-        assert_eq!((global.network, global.state_dir, global.config, global.json), (None, None, None, false));
+        assert_eq!(
+            (global.network, global.state_dir, global.config, global.json),
+            (None, None, None, false)
+        );
     }
 }
 
 #[test]
 fn the_help_of_every_command_has_an_example() {
-    for &words in COMMANDS.iter().filter(|words| !["resolve", "watch", "swarm"].contains(&words[0])) {
+    for &words in COMMANDS
+        .iter()
+        .filter(|words| !["resolve", "watch", "swarm"].contains(&words[0]))
+    {
         let done = hopmesh(&[words[0], "--help"]);
         assert_eq!((done.code, done.err.as_str()), (0, ""), "{words:?}");
-        assert!(done.out.contains(&format!("Example:\n  hopmesh {}", words[0])), "{}", done.out);
+        assert!(
+            done.out
+                .contains(&format!("Example:\n  hopmesh {}", words[0])),
+            "{}",
+            done.out
+        );
         assert!(done.out.contains("--json"), "{}", done.out);
     }
-    assert_eq!(hopmesh(&["--version"]).out, format!("hopmesh {}\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!(
+        hopmesh(&["--version"]).out,
+        format!("hopmesh {}\n", env!("CARGO_PKG_VERSION"))
+    );
 }
 
 /// Arguments that the program refuses.
@@ -167,7 +192,13 @@ const MISTAKES: &[&[&str]] = &[
     &["network", "limit", "many"],
     &["route"],
     &["route", "advertise", "192.168.9.1/24"],
-    &["route", "advertise", "192.168.9.0/24", "--snat", "--no-snat"],
+    &[
+        "route",
+        "advertise",
+        "192.168.9.0/24",
+        "--snat",
+        "--no-snat",
+    ],
     &["route", "approve", "192.168.9.0/24"],
     &["delegate"],
     &["delegate", "b", "a.b"],
@@ -181,7 +212,9 @@ const MISTAKES: &[&[&str]] = &[
     &["publish", "web", "--port", "80", "--protocol", "sctp"],
     &["publish", "web", "--port", "80", "--version", "a b"],
     &["publish", "web", "--port", "80", "--label", "zone"],
-    &["publish", "web", "--port", "80", "--label", "a=1", "--label", "a=2"],
+    &[
+        "publish", "web", "--port", "80", "--label", "a=1", "--label", "a=2",
+    ],
     &["publish", "web", "--port", "80", "--health", "http:up"],
     &["publish", "web", "--port", "80", "--ttl", "2s"],
     &["publish", "web", "--port", "80", "--allow-publisher", "a b"],
@@ -210,29 +243,52 @@ const MISTAKES: &[&[&str]] = &[
 fn usage_errors_exit_with_code_2() {
     for arguments in MISTAKES {
         let done = hopmesh(arguments);
-        assert_eq!((done.code, done.out.as_str()), (2, ""), "{arguments:?}: {done:?}");
+        assert_eq!(
+            (done.code, done.out.as_str()),
+            (2, ""),
+            "{arguments:?}: {done:?}"
+        );
         assert!(!done.err.is_empty());
     }
     let done = hopmesh(&["invite", "--expires", "1w", "--json"]);
     let first = done.err.lines().next().unwrap();
-    assert!(first.starts_with("hopmesh: invalid value '1w' for '--expires <TIME>'"), "{first}");
-    assert_eq!(format!("hopmesh: {}", done.json()["error"].as_str().unwrap()), first);
+    assert!(
+        first.starts_with("hopmesh: invalid value '1w' for '--expires <TIME>'"),
+        "{first}"
+    );
+    assert_eq!(
+        format!("hopmesh: {}", done.json()["error"].as_str().unwrap()),
+        first
+    );
     assert!(done.err.contains("--help"), "{}", done.err);
 }
 
 #[test]
 fn an_unknown_command_gets_one_suggestion() {
-    for (word, suggestion) in [("stauts", "status"), ("serve", "publish"), ("logout", "leave")] {
+    for (word, suggestion) in [
+        ("stauts", "status"),
+        ("serve", "publish"),
+        ("logout", "leave"),
+    ] {
         let error = hopmesh(&[word]).err;
-        assert!(error.contains(&format!("exists: '{suggestion}'\n")), "{error}");
+        assert!(
+            error.contains(&format!("exists: '{suggestion}'\n")),
+            "{error}"
+        );
     }
-    assert!(!hopmesh(&["swarn"]).err.contains("swarm"), "hidden commands must stay hidden");
+    assert!(
+        !hopmesh(&["swarn"]).err.contains("swarm"),
+        "hidden commands must stay hidden"
+    );
 }
 
 #[test]
 fn wrong_arguments_show_the_examples_of_the_command() {
     let error = hopmesh(&["dns", "add", "printer", "192.168.9.20"]).err;
-    assert!(error.contains("Example:\n  hopmesh dns add printer A 192.168.9.20\n"), "{error}");
+    assert!(
+        error.contains("Example:\n  hopmesh dns add printer A 192.168.9.20\n"),
+        "{error}"
+    );
     assert!(!error.contains("forward"), "{error}");
 }
 
@@ -277,7 +333,10 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
         uses: None,
         is_reusable: false,
     };
-    let replacing = api::InviteRequest { replaces: Some("b".to_owned()), ..plain.clone() };
+    let replacing = api::InviteRequest {
+        replaces: Some("b".to_owned()),
+        ..plain.clone()
+    };
     let full_words = [
         "invite",
         "--node-name",
@@ -298,44 +357,72 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
 fn arguments_about_members_reach_the_daemon() {
     let node = || "b".to_owned();
     let (full_words, [plain, full, replacing]) = invites();
-    for (words, request) in
-        [(&["invite"][..], plain), (&full_words, full), (&["invite", "--replace", "b"], replacing)]
-    {
+    for (words, request) in [
+        (&["invite"][..], plain),
+        (&full_words, full),
+        (&["invite", "--replace", "b"], replacing),
+    ] {
         assert_sends::<_, api::InviteReply>(words, request);
     }
-    let ephemeral = api::InviteRequest { is_ephemeral: true, ..invites().1[0].clone() };
+    let ephemeral = api::InviteRequest {
+        is_ephemeral: true,
+        ..invites().1[0].clone()
+    };
     assert_sends::<_, api::InviteReply>(&["invite", "--ephemeral"], ephemeral);
-    let request = api::AssignRequest { node: node(), address: "fd12::9".to_owned() };
+    let request = api::AssignRequest {
+        node: node(),
+        address: "fd12::9".to_owned(),
+    };
     assert_sends::<_, api::AssignReply>(&["assign", "b", "fd12::9"], request);
     assert_sends::<_, api::RevokeReply>(&["revoke", "b"], api::RevokeRequest { node: node() });
     let services = ["web", "db"].map(str::to_owned).to_vec();
-    let request = api::DelegateRequest { node: node(), services };
+    let request = api::DelegateRequest {
+        node: node(),
+        services,
+    };
     assert_sends::<_, api::DelegateReply>(&["delegate", "b", "Web", "db"], request);
-    let request = api::RenameRequest { name: "desk".to_owned(), node: None };
+    let request = api::RenameRequest {
+        name: "desk".to_owned(),
+        node: None,
+    };
     assert_sends::<_, api::RenameReply>(&["rename", "Desk"], request);
     let holders = ["anna", "ben", "cleo"].map(str::to_owned).to_vec();
     for (words, holders) in [
         (&["recovery", "create"][..], vec![]),
-        (&["recovery", "create", "--shares", "Anna,ben,cleo"], holders),
+        (
+            &["recovery", "create", "--shares", "Anna,ben,cleo"],
+            holders,
+        ),
     ] {
-        assert_sends::<_, api::CreateRecoveryKeyReply>(words, api::CreateRecoveryKeyRequest { holders });
+        assert_sends::<_, api::CreateRecoveryKeyReply>(
+            words,
+            api::CreateRecoveryKeyRequest { holders },
+        );
     }
 }
 
 #[test]
 fn other_arguments_reach_the_daemon() {
     let node = || "b".to_owned();
-    for (words, former_members) in
-        [(&["status"][..], false), (&["peers"], false), (&["peers", "--all"], true)]
-    {
+    for (words, former_members) in [
+        (&["status"][..], false),
+        (&["peers"], false),
+        (&["peers", "--all"], true),
+    ] {
         assert_sends::<_, api::StatusReply>(words, api::StatusRequest { former_members });
     }
-    let request = api::PingRequest { node: node(), timeout_ms: 3000 };
+    let request = api::PingRequest {
+        node: node(),
+        timeout_ms: 3000,
+    };
     assert_sends::<_, api::PingReply>(&["ping", "b", "-c", "1"], request);
     assert_sends::<_, api::NetcheckReply>(&["netcheck"], api::NetcheckRequest {});
     assert_sends::<_, api::WhyReply>(&["why", "b"], api::WhyRequest { node: node() });
     assert_sends::<_, api::ListServicesReply>(&["services"], api::ListServicesRequest {});
-    let request = api::UnpublishRequest { name: "web".to_owned(), version: None };
+    let request = api::UnpublishRequest {
+        name: "web".to_owned(),
+        version: None,
+    };
     assert_sends::<_, api::UnpublishReply>(&["unpublish", "web"], request);
     assert_sends::<_, api::DownReply>(&["down"], api::DownRequest {});
     for (words, force) in [(&["leave"][..], false), (&["leave", "--force"], true)] {

@@ -124,10 +124,22 @@ impl Model {
         };
         self.error = None;
         self.headline = Some(headline(&status));
-        self.problems = status.problems.iter().map(|problem| clean(problem)).collect();
+        self.problems = status
+            .problems
+            .iter()
+            .map(|problem| clean(problem))
+            .collect();
         let before = self.sample.take();
-        self.rows = status.peers.iter().map(|peer| row(peer, before.as_ref(), now)).collect();
-        let peers = status.peers.into_iter().map(|peer| (peer.id.clone(), peer)).collect();
+        self.rows = status
+            .peers
+            .iter()
+            .map(|peer| row(peer, before.as_ref(), now))
+            .collect();
+        let peers = status
+            .peers
+            .into_iter()
+            .map(|peer| (peer.id.clone(), peer))
+            .collect();
         self.sample = Some(Sample { at: now, peers });
         self.arrange();
     }
@@ -138,7 +150,10 @@ impl Model {
         if key.kind == KeyEventKind::Release {
             return KeyAction::Stay;
         }
-        #[expect(clippy::wildcard_enum_match_arm, reason = "all other keys mean nothing here")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "all other keys mean nothing here"
+        )]
         match key.code {
             KeyCode::Char('q') | KeyCode::Esc => return KeyAction::Quit,
             KeyCode::Char('c' | 'd') if is_control => return KeyAction::Quit,
@@ -180,7 +195,11 @@ impl Model {
         let is_descending = self.is_descending;
         self.rows.sort_by(|a, b| {
             let order = compare(column, a, b);
-            let order = if is_descending { order.reverse() } else { order };
+            let order = if is_descending {
+                order.reverse()
+            } else {
+                order
+            };
             order.then_with(|| (&a.name, &a.id).cmp(&(&b.name, &b.id)))
         });
         self.offset = self.offset.min(self.rows.len().saturating_sub(1));
@@ -209,17 +228,31 @@ fn compare(column: Column, a: &Row, b: &Row) -> Ordering {
 /// Example: `home  a  10.7.0.1  up 2 h 5 min  3 peers, 1 connected`.
 fn headline(status: &StatusReply) -> String {
     let network = status.network.as_ref().map_or("", |network| &network.name);
-    let api::Node { name: node, addresses, .. } = status.node.clone().unwrap_or_default();
+    let api::Node {
+        name: node,
+        addresses,
+        ..
+    } = status.node.clone().unwrap_or_default();
     let address = addresses.first().map_or("", String::as_str);
     let up = text::duration(Duration::from_secs(status.uptime_s));
-    let connected = status.peers.iter().filter(|peer| peer.state() == api::PeerState::Connected).count();
+    let connected = status
+        .peers
+        .iter()
+        .filter(|peer| peer.state() == api::PeerState::Connected)
+        .count();
     let peers = status.peers.len();
-    clean(&format!("{network}  {node}  {address}  up {up}  {peers} peers, {connected} connected"))
+    clean(&format!(
+        "{network}  {node}  {address}  up {up}  {peers} peers, {connected} connected"
+    ))
 }
 
 fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
     let is_reached = peer.path.as_ref().is_some_and(is_usable);
-    let way = if is_reached { path(peer.path.as_ref()) } else { peer.state().name().to_owned() };
+    let way = if is_reached {
+        path(peer.path.as_ref())
+    } else {
+        peer.state().name().to_owned()
+    };
     let shaping = peer.shaping.unwrap_or_default();
     let way = match shaping.choice() {
         PathChoice::Loss => format!("{way} (less loss)"),
@@ -243,10 +276,14 @@ fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
 
 /// `None` if the peer is new, or if its counters were reset by a restart of the daemon.
 fn rates(before: &Sample, peer: &Peer, now: Instant) -> Option<Rates> {
-    let elapsed = Some(now.saturating_duration_since(before.at)).filter(|elapsed| *elapsed >= SAMPLE_MIN)?;
+    let elapsed =
+        Some(now.saturating_duration_since(before.at)).filter(|elapsed| *elapsed >= SAMPLE_MIN)?;
     let earlier = before.peers.get(&peer.id)?;
     let rate = |now: u64, then: u64| Some(now.checked_sub(then)? as f64 / elapsed.as_secs_f64());
-    let repairs = earlier.shaping.zip(peer.shaping).and_then(|(then, now)| rate(now.repairs, then.repairs));
+    let repairs = earlier
+        .shaping
+        .zip(peer.shaping)
+        .and_then(|(then, now)| rate(now.repairs, then.repairs));
     Some(Rates {
         repairs: repairs.unwrap_or(0.0),
         bytes_in: rate(peer.rx_bytes, earlier.rx_bytes)?,

@@ -64,7 +64,12 @@ fn above(model: &Model, width: usize) -> Vec<Line<'static>> {
         };
         lines.push(line(&format!("! {more}{problem}")).style(Modifier::BOLD));
     }
-    lines.push(line(model.headline.as_deref().unwrap_or("connecting to the daemon …")));
+    lines.push(line(
+        model
+            .headline
+            .as_deref()
+            .unwrap_or("connecting to the daemon …"),
+    ));
     lines.push(line(&model.total().map_or_else(String::new, totals)));
     lines.push(Line::default());
     lines
@@ -89,19 +94,35 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
             (true, false) => "▲",
             (true, true) => "▼",
         };
-        let style = if is_sorted { Modifier::BOLD | Modifier::UNDERLINED } else { Modifier::BOLD };
+        let style = if is_sorted {
+            Modifier::BOLD | Modifier::UNDERLINED
+        } else {
+            Modifier::BOLD
+        };
         cell(column, format!("{heading}{arrow}")).style(style)
     };
     let header = TableRow::new(columns.iter().map(heading));
-    let rows = model.rows.iter().skip(model.offset).take(area.height.into()).map(|row| {
-        let style = if row.is_reached { Style::new() } else { Style::new().add_modifier(Modifier::DIM) };
-        let fitted = |&(column, _, width): &ColumnLayout| {
-            cell(column, text::abbreviate(&shown(column, row), width.into()))
-        };
-        TableRow::new(columns.iter().map(fitted)).style(style)
-    });
+    let rows = model
+        .rows
+        .iter()
+        .skip(model.offset)
+        .take(area.height.into())
+        .map(|row| {
+            let style = if row.is_reached {
+                Style::new()
+            } else {
+                Style::new().add_modifier(Modifier::DIM)
+            };
+            let fitted = |&(column, _, width): &ColumnLayout| {
+                cell(column, text::abbreviate(&shown(column, row), width.into()))
+            };
+            TableRow::new(columns.iter().map(fitted)).style(style)
+        });
     let widths = columns.iter().map(|&(.., width)| Constraint::Length(width));
-    frame.render_widget(Table::new(rows, widths).header(header).column_spacing(1), area);
+    frame.render_widget(
+        Table::new(rows, widths).header(header).column_spacing(1),
+        area,
+    );
 }
 
 /// The columns that fit, from left to right, with their final widths. The path gets the room that is left.
@@ -121,7 +142,10 @@ fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
         left = available - width;
         columns.push((column, heading, width));
     }
-    if let Some((.., width)) = columns.iter_mut().find(|(column, ..)| *column == Column::Path) {
+    if let Some((.., width)) = columns
+        .iter_mut()
+        .find(|(column, ..)| *column == Column::Path)
+    {
         *width += left;
     }
     columns.sort();
@@ -133,14 +157,27 @@ fn claimed_width(model: &Model, column: Column) -> u16 {
     if column.is_figure() {
         return 0;
     }
-    let width_max = if column == Column::Name { NAME_WIDTH_MAX } else { PATH_WIDTH_CLAIMED_MAX };
-    let widest = model.rows.iter().map(|row| text::width(&shown(column, row))).max().unwrap_or(0);
+    let width_max = if column == Column::Name {
+        NAME_WIDTH_MAX
+    } else {
+        PATH_WIDTH_CLAIMED_MAX
+    };
+    let widest = model
+        .rows
+        .iter()
+        .map(|row| text::width(&shown(column, row)))
+        .max()
+        .unwrap_or(0);
     u16::try_from(widest).unwrap_or(u16::MAX).min(width_max)
 }
 
 /// Aligns text to the left and numbers to the right.
 fn cell(column: Column, text: String) -> Cell<'static> {
-    if column.is_figure() { Cell::from(Line::from(text).right_aligned()) } else { Cell::from(text) }
+    if column.is_figure() {
+        Cell::from(Line::from(text).right_aligned())
+    } else {
+        Cell::from(text)
+    }
 }
 
 fn shown(column: Column, row: &Row) -> String {

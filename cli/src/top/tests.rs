@@ -20,7 +20,13 @@ fn picture(model: &Model, width: u16, height: u16) -> Vec<String> {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
     terminal.draw(|frame| draw(frame, model)).unwrap();
     let buffer = terminal.backend().buffer();
-    let line = |y| (0..width).map(|x| buffer[(x, y)].symbol()).collect::<String>().trim_end().to_owned();
+    let line = |y| {
+        (0..width)
+            .map(|x| buffer[(x, y)].symbol())
+            .collect::<String>()
+            .trim_end()
+            .to_owned()
+    };
     (0..height).map(line).collect()
 }
 
@@ -33,9 +39,15 @@ fn two_looks() -> [StatusReply; 2] {
     b.tx_bytes += 30_000;
     b.rx_packets += 25_000;
     b.tx_packets += 400;
-    let via =
-        api::Path { kind: api::PathKind::Via.into(), hops: vec!["b".to_owned()], ..api::Path::default() };
-    after.peers[0].path = Some(api::Path { rtt_ms: Some(12.44), ..via });
+    let via = api::Path {
+        kind: api::PathKind::Via.into(),
+        hops: vec!["b".to_owned()],
+        ..api::Path::default()
+    };
+    after.peers[0].path = Some(api::Path {
+        rtt_ms: Some(12.44),
+        ..via
+    });
     after.peers[0].set_state(PeerState::Connected);
     [before, after]
 }
@@ -66,7 +78,13 @@ fn renders_an_80_by_24_screen() {
 #[test]
 fn narrow_screens_show_only_the_most_important_columns() {
     let (model, _) = shown();
-    for (width, last) in [(120, "REPAIR/s"), (80, "REPAIR/s"), (60, "OUT/s"), (23, "PATH"), (9, "NAME▲")] {
+    for (width, last) in [
+        (120, "REPAIR/s"),
+        (80, "REPAIR/s"),
+        (60, "OUT/s"),
+        (23, "PATH"),
+        (9, "NAME▲"),
+    ] {
         let lines = picture(&model, width, 24);
         assert!(lines[4].ends_with(last), "{width}: {lines:#?}");
     }
@@ -84,7 +102,10 @@ fn an_address_is_shown_completely_or_not_at_all() {
         model.handle_answer(Ok(reply), clock::now());
         for width in 23..140 {
             let line = &picture(&model, width, 4)[1];
-            assert!(line.contains(remote) || line.contains("direct …"), "{width}: {line}");
+            assert!(
+                line.contains(remote) || line.contains("direct …"),
+                "{width}: {line}"
+            );
         }
     }
 }
@@ -96,10 +117,16 @@ fn shows_a_notice_before_the_first_reply_and_while_the_daemon_is_down() {
     let (full, now) = shown();
     assert!(full.rows[0].rates.is_some());
     model = full;
-    model.handle_answer(Err("the daemon of network home\x1b[2J is not running".to_owned()), now + SECOND);
+    model.handle_answer(
+        Err("the daemon of network home\x1b[2J is not running".to_owned()),
+        now + SECOND,
+    );
     let lines = picture(&model, 80, 24);
     assert_eq!(lines[0], "! the daemon of network home[2J is not running");
-    assert!(lines[5].contains("  0.8 ms  1.5 %        -        -"), "{lines:#?}");
+    assert!(
+        lines[5].contains("  0.8 ms  1.5 %        -        -"),
+        "{lines:#?}"
+    );
     // A restarted daemon counts from zero, so there are no rates until its second response.
     model.handle_answer(Ok(status()), now + 2 * SECOND);
     assert!(model.error.is_none() && model.rows.iter().all(|row| row.rates.is_none()));
@@ -112,7 +139,14 @@ fn decreasing_counters_and_simultaneous_samples_give_no_rate() {
     let now = clock::now();
     model.handle_answer(Ok(after.clone()), now);
     model.handle_answer(Ok(before), now + SECOND);
-    assert_eq!(model.rows.iter().map(|row| row.rates.is_some()).collect::<Vec<_>>(), [false, true, true]);
+    assert_eq!(
+        model
+            .rows
+            .iter()
+            .map(|row| row.rates.is_some())
+            .collect::<Vec<_>>(),
+        [false, true, true]
+    );
     model.handle_answer(Ok(after), now + SECOND);
     assert!(model.rows.iter().all(|row| row.rates.is_none()));
 }
@@ -139,7 +173,10 @@ fn left_and_right_select_the_sort_column_and_r_reverses_it() {
     for _ in 0..3 {
         press(&mut model, KeyCode::Left);
     }
-    assert!(picture(&model, 80, 24)[4].ends_with("REPAIR/s▼"), "the column selection must wrap around");
+    assert!(
+        picture(&model, 80, 24)[4].ends_with("REPAIR/s▼"),
+        "the column selection must wrap around"
+    );
     assert_eq!(names(&model), ["b", "c", "d"]);
 }
 
@@ -148,12 +185,20 @@ fn scrolling_ends_at_the_last_peer() {
     let (mut model, now) = shown();
     let mut many = status();
     many.peers = (0..40)
-        .map(|n| api::Peer { name: format!("p{n:02}"), id: n.to_string(), ..api::Peer::default() })
+        .map(|n| api::Peer {
+            name: format!("p{n:02}"),
+            id: n.to_string(),
+            ..api::Peer::default()
+        })
         .collect();
     model.handle_answer(Ok(many), now + SECOND);
     press(&mut model, KeyCode::PageDown);
     press(&mut model, KeyCode::Down);
-    assert!(picture(&model, 80, 24)[5].starts_with("p11 "), "{:#?}", picture(&model, 80, 24));
+    assert!(
+        picture(&model, 80, 24)[5].starts_with("p11 "),
+        "{:#?}",
+        picture(&model, 80, 24)
+    );
     press(&mut model, KeyCode::End);
     press(&mut model, KeyCode::Down);
     assert!(picture(&model, 80, 24)[5].starts_with("p39 "));
@@ -168,8 +213,16 @@ fn q_escape_and_control_c_quit_and_nothing_else_does() {
     for code in [KeyCode::Char('q'), KeyCode::Esc] {
         assert_eq!(press(&mut model, code), KeyAction::Quit);
     }
-    assert_eq!(model.handle_key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)), KeyAction::Quit);
-    for code in [KeyCode::Char('c'), KeyCode::Enter, KeyCode::F(1), KeyCode::Tab] {
+    assert_eq!(
+        model.handle_key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)),
+        KeyAction::Quit
+    );
+    for code in [
+        KeyCode::Char('c'),
+        KeyCode::Enter,
+        KeyCode::F(1),
+        KeyCode::Tab,
+    ] {
         assert_eq!(press(&mut model, code), KeyAction::Stay);
     }
 }

@@ -69,10 +69,15 @@ pub(super) struct Edit {
 
 impl Action {
     /// Runs the action once and returns its reply. The error is a message for the user.
-    pub(super) async fn run(self, mut daemon: Reconnecting, selection: &Selection) -> Result<Value, String> {
+    pub(super) async fn run(
+        self,
+        mut daemon: Reconnecting,
+        selection: &Selection,
+    ) -> Result<Value, String> {
         let client = daemon.client().await?;
         let result = tokio::time::timeout(ACTION_TIMEOUT, self.call(&client, selection)).await;
-        let result = result.map_err(|_| "the daemon does not answer, but may still act: check its log")?;
+        let result =
+            result.map_err(|_| "the daemon does not answer, but may still act: check its log")?;
         result.map_err(|error| client::describe(&error))
     }
 
@@ -110,14 +115,21 @@ impl Action {
             Self::SetPolicy(edit) => reply(client.policy().set(edit.change()).await),
             Self::Log(request) => reply(client.log().list(request).await),
             Self::AddOns {} => Ok(add_ons::overview(selection).await),
-            Self::AddOn { list } => list.read(selection.clone()).await.map_err(Status::unavailable),
+            Self::AddOn { list } => list
+                .read(selection.clone())
+                .await
+                .map_err(Status::unavailable),
         }
     }
 }
 
 impl Edit {
     fn change(self) -> api::PolicyChange {
-        api::PolicyChange { document: self.document, text: self.text, base: Some(self.base) }
+        api::PolicyChange {
+            document: self.document,
+            text: self.text,
+            base: Some(self.base),
+        }
     }
 }
 
@@ -128,9 +140,17 @@ fn reply(result: Result<Response<impl Serialize>, Status>) -> Result<Value, Stat
 /// Returns the guest and its configuration. The QR code is empty if the user must complete the configuration first.
 async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<Value, Status> {
     let (secret, public_key) = guest::create_keys();
-    let request = api::AddGuestRequest { name, public_key: public_key.to_vec(), address: None, full_tunnel };
+    let request = api::AddGuestRequest {
+        name,
+        public_key: public_key.to_vec(),
+        address: None,
+        full_tunnel,
+    };
     let reply = client.guests().add(request).await?.into_inner();
-    let configuration = guest::Configuration { reply: &reply, secret: Some(&secret) };
+    let configuration = guest::Configuration {
+        reply: &reply,
+        secret: Some(&secret),
+    };
     let text = configuration.text();
     Ok(json!({
         "guest": reply.guest,

@@ -25,21 +25,38 @@ pub(super) async fn overview(selection: &Selection) -> Value {
     let folders = external::folders();
     let mut lists = vec![List::Shares, List::Topics, List::Wires, List::Workloads];
     lists.retain(|list| external::find(list.command(), &folders).is_some());
-    let services = AddOns::gather(&selection.network, selection.state_dir.as_deref()).await.summaries();
+    let services = AddOns::gather(&selection.network, selection.state_dir.as_deref())
+        .await
+        .summaries();
     let problems = services.iter().flat_map(|service| {
-        service.problems.iter().map(|text| json!({ "add_on": service.name, "text": text }))
+        service
+            .problems
+            .iter()
+            .map(|text| json!({ "add_on": service.name, "text": text }))
     });
     json!({ "lists": lists, "problems": Vec::from_iter(problems) })
 }
 
 impl List {
     /// The output of `hopmesh COMMAND list --json`. The error is a message for the user.
-    pub(super) async fn read(self, Selection { network, state_dir, .. }: Selection) -> Result<Value, String> {
+    pub(super) async fn read(
+        self,
+        Selection {
+            network, state_dir, ..
+        }: Selection,
+    ) -> Result<Value, String> {
         let ask = move || external::ask(self.command(), &["list"], &network, state_dir.as_deref());
-        let text = tokio::task::spawn_blocking(ask).await.map_err(|error| error.to_string())??;
-        let mut list: Value = serde_json::from_str(&text)
-            .map_err(|error| format!("cannot read the add-on's list ({error}): upgrade the add-on"))?;
-        let shares = list.get_mut("shares").and_then(Value::as_array_mut).into_iter().flatten();
+        let text = tokio::task::spawn_blocking(ask)
+            .await
+            .map_err(|error| error.to_string())??;
+        let mut list: Value = serde_json::from_str(&text).map_err(|error| {
+            format!("cannot read the add-on's list ({error}): upgrade the add-on")
+        })?;
+        let shares = list
+            .get_mut("shares")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten();
         for share in shares.filter_map(Value::as_object_mut) {
             share.retain(|field, _| SHARE_FIELDS.contains(&field.as_str()));
         }

@@ -61,13 +61,17 @@ pub(super) enum Resource {
 pub(super) enum AuthError {
     #[error("Wrong host name: open the URL that `hopmesh web` printed.")]
     Host,
-    #[error("This request came from another page: open the URL that `hopmesh web` printed directly.")]
+    #[error(
+        "This request came from another page: open the URL that `hopmesh web` printed directly."
+    )]
     Origin,
     #[error("Wrong method: use POST for actions, and GET for everything else.")]
     Method,
     #[error("Wrong token: open the URL that `hopmesh web` printed.")]
     Token,
-    #[error("This URL works only once and was already used: run `hopmesh web` again for a new one.")]
+    #[error(
+        "This URL works only once and was already used: run `hopmesh web` again for a new one."
+    )]
     Used,
     #[error("This browser is not authorized: open the URL that `hopmesh web` printed.")]
     Cookie,
@@ -81,7 +85,9 @@ impl AuthError {
     pub(super) fn status(self) -> StatusCode {
         match self {
             Self::Host => StatusCode::MISDIRECTED_REQUEST,
-            Self::Origin | Self::Token | Self::Used | Self::Cookie | Self::Key => StatusCode::FORBIDDEN,
+            Self::Origin | Self::Token | Self::Used | Self::Cookie | Self::Key => {
+                StatusCode::FORBIDDEN
+            }
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::Path => StatusCode::NOT_FOUND,
         }
@@ -116,7 +122,10 @@ impl Auth {
 
     /// The cookie that replaces the token.
     pub(super) fn cookie(&self) -> String {
-        format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name, self.session.0)
+        format!(
+            "{}={}; Path=/; HttpOnly; SameSite=Strict",
+            self.cookie_name, self.session.0
+        )
     }
 
     /// The URL that replaces the one with the token. The key is in the fragment, which browsers never send.
@@ -146,7 +155,10 @@ impl Auth {
             ACTION_PATH => Err(AuthError::Key),
             path => {
                 let file = || files::find(path).map(Resource::File);
-                View::parse(path).map(Resource::View).or_else(file).ok_or(AuthError::Path)
+                View::parse(path)
+                    .map(Resource::View)
+                    .or_else(file)
+                    .ok_or(AuthError::Path)
             }
         }
     }
@@ -154,17 +166,29 @@ impl Auth {
     /// Browsers report the origin of scripts and forms. A URL that the user opens has no origin.
     fn check_origin(&self, request: &Parts) -> Result<(), AuthError> {
         let is_ours = |origin: &str| {
-            origin.strip_prefix("http://").is_some_and(|host| self.hosts.iter().any(|ours| ours == host))
+            origin
+                .strip_prefix("http://")
+                .is_some_and(|host| self.hosts.iter().any(|ours| ours == host))
         };
         let all = |name, is_fine: &dyn Fn(&str) -> bool| {
-            request.headers.get_all(name).iter().all(|value| value.to_str().is_ok_and(is_fine))
+            request
+                .headers
+                .get_all(name)
+                .iter()
+                .all(|value| value.to_str().is_ok_and(is_fine))
         };
         let is_here = |site: &str| ["same-origin", "none"].contains(&site);
-        if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) { Ok(()) } else { Err(AuthError::Origin) }
+        if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) {
+            Ok(())
+        } else {
+            Err(AuthError::Origin)
+        }
     }
 
     fn consume_token(&mut self, token: &str) -> Result<Resource, AuthError> {
-        let Some(ours) = &self.token else { return Err(AuthError::Used) };
+        let Some(ours) = &self.token else {
+            return Err(AuthError::Used);
+        };
         if !ours.is(token) {
             return Err(AuthError::Token);
         }
@@ -173,18 +197,31 @@ impl Auth {
     }
 
     fn has_cookie(&self, request: &Parts) -> bool {
-        let lines = request.headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
-        let mut cookies =
-            lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        let lines = request
+            .headers
+            .get_all(COOKIE)
+            .iter()
+            .filter_map(|line| line.to_str().ok());
+        let mut cookies = lines
+            .flat_map(|line| line.split(';'))
+            .filter_map(|cookie| cookie.trim().split_once('='));
         cookies.any(|(name, value)| name == self.cookie_name && self.session.is(value))
     }
 
     fn has_key(&self, request: &Parts) -> bool {
-        request.headers.get(KEY).and_then(|key| key.to_str().ok()).is_some_and(|key| self.key.is(key))
+        request
+            .headers
+            .get(KEY)
+            .and_then(|key| key.to_str().ok())
+            .is_some_and(|key| self.key.is(key))
     }
 }
 
 /// The only method that the path of this request accepts.
 pub(super) fn allowed_method(request: &Parts) -> &'static str {
-    if request.uri.path() == ACTION_PATH { "POST" } else { "GET" }
+    if request.uri.path() == ACTION_PATH {
+        "POST"
+    } else {
+        "GET"
+    }
 }

@@ -47,7 +47,9 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 /// The first segments of the paths of pages. They share one file, whose script shows the page for the path.
-const PAGES: [&str; 9] = ["", "machines", "add", "services", "dns", "routes", "access", "log", "add-ons"];
+const PAGES: [&str; 9] = [
+    "", "machines", "add", "services", "dns", "routes", "access", "log", "add-ons",
+];
 
 /// A file for the browser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,5 +70,8 @@ pub(super) fn find(path: &str) -> Option<File> {
         "svg" => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
-    Some(File { media_type, content })
+    Some(File {
+        media_type,
+        content,
+    })
 }

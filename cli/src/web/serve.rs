@@ -35,8 +35,14 @@ const SECURITY_HEADERS: [(HeaderName, &str); 8] = [
     (header::X_FRAME_OPTIONS, "DENY"),
     (header::REFERRER_POLICY, "no-referrer"),
     (header::CACHE_CONTROL, "no-store"),
-    (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
-    (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    (
+        HeaderName::from_static("cross-origin-opener-policy"),
+        "same-origin",
+    ),
+    (
+        HeaderName::from_static("cross-origin-resource-policy"),
+        "same-origin",
+    ),
     (header::CONNECTION, "close"),
 ];
 
@@ -61,7 +67,11 @@ impl Shared {
 }
 
 /// Serves the page until `end` completes. Then closes all connections.
-pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>, end: impl Future<Output = ()>) {
+pub(super) async fn serve(
+    listener: TcpListener,
+    shared: Arc<Shared>,
+    end: impl Future<Output = ()>,
+) {
     let answer = move |request: Parts, body| {
         let shared = shared.clone();
         async move { answer(&shared, &request, body).await }
@@ -83,18 +93,28 @@ async fn answer(shared: &Shared, request: &Parts, body: Incoming) -> HttpRespons
         Err(refusal) => refused(refusal, request),
     };
     for (name, value) in SECURITY_HEADERS {
-        answer.headers_mut().insert(name, HeaderValue::from_static(value));
+        answer
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
     }
     answer
 }
 
 async fn act(shared: &Shared, body: Incoming) -> HttpResponse {
     let Ok(body) = Limited::new(body, BODY_MAX).collect().await else {
-        return failed(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large: use the command line");
+        return failed(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "the request is too large: use the command line",
+        );
     };
     let action: Action = match serde_json::from_slice(&body.to_bytes()) {
         Ok(action) => action,
-        Err(error) => return failed(StatusCode::BAD_REQUEST, &format!("malformed request: {error}")),
+        Err(error) => {
+            return failed(
+                StatusCode::BAD_REQUEST,
+                &format!("malformed request: {error}"),
+            );
+        }
     };
     match action.run(shared.daemon.another(), &shared.selection).await {
         Ok(report) => text(JSON, report.to_string().into()),
@@ -103,13 +123,19 @@ async fn act(shared: &Shared, body: Incoming) -> HttpResponse {
 }
 
 fn failed(status: StatusCode, sentence: &str) -> HttpResponse {
-    with_status(status, text(JSON, json!({ "error": sentence }).to_string().into()))
+    with_status(
+        status,
+        text(JSON, json!({ "error": sentence }).to_string().into()),
+    )
 }
 
 /// Sets the cookie and redirects to the page, which removes the token from the URL.
 fn exchanged(auth: &Auth) -> HttpResponse {
     let mut answer = with_status(StatusCode::SEE_OTHER, text("text/plain", Bytes::new()));
-    for (name, value) in [(header::LOCATION, auth.location()), (header::SET_COOKIE, auth.cookie())] {
+    for (name, value) in [
+        (header::LOCATION, auth.location()),
+        (header::SET_COOKIE, auth.cookie()),
+    ] {
         let value = HeaderValue::from_str(&value).expect("fixed text and hexadecimal digits");
         answer.headers_mut().insert(name, value);
     }
@@ -120,7 +146,10 @@ fn refused(refusal: AuthError, request: &Parts) -> HttpResponse {
     let body = text("text/plain; charset=utf-8", format!("{refusal}\n").into());
     let mut answer = with_status(refusal.status(), body);
     if refusal == AuthError::Method {
-        answer.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed_method(request)));
+        answer.headers_mut().insert(
+            header::ALLOW,
+            HeaderValue::from_static(allowed_method(request)),
+        );
     }
     answer
 }

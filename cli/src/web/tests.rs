@@ -46,7 +46,10 @@ impl Site {
     fn new(state_dir: &Path) -> Self {
         let (ready, is_ready) = std::sync::mpsc::channel();
         let (end, ended) = oneshot::channel::<()>();
-        let global = Global { state_dir: Some(state_dir.to_owned()), ..Global::default() };
+        let global = Global {
+            state_dir: Some(state_dir.to_owned()),
+            ..Global::default()
+        };
         let thread = std::thread::spawn(move || {
             let mut out = vec![];
             let context = Context::new(global, &mut out);
@@ -58,12 +61,26 @@ impl Site {
                 let ended = async {
                     let _dropped = ended.await;
                 };
-                serve(listener, Shared::new(auth, line, Selection::new(&context)), ended).await;
+                serve(
+                    listener,
+                    Shared::new(auth, line, Selection::new(&context)),
+                    ended,
+                )
+                .await;
             });
         });
         let url = is_ready.recv().unwrap();
-        let (host, token) = url.strip_prefix("http://127.0.0.1:").unwrap().split_once('/').unwrap();
-        Self { port: host.parse().unwrap(), token: format!("/{token}"), end: Some(end), thread: Some(thread) }
+        let (host, token) = url
+            .strip_prefix("http://127.0.0.1:")
+            .unwrap()
+            .split_once('/')
+            .unwrap();
+        Self {
+            port: host.parse().unwrap(),
+            token: format!("/{token}"),
+            end: Some(end),
+            thread: Some(thread),
+        }
     }
 
     /// Sends these bytes and reads the complete response.
@@ -93,9 +110,21 @@ impl Site {
     fn secrets(&self) -> (String, String) {
         let answer = self.get(&self.token, "");
         assert_eq!(answer.status, 303, "{answer:?}");
-        let cookie = answer.header("set-cookie").unwrap().split(';').next().unwrap();
-        let key = answer.header("location").unwrap().strip_prefix("/#key=").unwrap();
-        (format!("Cookie: {cookie}\r\n"), format!("Hopmesh-Key: {key}\r\n"))
+        let cookie = answer
+            .header("set-cookie")
+            .unwrap()
+            .split(';')
+            .next()
+            .unwrap();
+        let key = answer
+            .header("location")
+            .unwrap()
+            .strip_prefix("/#key=")
+            .unwrap();
+        (
+            format!("Cookie: {cookie}\r\n"),
+            format!("Hopmesh-Key: {key}\r\n"),
+        )
     }
 }
 
@@ -118,14 +147,27 @@ struct HttpResponse {
 
 impl HttpResponse {
     fn of(text: &str) -> Self {
-        let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap();
-        Self { status, head: head.to_owned(), body: body.to_owned() }
+        let (head, body) = text
+            .split_once("\r\n\r\n")
+            .unwrap_or_else(|| panic!("no answer: {text:?}"));
+        let status = head
+            .split(' ')
+            .nth(1)
+            .and_then(|status| status.parse().ok())
+            .unwrap();
+        Self {
+            status,
+            head: head.to_owned(),
+            body: body.to_owned(),
+        }
     }
 
     fn header(&self, name: &str) -> Option<&str> {
         let lines = self.head.lines().filter_map(|line| line.split_once(": "));
-        lines.filter(|(header, _)| header.eq_ignore_ascii_case(name)).map(|(_, value)| value).next()
+        lines
+            .filter(|(header, _)| header.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value)
+            .next()
     }
 }
 
@@ -138,16 +180,30 @@ fn the_token_works_once_and_the_cookie_afterwards() {
     let again = site.get(&site.token, &cookie);
     assert_eq!(
         (again.status, again.body.as_str()),
-        (403, "This URL works only once and was already used: run `hopmesh web` again for a new one.\n")
+        (
+            403,
+            "This URL works only once and was already used: run `hopmesh web` again for a new one.\n"
+        )
     );
     for (path, kind, words) in [
         ("/", "text/html; charset=utf-8", "<title>Hopmesh</title>"),
-        ("/assets/style/base.css", "text/css; charset=utf-8", "color-scheme"),
-        ("/assets/main.js", "text/javascript; charset=utf-8", "render("),
+        (
+            "/assets/style/base.css",
+            "text/css; charset=utf-8",
+            "color-scheme",
+        ),
+        (
+            "/assets/main.js",
+            "text/javascript; charset=utf-8",
+            "render(",
+        ),
         ("/view/status", "application/json", "\"peers\":["),
     ] {
         let answer = site.get(path, &cookie);
-        assert_eq!((answer.status, answer.header("content-type")), (200, Some(kind)));
+        assert_eq!(
+            (answer.status, answer.header("content-type")),
+            (200, Some(kind))
+        );
         assert!(answer.body.contains(words), "{path}: {answer:?}");
         assert_eq!(site.get(path, "").status, 403, "{path}");
     }
@@ -158,18 +214,31 @@ fn every_response_has_restrictive_security_headers() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
-    for (path, headers) in
-        [("/", cookie.as_str()), ("/view/status", &cookie), ("/", ""), ("/nothing", &cookie)]
-    {
+    for (path, headers) in [
+        ("/", cookie.as_str()),
+        ("/view/status", &cookie),
+        ("/", ""),
+        ("/nothing", &cookie),
+    ] {
         let answer = site.get(path, headers);
         let policy = answer.header("content-security-policy").unwrap();
-        assert!(policy.starts_with("default-src 'none'; ") && !policy.contains("unsafe"), "{policy}");
-        let sources: Vec<_> =
-            policy.split([' ', ';']).filter(|word| word.contains([':', '*', '/'])).collect();
-        assert!(sources.is_empty(), "the page must not load from {sources:?}");
-        for (name, value) in
-            [("cache-control", "no-store"), ("x-content-type-options", "nosniff"), ("connection", "close")]
-        {
+        assert!(
+            policy.starts_with("default-src 'none'; ") && !policy.contains("unsafe"),
+            "{policy}"
+        );
+        let sources: Vec<_> = policy
+            .split([' ', ';'])
+            .filter(|word| word.contains([':', '*', '/']))
+            .collect();
+        assert!(
+            sources.is_empty(),
+            "the page must not load from {sources:?}"
+        );
+        for (name, value) in [
+            ("cache-control", "no-store"),
+            ("x-content-type-options", "nosniff"),
+            ("connection", "close"),
+        ] {
             assert_eq!(answer.header(name), Some(value), "{path}");
         }
         assert_eq!(answer.header("access-control-allow-origin"), None);
@@ -182,21 +251,32 @@ fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
     let site = Site::new(daemon.directory());
     let cookie = site.open();
     let port = site.port;
-    let ask =
-        |method: &str, host: &str, more: &str| {
-            HttpResponse::of(&site.talk(
-                format!("{method} /view/status HTTP/1.1\r\nHost: {host}\r\n{cookie}{more}\r\n").as_bytes(),
-            ))
-        };
+    let ask = |method: &str, host: &str, more: &str| {
+        HttpResponse::of(
+            &site.talk(
+                format!("{method} /view/status HTTP/1.1\r\nHost: {host}\r\n{cookie}{more}\r\n")
+                    .as_bytes(),
+            ),
+        )
+    };
     let ours = format!("127.0.0.1:{port}");
     assert_eq!(ask("GET", &ours, "").status, 200);
     assert_eq!(ask("GET", "evil.example", "").status, 421);
     assert_eq!(ask("GET", &format!("evil.example:{port}"), "").status, 421);
     assert_eq!(ask("GET", &ours, "Host: evil.example\r\n").status, 421);
-    assert_eq!(ask("GET", &ours, "Origin: http://evil.example\r\n").status, 403);
-    assert_eq!(ask("GET", &ours, "Sec-Fetch-Site: cross-site\r\n").status, 403);
+    assert_eq!(
+        ask("GET", &ours, "Origin: http://evil.example\r\n").status,
+        403
+    );
+    assert_eq!(
+        ask("GET", &ours, "Sec-Fetch-Site: cross-site\r\n").status,
+        403
+    );
     let refused = ask("POST", &ours, "Content-Length: 1000000000\r\n");
-    assert_eq!((refused.status, refused.header("allow")), (405, Some("GET")));
+    assert_eq!(
+        (refused.status, refused.header("allow")),
+        (405, Some("GET"))
+    );
     let no_host = site.talk(format!("GET /view/status HTTP/1.0\r\n{cookie}\r\n").as_bytes());
     assert_eq!(HttpResponse::of(&no_host).status, 421);
 }
@@ -210,7 +290,11 @@ fn oversized_and_malformed_requests_are_rejected_without_harm() {
     assert_eq!(long.status, 431, "{long:?}");
     let many = site.get("/", &format!("{cookie}{}", "X: x\r\n".repeat(500)));
     assert_eq!(many.status, 431, "{many:?}");
-    for garbage in [&b"\0\x01\x02\r\n\r\n"[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"\r\n\r\n\r\n"] {
+    for garbage in [
+        &b"\0\x01\x02\r\n\r\n"[..],
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        b"\r\n\r\n\r\n",
+    ] {
         assert!(!site.talk(&[garbage, b"\r\n"].concat()).contains("200 OK"));
     }
     assert_eq!(site.get("/", &cookie).status, 200);
@@ -221,10 +305,16 @@ fn idle_connections_are_closed_and_do_not_block_requests() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
-    let silent: Vec<_> = (0..20).map(|_| TcpStream::connect(("127.0.0.1", site.port)).unwrap()).collect();
+    let silent: Vec<_> = (0..20)
+        .map(|_| TcpStream::connect(("127.0.0.1", site.port)).unwrap())
+        .collect();
     let mut first = &silent[0];
     first.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(first.read(&mut [0; 1]).unwrap(), 0, "an idle connection must be closed without a response");
+    assert_eq!(
+        first.read(&mut [0; 1]).unwrap(),
+        0,
+        "an idle connection must be closed without a response"
+    );
     assert_eq!(site.get("/", &cookie).status, 200);
 }
 
@@ -237,16 +327,26 @@ fn the_page_reports_a_stopped_daemon_and_recovers_when_it_returns() {
     let answer = site.get("/view/status", &cookie);
     let error: Value = serde_json::from_str(&answer.body).unwrap();
     let sentence = "the daemon of network home is not running: waiting for it";
-    assert_eq!((answer.status, error["error"].as_str()), (503, Some(sentence)));
+    assert_eq!(
+        (answer.status, error["error"].as_str()),
+        (503, Some(sentence))
+    );
     let _next = daemon_at(directory);
     assert_eq!(site.get("/view/status", &cookie).status, 200);
 }
 
 #[test]
 fn a_user_who_may_only_view_the_node_gets_no_console() {
-    let refuse = |_: api::MeshRequest| Err::<api::MeshReply, _>(tonic::Status::permission_denied("use sudo"));
+    let refuse = |_: api::MeshRequest| {
+        Err::<api::MeshReply, _>(tonic::Status::permission_denied("use sudo"))
+    };
     let daemon = daemon().on(refuse);
-    let global = Global { state_dir: Some(daemon.directory().to_owned()), ..Global::default() };
-    let failure = super::Web { port: None }.run(&mut Context::new(global, &mut vec![])).unwrap_err();
+    let global = Global {
+        state_dir: Some(daemon.directory().to_owned()),
+        ..Global::default()
+    };
+    let failure = super::Web { port: None }
+        .run(&mut Context::new(global, &mut vec![]))
+        .unwrap_err();
     assert!(format!("{failure:?}").contains("use sudo"), "{failure:?}");
 }

@@ -35,16 +35,23 @@ pub(super) struct Views {
 
 impl Views {
     pub(super) fn new(daemon: Reconnecting) -> Self {
-        Self { daemon, cache: vec![] }
+        Self {
+            daemon,
+            cache: vec![],
+        }
     }
 
     /// Returns a view as JSON. The error is a message for the user.
     pub(super) async fn read(&mut self, view: View) -> Result<Bytes, String> {
-        self.cache.retain(|(_, time, _)| clock::now() < *time + CACHE_TTL);
+        self.cache
+            .retain(|(_, time, _)| clock::now() < *time + CACHE_TTL);
         if let Some((.., json)) = self.cache.iter().find(|(cached, ..)| *cached == view) {
             return Ok(json.clone());
         }
-        let json = self.daemon.call(async move |client| view.call(&client).await).await?;
+        let json = self
+            .daemon
+            .call(async move |client| view.call(&client).await)
+            .await?;
         self.cache.push((view, clock::now(), json.clone()));
         Ok(json)
     }
@@ -70,23 +77,47 @@ impl View {
 
     async fn call(self, client: &Client) -> Result<Response<Bytes>, Status> {
         match self {
-            Self::Status => encode(client.diagnosis().status(api::StatusRequest::default()).await),
-            Self::Machines => encode(client.machines().list(api::ListMachinesRequest::default()).await),
+            Self::Status => encode(
+                client
+                    .diagnosis()
+                    .status(api::StatusRequest::default())
+                    .await,
+            ),
+            Self::Machines => encode(
+                client
+                    .machines()
+                    .list(api::ListMachinesRequest::default())
+                    .await,
+            ),
             Self::Mesh => encode(client.diagnosis().mesh(api::MeshRequest {}).await),
             Self::Services => encode(client.services().list(api::ListServicesRequest {}).await),
             Self::Routes => encode(client.routes().list(api::ListRoutesRequest {}).await),
             Self::Exits => encode(client.exits().list(api::ListExitsRequest {}).await),
-            Self::Why(node) => {
-                encode(client.diagnosis().why(api::WhyRequest { node: node.to_string() }).await)
-            }
+            Self::Why(node) => encode(
+                client
+                    .diagnosis()
+                    .why(api::WhyRequest {
+                        node: node.to_string(),
+                    })
+                    .await,
+            ),
             Self::History(machine) => {
                 let machine = machine.map(|address| address.to_string());
-                encode(client.diagnosis().history(api::HistoryRequest { machine }).await)
+                encode(
+                    client
+                        .diagnosis()
+                        .history(api::HistoryRequest { machine })
+                        .await,
+                )
             }
         }
     }
 }
 
 fn encode(result: Result<Response<impl Serialize>, Status>) -> Result<Response<Bytes>, Status> {
-    Ok(result?.map(|reply| serde_json::to_vec(&reply).expect("the API's maps have text as keys").into()))
+    Ok(result?.map(|reply| {
+        serde_json::to_vec(&reply)
+            .expect("the API's maps have text as keys")
+            .into()
+    }))
 }

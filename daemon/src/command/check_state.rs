@@ -43,7 +43,14 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
             "move it away, and hopmesh creates a directory",
         );
     }
-    let facts = |free, files| DirectoryFacts { path: path_text.clone(), mode, owner, user, free, files };
+    let facts = |free, files| DirectoryFacts {
+        path: path_text.clone(),
+        mode,
+        owner,
+        user,
+        free,
+        files,
+    };
     match offline::survey(path) {
         Ok(files) => judge(&facts(inspect::free_space(path).ok(), files)),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && effective_uid() != 0 => {
@@ -61,7 +68,9 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
 
 fn absent(path: &str, error: &io::Error) -> Outcome {
     if error.kind() == io::ErrorKind::NotFound {
-        return Outcome::skipped(format!("there is no {path}: this machine is not a member of that network"));
+        return Outcome::skipped(format!(
+            "there is no {path}: this machine is not a member of that network"
+        ));
     }
     if error.kind() == io::ErrorKind::PermissionDenied {
         return Outcome::skipped(format!("this user cannot access {path}"));
@@ -70,12 +79,22 @@ fn absent(path: &str, error: &io::Error) -> Outcome {
 }
 
 fn judge(facts: &DirectoryFacts) -> Outcome {
-    let DirectoryFacts { path, mode, owner, user, free, files } = facts;
+    let DirectoryFacts {
+        path,
+        mode,
+        owner,
+        user,
+        free,
+        files,
+    } = facts;
     let mut found = Vec::new();
     if mode & 0o077 != 0 {
         found.push(Outcome::failed(
             format!("{path} has mode {mode:04o}, so other users can access the keys in it"),
-            format!("{}; until then, the daemon does not start", restrict_access(Path::new(path), 0o700)),
+            format!(
+                "{}; until then, the daemon does not start",
+                restrict_access(Path::new(path), 0o700)
+            ),
         ));
     }
     if owner != user {
@@ -86,13 +105,23 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
     }
     if let Some(free) = free.filter(|free| *free < FREE_SPACE_MIN) {
         found.push(Outcome::warning(
-            format!("only {} MB are free on the disk of {path}", free / 1_000_000),
+            format!(
+                "only {} MB are free on the disk of {path}",
+                free / 1_000_000
+            ),
             "free some space; otherwise, a restart loses new changes",
         ));
     }
-    found.extend(files.iter().filter_map(|(name, file)| judge_file(path, name, file)));
+    found.extend(
+        files
+            .iter()
+            .filter_map(|(name, file)| judge_file(path, name, file)),
+    );
     Outcome::worst(found, || {
-        Outcome::ok(format!("{path} is private, and its {} files are intact", files.len()))
+        Outcome::ok(format!(
+            "{path} is private, and its {} files are intact",
+            files.len()
+        ))
     })
 }
 
@@ -119,9 +148,10 @@ fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
             format!("{path}/{name} is left over from an interrupted write"),
             "restart the daemon, which removes it",
         )),
-        Found::Unreadable(error) => {
-            Some(Outcome::failed(format!("{path}/{name} cannot be read: {error}"), CHECK_DISK))
-        }
+        Found::Unreadable(error) => Some(Outcome::failed(
+            format!("{path}/{name} cannot be read: {error}"),
+            CHECK_DISK,
+        )),
     }
 }
 
@@ -130,7 +160,10 @@ mod tests {
     use super::*;
 
     fn facts(mode: u32, files: &[(&str, Found)]) -> DirectoryFacts {
-        let files = files.iter().map(|(name, found)| ((*name).to_owned(), found.clone())).collect();
+        let files = files
+            .iter()
+            .map(|(name, found)| ((*name).to_owned(), found.clone()))
+            .collect();
         DirectoryFacts {
             path: "/var/lib/hopmesh/home".to_owned(),
             mode,
@@ -144,13 +177,31 @@ mod tests {
     #[test]
     fn each_fault_is_named() {
         let whole = ("identity.state", Found::Whole);
-        assert_eq!(judge(&facts(0o700, std::slice::from_ref(&whole))).word(), "ok");
+        assert_eq!(
+            judge(&facts(0o700, std::slice::from_ref(&whole))).word(),
+            "ok"
+        );
         let open = judge(&facts(0o755, std::slice::from_ref(&whole)));
-        assert!(open.word() == "failed" && open.reason().contains("0755"), "{open:?}");
-        let theirs = judge(&DirectoryFacts { user: 998, ..facts(0o700, std::slice::from_ref(&whole)) });
-        assert!(theirs.word() == "failed" && theirs.reason().contains("998"), "{theirs:?}");
-        let full = judge(&DirectoryFacts { free: Some(3_000_000), ..facts(0o700, &[]) });
-        assert!(full.word() == "warning" && full.reason().contains("3 MB"), "{full:?}");
+        assert!(
+            open.word() == "failed" && open.reason().contains("0755"),
+            "{open:?}"
+        );
+        let theirs = judge(&DirectoryFacts {
+            user: 998,
+            ..facts(0o700, std::slice::from_ref(&whole))
+        });
+        assert!(
+            theirs.word() == "failed" && theirs.reason().contains("998"),
+            "{theirs:?}"
+        );
+        let full = judge(&DirectoryFacts {
+            free: Some(3_000_000),
+            ..facts(0o700, &[])
+        });
+        assert!(
+            full.word() == "warning" && full.reason().contains("3 MB"),
+            "{full:?}"
+        );
         for (found, word) in [
             (Found::Damaged(Damage::Truncated), "failed"),
             (Found::Damaged(Damage::Later), "failed"),
@@ -160,7 +211,11 @@ mod tests {
             (Found::Leftover, "warning"),
         ] {
             let outcome = judge(&facts(0o700, &[whole.clone(), ("records.state", found)]));
-            assert_eq!((outcome.word(), outcome.reason().contains("records")), (word, true), "{outcome:?}");
+            assert_eq!(
+                (outcome.word(), outcome.reason().contains("records")),
+                (word, true),
+                "{outcome:?}"
+            );
         }
     }
 }

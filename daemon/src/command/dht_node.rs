@@ -24,8 +24,12 @@ use wire::limiter::{PrefixLimiter, PrefixLimits};
 use super::{block_on, log};
 
 /// Requests per second: a member sends about 100 in its busiest second.
-const REQUEST_LIMITS: PrefixLimits =
-    PrefixLimits { block: BlockSize::HOST, per_block: 200, total: u32::MAX, counters: 4096 };
+const REQUEST_LIMITS: PrefixLimits = PrefixLimits {
+    block: BlockSize::HOST,
+    per_block: 200,
+    total: u32::MAX,
+    counters: 4096,
+};
 
 /// Serves until SIGINT or SIGTERM.
 pub(super) fn run(arguments: &DhtNode, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -38,7 +42,8 @@ async fn serve(arguments: &DhtNode, context: &mut Context<'_>) -> anyhow::Result
 
     let listen = arguments.listen;
     let bootstrap = resolve(&arguments.bootstrap).await?;
-    let node = start(listen, &bootstrap).with_context(|| format!("cannot serve the DHT at {listen}"))?;
+    let node =
+        start(listen, &bootstrap).with_context(|| format!("cannot serve the DHT at {listen}"))?;
 
     // The node keeps running even if its output is closed.
     let _lost = announce(context, node.info().await.local_addr());
@@ -49,8 +54,9 @@ async fn serve(arguments: &DhtNode, context: &mut Context<'_>) -> anyhow::Result
 async fn resolve(bootstrap: &[HostPort]) -> anyhow::Result<Vec<SocketAddrV4>> {
     let mut nodes = Vec::new();
     for host in bootstrap {
-        let addresses =
-            lookup_host(host.to_string()).await.with_context(|| format!("cannot resolve {host}"))?;
+        let addresses = lookup_host(host.to_string())
+            .await
+            .with_context(|| format!("cannot resolve {host}"))?;
         for address in addresses {
             if let SocketAddr::V4(node) = address {
                 nodes.push(node);
@@ -70,13 +76,22 @@ fn start(listen: SocketAddrV4, bootstrap: &[SocketAddrV4]) -> io::Result<AsyncDh
 
     let filter = Box::new(Budget::new(entropy::seed()));
     let mut builder = mainline::Dht::builder();
-    builder.server_mode().server_settings(ServerSettings { filter, ..ServerSettings::default() });
-    builder.bootstrap(bootstrap).bind_address(*listen.ip()).port(listen.port());
+    builder.server_mode().server_settings(ServerSettings {
+        filter,
+        ..ServerSettings::default()
+    });
+    builder
+        .bootstrap(bootstrap)
+        .bind_address(*listen.ip())
+        .port(listen.port());
     Ok(builder.build()?.as_async())
 }
 
 fn announce(context: &mut Context<'_>, listening: SocketAddrV4) -> Result<(), Failure> {
-    context.print(&json!({ "listen": listening.to_string() }), [format!("DHT node listens on {listening}")])
+    context.print(
+        &json!({ "listen": listening.to_string() }),
+        [format!("DHT node listens on {listening}")],
+    )
 }
 
 /// Counts the recent requests of each address. Clones share their counts.
@@ -85,11 +100,17 @@ struct Budget(Arc<Mutex<PrefixLimiter>>);
 
 impl Budget {
     fn new(secret: [u8; 32]) -> Self {
-        Self(Arc::new(Mutex::new(PrefixLimiter::new(REQUEST_LIMITS, secret))))
+        Self(Arc::new(Mutex::new(PrefixLimiter::new(
+            REQUEST_LIMITS,
+            secret,
+        ))))
     }
 
     fn allows(&self, from: Ipv4Addr, now: Instant) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(from.into(), now)
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take(from.into(), now)
     }
 }
 
@@ -113,8 +134,15 @@ mod tests {
     fn the_listening_address_is_printed() {
         let output = |json| {
             let mut out = Vec::new();
-            let global = Global { json, ..Global::default() };
-            announce(&mut Context::new(global, &mut out), "0.0.0.0:6881".parse().unwrap()).unwrap();
+            let global = Global {
+                json,
+                ..Global::default()
+            };
+            announce(
+                &mut Context::new(global, &mut out),
+                "0.0.0.0:6881".parse().unwrap(),
+            )
+            .unwrap();
             String::from_utf8(out).unwrap()
         };
         assert_eq!(output(false), "DHT node listens on 0.0.0.0:6881\n");
@@ -127,11 +155,19 @@ mod tests {
         let now = clock::now();
         let [a, b] = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)];
         assert_eq!(
-            (0..2 * REQUEST_LIMITS.per_block).filter(|_| budget.allows(a, now)).count() as u32,
+            (0..2 * REQUEST_LIMITS.per_block)
+                .filter(|_| budget.allows(a, now))
+                .count() as u32,
             REQUEST_LIMITS.per_block
         );
-        assert!(budget.allows(b, now), "another address must keep its budget");
-        assert!(!budget.clone().allows(a, now), "a clone must share the budget");
+        assert!(
+            budget.allows(b, now),
+            "another address must keep its budget"
+        );
+        assert!(
+            !budget.clone().allows(a, now),
+            "a clone must share the budget"
+        );
         assert!(!budget.allows(a, now + WINDOW - Duration::from_nanos(1)));
         assert!(budget.allows(a, now + WINDOW));
     }
@@ -148,7 +184,12 @@ mod tests {
         let listen = "127.0.0.1:0".parse().unwrap();
         let node = start(listen, &[]).unwrap();
         let taken = node.info().await.local_addr();
-        assert!(start(taken, &[]).unwrap_err().to_string().contains("in use"));
+        assert!(
+            start(taken, &[])
+                .unwrap_err()
+                .to_string()
+                .contains("in use")
+        );
         let error = resolve(&["[::1]:5".parse().unwrap()]).await.unwrap_err();
         assert!(error.to_string().contains("IPv4"), "{error}");
     }

@@ -27,11 +27,15 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
     let (filter, handle) = reload::Layer::new(filter(env::var(VARIABLE).ok().as_deref(), level)?);
     let registry = tracing_subscriber::registry().with(filter);
     // If standard error is closed, the layer would report the write error there and panic.
-    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(service::log);
+    let lines = tracing_subscriber::fmt::layer()
+        .log_internal_errors(false)
+        .with_writer(service::log);
     let started = if journal::is_stderr() {
         registry.with(lines.event_format(Journal::new())).try_init()
     } else {
-        registry.with(lines.with_ansi(io::stderr().is_terminal())).try_init()
+        registry
+            .with(lines.with_ansi(io::stderr().is_terminal()))
+            .try_init()
     };
     if started.is_ok() {
         let _already_set = FILTER.set(handle);
@@ -41,7 +45,11 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
 
 /// The level while a user waits for a start: only problems, unless the configuration asks for details.
 pub(super) fn only_problems(level: LogLevel) -> LogLevel {
-    if level == LogLevel::Info { LogLevel::Warn } else { level }
+    if level == LogLevel::Info {
+        LogLevel::Warn
+    } else {
+        level
+    }
 }
 
 /// Applies the level of a reloaded configuration, unless the environment variable overrides it.
@@ -56,9 +64,13 @@ fn filter(wanted: Option<&str>, level: LogLevel) -> Result<Targets, Failure> {
     // Without internet access, the DHT crate logs an error every second; the daemon reports this itself. boringtun logs
     // an error when a phone is switched off.
     let configured = format!("{level},mainline=off,boringtun=off");
-    let wanted = wanted.filter(|wanted| !wanted.is_empty()).unwrap_or(&configured);
+    let wanted = wanted
+        .filter(|wanted| !wanted.is_empty())
+        .unwrap_or(&configured);
     wanted.parse().map_err(|_| {
-        Failure::Failed(format!("{VARIABLE} is {wanted:?}: set it to error, warn, info, debug or trace"))
+        Failure::Failed(format!(
+            "{VARIABLE} is {wanted:?}: set it to error, warn, info, debug or trace"
+        ))
     })
 }
 
@@ -67,7 +79,12 @@ struct Journal(Format<Full, ()>);
 
 impl Journal {
     fn new() -> Self {
-        Self(tracing_subscriber::fmt::format().without_time().with_level(false).with_ansi(false))
+        Self(
+            tracing_subscriber::fmt::format()
+                .without_time()
+                .with_level(false)
+                .with_ansi(false),
+        )
     }
 }
 
@@ -111,11 +128,24 @@ mod tests {
 
     #[test]
     fn a_valid_variable_overrides_the_configured_level() {
-        let shown = |wanted| filter(wanted, LogLevel::Warn).map(|filter| filter.to_string()).ok();
-        assert_eq!(shown(None).as_deref(), Some("boringtun=off,mainline=off,warn"));
-        assert_eq!(shown(Some("")).as_deref(), Some("boringtun=off,mainline=off,warn"));
+        let shown = |wanted| {
+            filter(wanted, LogLevel::Warn)
+                .map(|filter| filter.to_string())
+                .ok()
+        };
+        assert_eq!(
+            shown(None).as_deref(),
+            Some("boringtun=off,mainline=off,warn")
+        );
+        assert_eq!(
+            shown(Some("")).as_deref(),
+            Some("boringtun=off,mainline=off,warn")
+        );
         assert_eq!(shown(Some("debug")).as_deref(), Some("debug"));
-        assert_eq!(shown(Some("overlay=trace,info")).as_deref(), Some("overlay=trace,info"));
+        assert_eq!(
+            shown(Some("overlay=trace,info")).as_deref(),
+            Some("overlay=trace,info")
+        );
         assert_eq!(shown(Some("a=b=c")), None);
     }
 
@@ -135,6 +165,9 @@ mod tests {
             tracing::trace!(target: "t", "packet");
         });
         let output = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-        assert_eq!(output, "<3>t: no disk\n<4>t: no IPv6\n<6>t: connected peer=\"b\"\n<7>t: packet\n");
+        assert_eq!(
+            output,
+            "<3>t: no disk\n<4>t: no IPv6\n<6>t: connected peer=\"b\"\n<7>t: packet\n"
+        );
     }
 }

@@ -24,7 +24,12 @@ use start::Start;
 
 /// The daemon of Hopmesh, a peer-to-peer mesh VPN. Use `hopmesh` to control it.
 #[derive(Debug, Parser)]
-#[command(name = "hopmeshd", version, arg_required_else_help = true, max_term_width = 100)]
+#[command(
+    name = "hopmeshd",
+    version,
+    arg_required_else_help = true,
+    max_term_width = 100
+)]
 #[command(after_help = "Example:\n  hopmeshd --network lab up")]
 #[command(mut_subcommand("restore-host", |command| command.hide(false)))]
 #[command(mut_subcommand("close-exit", |command| command.hide(false)))]
@@ -79,12 +84,18 @@ pub(crate) fn run(
     result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)
 }
 
-fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+fn dispatch(
+    command: Command,
+    context: &mut Context<'_>,
+    err: &mut dyn Write,
+) -> Result<(), Failure> {
     context.find_networks();
     match command {
         Command::Start(start) => start.run(context, err),
         Command::Prepare(start) => start.prepare(context, err),
-        Command::Service(_) if !hopmesh::engine::offline::is_member(&context.paths.state_dir) => Ok(()),
+        Command::Service(_) if !hopmesh::engine::offline::is_member(&context.paths.state_dir) => {
+            Ok(())
+        }
         Command::Service(start) => start.run(context, err),
         Command::Leave(LeaveArguments { force }) => offline::leave(context, force),
         Command::OpenExit => offline::open_exit(context),
@@ -101,8 +112,13 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
 
 /// Runs `work` to completion on this thread.
 fn block_on<T, E: Into<Failure>>(work: impl Future<Output = Result<T, E>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(anyhow::Error::from)?.block_on(work).map_err(Into::into)
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime
+        .map_err(anyhow::Error::from)?
+        .block_on(work)
+        .map_err(Into::into)
 }
 
 /// The failure of a command for an error of the node, with its remedy.

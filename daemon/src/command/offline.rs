@@ -11,21 +11,33 @@ use super::{block_on, failed};
 /// Gives up the membership, and removes the keys.
 pub(super) fn leave(context: &mut Context<'_>, force: bool) -> Result<(), Failure> {
     block_on(offline::leave(&context.paths.state_dir, force).map_err(failed))?;
-    context.print(&json!({ "ok": true }), ["this machine is no longer a member"])
+    context.print(
+        &json!({ "ok": true }),
+        ["this machine is no longer a member"],
+    )
 }
 
 /// Undoes the changes to this machine that a killed node left behind. The systemd unit runs this after the daemon.
 pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_restart = service::is_after_service();
-    let restored = block_on(offline::restore_host(&context.paths.state_dir, is_restart).map_err(failed))?;
-    let text = if restored { "all changes were undone" } else { "there was nothing to undo" };
+    let restored =
+        block_on(offline::restore_host(&context.paths.state_dir, is_restart).map_err(failed))?;
+    let text = if restored {
+        "all changes were undone"
+    } else {
+        "there was nothing to undo"
+    };
     context.print(&json!({ "restored": restored }), [text])
 }
 
 /// Turns on the kill switch of a machine that uses an exit. A systemd unit runs this at boot, before the network is up.
 pub(super) fn close_exit(context: &mut Context<'_>) -> Result<(), Failure> {
     let closed = block_on(offline::close_exit(&context.paths.state_dir).map_err(failed))?;
-    let text = if closed { "the kill switch is on" } else { "no exit is selected" };
+    let text = if closed {
+        "the kill switch is on"
+    } else {
+        "no exit is selected"
+    };
     context.print(&json!({ "closed": closed }), [text])
 }
 

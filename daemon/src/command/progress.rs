@@ -22,7 +22,11 @@ impl<'w> ProgressLine<'w> {
     /// A line on `err`, which is standard error. Without a title, it prints nothing.
     pub(super) fn new(title: Option<String>, err: &'w mut dyn Write) -> Self {
         let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
-        Self { title, is_terminal: io::stderr().is_terminal() && !is_dumb, err }
+        Self {
+            title,
+            is_terminal: io::stderr().is_terminal() && !is_dumb,
+            err,
+        }
     }
 
     pub(super) fn show(&mut self, step: &Progress) {
@@ -47,7 +51,10 @@ impl<'w> ProgressLine<'w> {
 
     fn write(&mut self, text: &str) {
         // The node starts even if its output is closed.
-        let _lost = self.err.write_all(text.as_bytes()).and_then(|()| self.err.flush());
+        let _lost = self
+            .err
+            .write_all(text.as_bytes())
+            .and_then(|()| self.err.flush());
     }
 }
 
@@ -65,7 +72,11 @@ mod tests {
 
     fn output(title: Option<&str>, is_terminal: bool) -> String {
         let mut err = Vec::new();
-        let mut line = ProgressLine { title: title.map(str::to_owned), is_terminal, err: &mut err };
+        let mut line = ProgressLine {
+            title: title.map(str::to_owned),
+            is_terminal,
+            err: &mut err,
+        };
         for waited_s in [5, 10] {
             line.show(&Progress::StillWaiting(Duration::from_secs(waited_s)));
         }
@@ -78,7 +89,10 @@ mod tests {
         assert_eq!(output(None, true), "");
         assert_eq!(output(Some("Joining home"), false), "Joining home …\n");
         let shown = output(Some("Joining home"), true);
-        assert!(shown.contains("Joining home: no answer after 10 s") && shown.ends_with(ERASE), "{shown:?}");
+        assert!(
+            shown.contains("Joining home: no answer after 10 s") && shown.ends_with(ERASE),
+            "{shown:?}"
+        );
         assert!(!shown.contains('\n'), "{shown:?}");
     }
 }

@@ -44,7 +44,9 @@ impl Start {
             && let Some(status) = running_status(context)?
         {
             invite
-                .map_or(Ok(()), |invite| offline::check_member_of(&context.paths.state_dir, &invite))
+                .map_or(Ok(()), |invite| {
+                    offline::check_member_of(&context.paths.state_dir, &invite)
+                })
                 .map_err(failed)?;
             ready::require_membership(context, &status)?;
             return ready::announce(context, status, None, Change::Nothing);
@@ -53,28 +55,44 @@ impl Start {
         let level = params.settings.log.level;
         // Without a terminal, the output of `up` is the log of a supervisor.
         let is_watched = matches!(self, Self::Join(_)) || io::stderr().is_terminal();
-        log::start(if is_watched { log::only_problems(level) } else { level })?;
-        let change = if is_member { Change::Started } else { Change::NewMember };
+        log::start(if is_watched {
+            log::only_problems(level)
+        } else {
+            level
+        })?;
+        let change = if is_member {
+            Change::Started
+        } else {
+            Change::NewMember
+        };
         let line = RefCell::new(ProgressLine::new(self.title(context, is_member), err));
         let mut outcome = Ok(());
-        launch::run(params, &mut |step| line.borrow_mut().show(step), |status, invite| {
-            line.borrow_mut().clear();
-            if matches!(self, Self::Join(_)) {
-                outcome = ready::require_membership(context, &status);
-            }
-            if outcome.is_err() {
-                return ControlFlow::Break(());
-            }
-            // The node keeps running even if its output is closed.
-            let _lost = ready::announce(context, status, invite, change);
-            log::set_level(level);
-            ControlFlow::Continue(())
-        })?;
+        launch::run(
+            params,
+            &mut |step| line.borrow_mut().show(step),
+            |status, invite| {
+                line.borrow_mut().clear();
+                if matches!(self, Self::Join(_)) {
+                    outcome = ready::require_membership(context, &status);
+                }
+                if outcome.is_err() {
+                    return ControlFlow::Break(());
+                }
+                // The node keeps running even if its output is closed.
+                let _lost = ready::announce(context, status, invite, change);
+                log::set_level(level);
+                ControlFlow::Continue(())
+            },
+        )?;
         outcome
     }
 
     /// Enrols this machine if it is not a member yet, so that the service can run the node.
-    pub(super) fn prepare(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+    pub(super) fn prepare(
+        self,
+        context: &mut Context<'_>,
+        err: &mut dyn Write,
+    ) -> Result<(), Failure> {
         if process::effective_uid() != 0 {
             return Err(Failure::Failed(format!(
                 "only {ROOT} can start services: run it {WITH_PRIVILEGES}, or add --userspace"
@@ -96,13 +114,21 @@ impl Start {
             drop(line);
             save_proxy(state_dir, err);
         } else {
-            invite.map_or(Ok(()), |invite| offline::check_member_of(state_dir, &invite)).map_err(failed)?;
+            invite
+                .map_or(Ok(()), |invite| {
+                    offline::check_member_of(state_dir, &invite)
+                })
+                .map_err(failed)?;
             if !service::is_active(&network) {
                 clean_up_foreground_run(state_dir)?;
                 save_proxy(state_dir, err);
             }
         }
-        context.print_json(&Prepared { network, first_invite_s, is_new })
+        context.print_json(&Prepared {
+            network,
+            first_invite_s,
+            is_new,
+        })
     }
 
     /// Reads the invite of `join`, which selects the network unless the command line does. A member needs no invite.
@@ -113,13 +139,17 @@ impl Start {
     ) -> Result<Option<Invite>, Failure> {
         let invite = match self {
             Self::Up(_) => input::forget_invite().map(|()| None)?,
-            Self::Join(join) => join.read_invite(offline::is_member(&context.paths.state_dir), err)?,
+            Self::Join(join) => {
+                join.read_invite(offline::is_member(&context.paths.state_dir), err)?
+            }
         };
         match &invite {
             Some(invite) if context.global.network.is_none() => {
                 context.select_network(invite.network_name.as_str());
             }
-            None if matches!(self, Self::Join(_)) && !offline::is_member(&context.paths.state_dir) => {
+            None if matches!(self, Self::Join(_))
+                && !offline::is_member(&context.paths.state_dir) =>
+            {
                 let advice = "run `hopmesh invite` on an admin's machine, and paste its output here, or set HOPMESH_INVITE";
                 return Err(Failure::Usage(format!("no invite: {advice}")));
             }
@@ -145,10 +175,17 @@ impl Start {
     }
 
     /// Reads the configuration.
-    fn params(&self, invite: Option<Invite>, context: &Context<'_>) -> Result<LaunchParams, Failure> {
+    fn params(
+        &self,
+        invite: Option<Invite>,
+        context: &Context<'_>,
+    ) -> Result<LaunchParams, Failure> {
         let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
         let mut file = ConfigFile::of(context);
-        let settings = file.read().map_err(|error| Failure::Failed(error.to_string()))?.settings;
+        let settings = file
+            .read()
+            .map_err(|error| Failure::Failed(error.to_string()))?
+            .settings;
         // The node may run in another working directory.
         file.path = std::path::absolute(&file.path).unwrap_or(file.path);
         let launch = match invite {
@@ -164,7 +201,10 @@ impl Start {
         Ok(LaunchParams {
             network,
             state_dir: context.state_dir().map(Path::to_owned),
-            node_name: start.node_name.clone().or_else(|| settings.node.name.clone()),
+            node_name: start
+                .node_name
+                .clone()
+                .or_else(|| settings.node.name.clone()),
             settings,
             launch,
             forces_userspace: start.userspace,
@@ -179,7 +219,10 @@ fn unfinished_network(context: &Context<'_>) -> Option<String> {
     if context.global.network.is_some() || !context.lacks_membership() {
         return None;
     }
-    let has_files = |path: &Path| path.read_dir().is_ok_and(|mut files| files.next().is_some());
+    let has_files = |path: &Path| {
+        path.read_dir()
+            .is_ok_and(|mut files| files.next().is_some())
+    };
     let directories = context.paths.state_dir.parent()?.read_dir().ok()?.flatten();
     let used = directories.filter(|entry| has_files(&entry.path()));
     let mut names = used.filter_map(|entry| entry.file_name().into_string().ok());
@@ -189,8 +232,13 @@ fn unfinished_network(context: &Context<'_>) -> Option<String> {
 /// The status of the selected node, if it is running.
 fn running_status(context: &Context<'_>) -> Result<Option<api::StatusReply>, Failure> {
     block_on(async {
-        let Ok(client) = api::connect(&context.paths.socket).await else { return Ok(None) };
-        let status = client.diagnosis().status(api::StatusRequest::default()).await;
+        let Ok(client) = api::connect(&context.paths.socket).await else {
+            return Ok(None);
+        };
+        let status = client
+            .diagnosis()
+            .status(api::StatusRequest::default())
+            .await;
         status.map(|status| Some(status.into_inner()))
     })
 }
@@ -198,7 +246,10 @@ fn running_status(context: &Context<'_>) -> Result<Option<api::StatusReply>, Fai
 /// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
 /// the service has no permission to do so.
 fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
-    if state_dir.metadata().is_ok_and(|metadata| file::owner(state_dir, &metadata) == 0) {
+    if state_dir
+        .metadata()
+        .is_ok_and(|metadata| file::owner(state_dir, &metadata) == 0)
+    {
         block_on(offline::restore_host(state_dir, true).map_err(failed))?;
     }
     Ok(())

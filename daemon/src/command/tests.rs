@@ -16,23 +16,38 @@ struct Done {
 fn hopmeshd(arguments: &[&str]) -> Done {
     let mut out = Vec::new();
     let mut err = Vec::new();
-    let code = super::run(["hopmeshd"].iter().chain(arguments).map(Into::into), &mut out, &mut err);
-    Done { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
+    let code = super::run(
+        ["hopmeshd"].iter().chain(arguments).map(Into::into),
+        &mut out,
+        &mut err,
+    );
+    Done {
+        code,
+        out: String::from_utf8(out).unwrap(),
+        err: String::from_utf8(err).unwrap(),
+    }
 }
 
 #[test]
 fn the_arguments_of_hopmesh_are_accepted_alone_and_after_prepare() {
     Arguments::command().debug_assert();
-    for words in ["--network lab up --foreground --open --json", "--json join - --node-name b --network lab"]
-    {
-        let parse =
-            |program: &str| Arguments::try_parse_from(program.split(' ').chain(words.split(' '))).unwrap();
+    for words in [
+        "--network lab up --foreground --open --json",
+        "--json join - --node-name b --network lab",
+    ] {
+        let parse = |program: &str| {
+            Arguments::try_parse_from(program.split(' ').chain(words.split(' '))).unwrap()
+        };
         let alone = parse("hopmeshd");
         let prepared = parse("hopmeshd prepare");
         assert!(matches!(alone.command, Command::Start(_)), "{words}");
         assert!(matches!(prepared.command, Command::Prepare(_)), "{words}");
         for global in [alone.global, prepared.global] {
-            assert_eq!(global.arguments(), ["--network", "lab", "--json"], "{words}");
+            assert_eq!(
+                global.arguments(),
+                ["--network", "lab", "--json"],
+                "{words}"
+            );
         }
     }
 }
@@ -42,19 +57,35 @@ fn a_configuration_that_is_missing_or_wrong_is_a_failure() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("c.toml");
     let state_dir = directory.path().join("state");
-    let up =
-        || hopmeshd(&["--config", path.to_str().unwrap(), "--state-dir", state_dir.to_str().unwrap(), "up"]);
+    let up = || {
+        hopmeshd(&[
+            "--config",
+            path.to_str().unwrap(),
+            "--state-dir",
+            state_dir.to_str().unwrap(),
+            "up",
+        ])
+    };
     let done = up();
     assert_eq!(done.code, 1);
-    assert!(done.err.starts_with(&format!("hopmesh: cannot read configuration {}", path.display())));
+    assert!(done.err.starts_with(&format!(
+        "hopmesh: cannot read configuration {}",
+        path.display()
+    )));
     std::fs::write(&path, "[listen]\nprot = 5\n").unwrap();
     let done = up();
     assert_eq!(done.code, 1);
     assert!(
-        done.err.starts_with(&format!("hopmesh: in configuration {}: line 2", path.display())),
+        done.err.starts_with(&format!(
+            "hopmesh: in configuration {}: line 2",
+            path.display()
+        )),
         "{done:?}"
     );
-    assert!(!state_dir.exists(), "the state directory must not be created");
+    assert!(
+        !state_dir.exists(),
+        "the state directory must not be created"
+    );
 }
 
 #[test]
@@ -68,8 +99,16 @@ fn offline_commands_create_no_state_directory() {
         ("check-state", 0, r#"{"Skipped":"there is no "#),
         ("leave", 1, r#"{"error":"this machine is not a member"#),
     ] {
-        let done = hopmeshd(&["--json", "--state-dir", state_dir.to_str().unwrap(), command]);
-        assert!(done.code == code && done.out.starts_with(output), "{command}: {done:?}");
+        let done = hopmeshd(&[
+            "--json",
+            "--state-dir",
+            state_dir.to_str().unwrap(),
+            command,
+        ]);
+        assert!(
+            done.code == code && done.out.starts_with(output),
+            "{command}: {done:?}"
+        );
         assert!(!state_dir.exists(), "{command}");
     }
 }

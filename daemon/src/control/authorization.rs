@@ -49,15 +49,22 @@ impl Caller {
     /// that new members of the group need not wait for a restart. Root and the daemon's own user do not need them.
     pub(super) fn of(connection: &Connection, daemon_uid: u32) -> Self {
         let Some(Credentials { uid, gid }) = connection.peer() else {
-            return Self { uid: None, rights: Rights::Program(Permissions::default()) };
+            return Self {
+                uid: None,
+                rights: Rights::Program(Permissions::default()),
+            };
         };
         let rights = rights(uid, &[], daemon_uid, None).unwrap_or_else(|| {
             let accounts = Accounts::read();
             let groups = [accounts.groups_of(uid), vec![gid]].concat();
-            let program = || Rights::Program(permissions_of(&accounts.names_of(uid), CALLER_FOLDERS));
+            let program =
+                || Rights::Program(permissions_of(&accounts.names_of(uid), CALLER_FOLDERS));
             rights(uid, &groups, daemon_uid, accounts.group_id(GROUP)).unwrap_or_else(program)
         });
-        Self { uid: Some(uid), rights }
+        Self {
+            uid: Some(uid),
+            rights,
+        }
     }
 
     /// Whether the caller is root.
@@ -78,7 +85,9 @@ impl Caller {
     /// Like [`Caller::check`], as if there were no viewers.
     pub(crate) fn check_own_rights(&self, access: Access) -> Result<(), Status> {
         match access {
-            Access::Viewer(permission) => self.check(permission.map_or(Access::Operator, Access::Program)),
+            Access::Viewer(permission) => {
+                self.check(permission.map_or(Access::Operator, Access::Program))
+            }
             Access::Owner | Access::Operator | Access::Program(_) => self.check(access),
         }
     }
@@ -94,9 +103,13 @@ impl Caller {
                 return Ok(());
             }
             (_, Access::Owner) => {
-                format!("only {ROOT} may do this, because it returns a key: run it {WITH_PRIVILEGES}")
+                format!(
+                    "only {ROOT} may do this, because it returns a key: run it {WITH_PRIVILEGES}"
+                )
             }
-            (Rights::Program(Permissions { allow, .. }), Access::Program(needed)) if !allow.is_empty() => {
+            (Rights::Program(Permissions { allow, .. }), Access::Program(needed))
+                if !allow.is_empty() =>
+            {
                 let folder = administrators_folder();
                 format!(
                     "{} may not do this: add \"{needed}\" to `allow` in its file in {folder}",
@@ -128,13 +141,16 @@ impl Caller {
 
     /// The user in messages.
     fn name(&self) -> String {
-        self.uid.map_or_else(|| "an unknown user".to_owned(), |uid| format!("user {uid}"))
+        self.uid
+            .map_or_else(|| "an unknown user".to_owned(), |uid| format!("user {uid}"))
     }
 }
 
 /// The folder in which the administrator permits more to a program.
 fn administrators_folder() -> &'static str {
-    CALLER_FOLDERS.first().unwrap_or(&"a folder that only Linux and macOS have")
+    CALLER_FOLDERS
+        .first()
+        .unwrap_or(&"a folder that only Linux and macOS have")
 }
 
 /// The rights of a user in these groups, or `None` if the user is neither the owner nor an operator. `group` is the ID
@@ -143,7 +159,9 @@ fn rights(uid: u32, groups: &[u32], daemon_uid: u32, group: Option<u32>) -> Opti
     if [0, daemon_uid].contains(&uid) {
         Some(Rights::Owner)
     } else {
-        group.filter(|group| groups.contains(group)).map(|_| Rights::Operator)
+        group
+            .filter(|group| groups.contains(group))
+            .map(|_| Rights::Operator)
     }
 }
 
@@ -152,13 +170,22 @@ pub(super) mod tests {
     use super::*;
 
     pub(in crate::control) fn owner() -> Caller {
-        Caller { uid: Some(0), rights: Rights::Owner }
+        Caller {
+            uid: Some(0),
+            rights: Rights::Owner,
+        }
     }
 
     /// A user of no program, or of one with these permissions.
     pub(in crate::control) fn user(uid: u32, permissions: &[Permission]) -> Caller {
         let allow = permissions.iter().copied().collect();
-        Caller { uid: Some(uid), rights: Rights::Program(Permissions { allow, ..Permissions::default() }) }
+        Caller {
+            uid: Some(uid),
+            rights: Rights::Program(Permissions {
+                allow,
+                ..Permissions::default()
+            }),
+        }
     }
 
     #[test]
@@ -175,7 +202,11 @@ pub(super) mod tests {
             (990, &[1000], None),
             (u32::MAX, &[0, 0], None),
         ] {
-            assert_eq!(rights(uid, groups, daemon, hopmesh), expected, "{uid} {groups:?}");
+            assert_eq!(
+                rights(uid, groups, daemon, hopmesh),
+                expected,
+                "{uid} {groups:?}"
+            );
         }
         assert_eq!(
             rights(1000, &[0, 0], daemon, None),
@@ -192,15 +223,20 @@ pub(super) mod tests {
             status.message(),
             "user 1000 may not control this daemon: use sudo, or join the group hopmesh"
         );
-        let unknown = Caller { uid: None, ..user(0, &[]) };
+        let unknown = Caller {
+            uid: None,
+            ..user(0, &[])
+        };
         assert!(unknown.check(Access::Operator).is_err());
         assert!(!unknown.is_root());
     }
 
     #[test]
     fn each_access_admits_its_callers() {
-        let [owner, operator] =
-            [Rights::Owner, Rights::Operator].map(|rights| Caller { uid: Some(1000), rights });
+        let [owner, operator] = [Rights::Owner, Rights::Operator].map(|rights| Caller {
+            uid: Some(1000),
+            rights,
+        });
         let hub = user(990, &[Permission::WhoIs]);
         let [whois, watch] = [Permission::WhoIs, Permission::Watch].map(Access::Program);
         for (access, admitted) in [
@@ -210,21 +246,36 @@ pub(super) mod tests {
             (watch, [true, true, false]),
         ] {
             let callers = [&owner, &operator, &hub];
-            assert_eq!(callers.map(|caller| caller.check(access).is_ok()), admitted, "{access:?}");
+            assert_eq!(
+                callers.map(|caller| caller.check(access).is_ok()),
+                admitted,
+                "{access:?}"
+            );
         }
         let refusal = hub.check(watch).unwrap_err();
         assert_eq!(
             refusal.message(),
             "user 990 may not do this: add \"watch\" to `allow` in its file in /etc/hopmesh/callers"
         );
-        assert!(operator.check(Access::Owner).unwrap_err().message().ends_with("run it with sudo"));
+        assert!(
+            operator
+                .check(Access::Owner)
+                .unwrap_err()
+                .message()
+                .ends_with("run it with sudo")
+        );
     }
 
     #[test]
     fn a_program_writes_records_only_in_its_namespaces() {
-        let permissions =
-            Permissions { allow: [Permission::Records].into(), namespaces: ["hub".to_owned()].into() };
-        let hub = Caller { uid: Some(990), rights: Rights::Program(permissions) };
+        let permissions = Permissions {
+            allow: [Permission::Records].into(),
+            namespaces: ["hub".to_owned()].into(),
+        };
+        let hub = Caller {
+            uid: Some(990),
+            rights: Rights::Program(permissions),
+        };
         assert!(hub.check_namespace("hub").is_ok());
         let refusal = hub.check_namespace("work").unwrap_err();
         assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
@@ -232,9 +283,20 @@ pub(super) mod tests {
             refusal.message(),
             "user 990 may not write records in the namespace work: add \"work\" to `namespaces` in its file in /etc/hopmesh/callers"
         );
-        assert!(user(990, &[Permission::Records]).check_namespace("hub").is_err());
+        assert!(
+            user(990, &[Permission::Records])
+                .check_namespace("hub")
+                .is_err()
+        );
         for rights in [Rights::Owner, Rights::Operator] {
-            assert!(Caller { uid: Some(1000), rights }.check_namespace("work").is_ok());
+            assert!(
+                Caller {
+                    uid: Some(1000),
+                    rights
+                }
+                .check_namespace("work")
+                .is_ok()
+            );
         }
     }
 
@@ -242,6 +304,12 @@ pub(super) mod tests {
     async fn our_own_process_is_the_daemons_user() {
         let (ours, _theirs) = tokio::net::UnixStream::pair().unwrap();
         let uid = rustix::process::geteuid().as_raw();
-        assert_eq!(Caller::of(&ours.into(), uid), Caller { uid: Some(uid), rights: Rights::Owner });
+        assert_eq!(
+            Caller::of(&ours.into(), uid),
+            Caller {
+                uid: Some(uid),
+                rights: Rights::Owner
+            }
+        );
     }
 }

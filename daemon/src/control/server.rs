@@ -129,7 +129,11 @@ pub(super) async fn serve_connection(
 ) {
     let stream = stream.into_stream(caller.check(WIRES).map_or(0, |()| DESCRIPTORS_MAX));
     let descriptors = stream.descriptors();
-    let calls_max = if caller.is_unprivileged() { VIEWER_CALLS_MAX } else { CALLS_MAX };
+    let calls_max = if caller.is_unprivileged() {
+        VIEWER_CALLS_MAX
+    } else {
+        CALLS_MAX
+    };
     let counted = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(descriptors.clone());
         let call = calls.begin();
@@ -149,7 +153,9 @@ pub(super) async fn serve_connection(
                 let _until_the_body_ends = &call;
                 frame
             };
-            answer.await.map(|answer| answer.map(|body| body.map_frame(hold_call)))
+            answer
+                .await
+                .map(|answer| answer.map(|body| body.map_frame(hold_call)))
         }
     });
     let mut connection = pin!(
@@ -171,9 +177,12 @@ pub(super) async fn serve_connection(
 
 /// The body of a request, which ends with an error after `length_max` bytes.
 fn limited(body: Incoming, length_max: usize) -> Body {
-    let too_long = move || Status::invalid_argument(format!("a request has at most {length_max} bytes"));
-    Body::new(Limited::new(body, length_max).map_err(move |error| match error.is::<LengthLimitError>() {
-        true => too_long().into(),
-        false => error,
+    let too_long =
+        move || Status::invalid_argument(format!("a request has at most {length_max} bytes"));
+    Body::new(Limited::new(body, length_max).map_err(move |error| {
+        match error.is::<LengthLimitError>() {
+            true => too_long().into(),
+            false => error,
+        }
     }))
 }

@@ -32,12 +32,18 @@ impl api::identity_server::Identity for Service {
     ) -> Result<tonic::Response<api::WhoIsReply>, Status> {
         let (reply, answer) = oneshot::channel();
         self.0.send(reply).expect("the test waits for calls");
-        answer.await.map(tonic::Response::new).map_err(|_| Status::unavailable("the test has ended"))
+        answer
+            .await
+            .map(tonic::Response::new)
+            .map_err(|_| Status::unavailable("the test has ended"))
     }
 }
 
 impl Service {
-    fn new() -> (Self, mpsc::UnboundedReceiver<oneshot::Sender<api::WhoIsReply>>) {
+    fn new() -> (
+        Self,
+        mpsc::UnboundedReceiver<oneshot::Sender<api::WhoIsReply>>,
+    ) {
         let (sender, calls) = mpsc::unbounded_channel();
         (Self(sender), calls)
     }
@@ -73,7 +79,12 @@ impl TestServer {
         let server = tokio::spawn(serve(socket, access, answer, async {
             let _ = stop.await;
         }));
-        Self { directory, calls, shutdown: Some(shutdown), server }
+        Self {
+            directory,
+            calls,
+            shutdown: Some(shutdown),
+            server,
+        }
     }
 
     fn path(&self) -> PathBuf {
@@ -88,20 +99,32 @@ impl TestServer {
     async fn call(&mut self, client: &api::Client) -> Result<api::WhoIsReply, Status> {
         let answer = async {
             let reply = self.calls.recv().await.unwrap();
-            reply.send(api::WhoIsReply { node: "b".to_owned(), ..api::WhoIsReply::default() }).unwrap();
+            reply
+                .send(api::WhoIsReply {
+                    node: "b".to_owned(),
+                    ..api::WhoIsReply::default()
+                })
+                .unwrap();
         };
         tokio::join!(ask(client.clone()), answer).0
     }
 }
 
 async fn ask(client: api::Client) -> Result<api::WhoIsReply, Status> {
-    client.identity().who_is(api::WhoIsRequest::default()).await.map(tonic::Response::into_inner)
+    client
+        .identity()
+        .who_is(api::WhoIsRequest::default())
+        .await
+        .map(tonic::Response::into_inner)
 }
 
 #[tokio::test]
 async fn an_oversized_request_is_refused_and_the_next_one_is_served() {
     let mut house = TestServer::new();
-    let huge = api::WhoIsRequest { address: "x".repeat(1 << 20), ..Default::default() };
+    let huge = api::WhoIsRequest {
+        address: "x".repeat(1 << 20),
+        ..Default::default()
+    };
     assert!(house.client().await.identity().who_is(huge).await.is_err());
     assert!(house.calls.try_recv().is_err());
     let client = house.client().await;
@@ -118,11 +141,17 @@ async fn a_pending_reply_is_still_sent_at_shutdown() {
     let reply = house.calls.recv().await.unwrap();
     house.shutdown.take().unwrap().send(()).unwrap();
     wait_gone(&path).await;
-    assert!(matches!(api::connect(&path).await, Err(api::ConnectError::NoDaemon)));
+    assert!(matches!(
+        api::connect(&path).await,
+        Err(api::ConnectError::NoDaemon)
+    ));
     reply.send(api::WhoIsReply::default()).unwrap();
     assert!(call.await.unwrap().is_ok());
     house.server.await.unwrap();
-    assert!(ask(idle).await.is_err(), "calls must fail after the server has stopped");
+    assert!(
+        ask(idle).await.is_err(),
+        "calls must fail after the server has stopped"
+    );
 }
 
 async fn wait_gone(path: &Path) {
@@ -143,7 +172,10 @@ async fn idle_connections_never_keep_a_new_one_waiting() {
         idle.push(client);
     }
     asked.send(api::WhoIsReply::default()).unwrap();
-    assert!(busy.await.unwrap().is_ok(), "a connection with a pending call must not count as idle");
+    assert!(
+        busy.await.unwrap().is_ok(),
+        "a connection with a pending call must not count as idle"
+    );
 }
 
 /// Serves one connection of this caller, and returns its client.
@@ -157,7 +189,15 @@ async fn connected(
     let (closing, closed) = watch::channel(());
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
-        serve_connection(stream.into(), caller, access, answer, closed, Calls::default()).await;
+        serve_connection(
+            stream.into(),
+            caller,
+            access,
+            answer,
+            closed,
+            Calls::default(),
+        )
+        .await;
     });
     (api::connect(&path).await.unwrap(), closing)
 }
@@ -165,12 +205,18 @@ async fn connected(
 #[tokio::test]
 async fn an_unauthorized_call_is_rejected_before_it_runs() {
     let (service, mut calls) = Service::new();
-    let (client, _running) = connected(user(1000, &[]), move |_, request| service.answer(request)).await;
-    for status in
-        [ask(client.clone()).await.unwrap_err(), client.daemon().down(api::DownRequest {}).await.unwrap_err()]
-    {
+    let (client, _running) =
+        connected(user(1000, &[]), move |_, request| service.answer(request)).await;
+    for status in [
+        ask(client.clone()).await.unwrap_err(),
+        client.daemon().down(api::DownRequest {}).await.unwrap_err(),
+    ] {
         assert_eq!(status.code(), Code::PermissionDenied);
-        assert!(status.message().starts_with("user 1000 may not"), "{}", status.message());
+        assert!(
+            status.message().starts_with("user 1000 may not"),
+            "{}",
+            status.message()
+        );
     }
     assert!(calls.try_recv().is_err());
 }
@@ -180,7 +226,14 @@ async fn a_program_may_call_what_its_file_permits_and_nothing_else() {
     let (service, mut calls) = Service::new();
     let hub = user(990, &[Permission::WhoIs]);
     let (client, _running) = connected(hub, move |_, request| service.answer(request)).await;
-    let answer = async { calls.recv().await.unwrap().send(api::WhoIsReply::default()).unwrap() };
+    let answer = async {
+        calls
+            .recv()
+            .await
+            .unwrap()
+            .send(api::WhoIsReply::default())
+            .unwrap()
+    };
     assert!(tokio::join!(ask(client.clone()), answer).0.is_ok());
     let refused = client.daemon().down(api::DownRequest {}).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
@@ -201,7 +254,12 @@ async fn a_stream_is_freed_when_its_reader_disconnects() {
         Box::pin(async move { Ok(Response::new(Body::new(StreamBody::new(frames)))) })
     };
     let (client, _running) = connected(owner(), answer).await;
-    let mut changes = client.services().watch(api::WatchRequest::default()).await.unwrap().into_inner();
+    let mut changes = client
+        .services()
+        .watch(api::WatchRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
     assert!(changes.message().await.unwrap().is_some());
     assert_eq!(
         Arc::strong_count(&alive),

@@ -30,24 +30,39 @@ impl api::certificates_server::Certificates for ControlThread {
         let text = call.into_inner().name;
         let requested = self.run(move |driver| {
             let name = parse_name(&text, &driver.node)?;
-            driver.node.certificates_mut().request_certificate(&name, clock::now()).map_err(unavailable)?;
+            driver
+                .node
+                .certificates_mut()
+                .request_certificate(&name, clock::now())
+                .map_err(unavailable)?;
             Ok(name)
         });
         let name = requested.await?;
-        let certificate =
-            self.await_certificate(move |node, now| node.certificates().certificate(&name, now)).await?;
+        let certificate = self
+            .await_certificate(move |node, now| node.certificates().certificate(&name, now))
+            .await?;
         let certificate = certificate.map_err(unavailable)?;
         Ok(Response::new(api::GetCertificateReply {
-            chain: certificate.chain.iter().map(|der| pem("CERTIFICATE", der)).collect(),
+            chain: certificate
+                .chain
+                .iter()
+                .map(|der| pem("CERTIFICATE", der))
+                .collect(),
             key: pem("PRIVATE KEY", &certificate.key),
             dns_name: certificate.domain,
             expires_s: certificate.expires_s,
         }))
     }
 
-    async fn get_authority(&self, _: Request<api::GetAuthorityRequest>) -> Reply<api::GetAuthorityReply> {
+    async fn get_authority(
+        &self,
+        _: Request<api::GetAuthorityRequest>,
+    ) -> Reply<api::GetAuthorityReply> {
         let requested = self.run(|driver| {
-            driver.node.certificates_mut().request_authority(clock::now());
+            driver
+                .node
+                .certificates_mut()
+                .request_authority(clock::now());
             Ok(driver.node.certificates().certificate_zone().to_owned())
         });
         let zone = requested.await?;
@@ -56,7 +71,11 @@ impl api::certificates_server::Certificates for ControlThread {
             .await?
             .map_err(unavailable)?;
         let fingerprint = HEXUPPER.encode(digest(&SHA256, &der).as_ref());
-        Ok(Response::new(api::GetAuthorityReply { zone, certificate: pem("CERTIFICATE", &der), fingerprint }))
+        Ok(Response::new(api::GetAuthorityReply {
+            zone,
+            certificate: pem("CERTIFICATE", &der),
+            fingerprint,
+        }))
     }
 }
 
@@ -71,18 +90,28 @@ impl ControlThread {
         loop {
             let read = read.clone();
             let checked = self.run(move |driver| {
-                Ok((read(&driver.node, clock::now()), driver.snapshots.subscribe_certificates()))
+                Ok((
+                    read(&driver.node, clock::now()),
+                    driver.snapshots.subscribe_certificates(),
+                ))
             });
             let (result, mut certificates) = checked.await?;
-            let is_in_progress =
-                matches!(result, Err(CertificateError::Unconfirmed | CertificateError::Unanswered));
+            let is_in_progress = matches!(
+                result,
+                Err(CertificateError::Unconfirmed | CertificateError::Unanswered)
+            );
             // After a refusal, another admin may still answer.
-            stalled = if is_in_progress { None } else { stalled.or(Some(clock::now())) };
+            stalled = if is_in_progress {
+                None
+            } else {
+                stalled.or(Some(clock::now()))
+            };
             let has_given_up = stalled.is_some_and(|since| clock::now() >= since + CONNECT_TIMEOUT);
             if result.is_ok() || has_given_up || clock::now() >= start + ANSWER_TIMEOUT {
                 return Ok(result);
             }
-            let _changed_or_late = tokio::time::timeout(REFUSAL_INTERVAL, certificates.changed()).await;
+            let _changed_or_late =
+                tokio::time::timeout(REFUSAL_INTERVAL, certificates.changed()).await;
         }
     }
 }
@@ -96,7 +125,9 @@ fn parse_name(text: &str, node: &Node) -> Result<Name, Status> {
     match text.trim_end_matches('.').split_once('.') {
         None => text.parse().map_err(invalid),
         Some((label, rest)) if rest.eq_ignore_ascii_case(zone) => label.parse().map_err(invalid),
-        Some(_) => Err(invalid(format!("this network has certificates only for names like NAME.{zone}"))),
+        Some(_) => Err(invalid(format!(
+            "this network has certificates only for names like NAME.{zone}"
+        ))),
     }
 }
 
@@ -105,5 +136,8 @@ pub(super) fn unavailable(error: CertificateError) -> Status {
 }
 
 fn pem(label: &str, der: &[u8]) -> String {
-    pem::encode_config(&Pem::new(label, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
+    pem::encode_config(
+        &Pem::new(label, der),
+        EncodeConfig::new().set_line_ending(LineEnding::LF),
+    )
 }

@@ -20,7 +20,10 @@ pub(super) fn parse_node(text: String) -> Result<String, Status> {
 }
 
 pub(super) fn parse_names(texts: &[String]) -> Result<Vec<Name>, Status> {
-    texts.iter().map(|text| text.parse().map_err(invalid)).collect()
+    texts
+        .iter()
+        .map(|text| text.parse().map_err(invalid))
+        .collect()
 }
 
 /// Parses tags, in order and without repetitions.
@@ -32,7 +35,8 @@ pub(super) fn parse_tags(texts: &[String]) -> Result<Vec<Name>, Status> {
 }
 
 pub(super) fn parse_address(text: &str) -> Result<IpAddr, Status> {
-    text.parse().map_err(|_| invalid(format!("{text:?} is not an IP address")))
+    text.parse()
+        .map_err(|_| invalid(format!("{text:?} is not an IP address")))
 }
 
 pub(crate) fn texts(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
@@ -98,7 +102,10 @@ mod tests {
             (CallErrorKind::Internal, Code::Internal),
         ] {
             let status = status(CallError::new(kind, "no node is called b"));
-            assert_eq!((status.code(), status.message()), (code, "no node is called b"));
+            assert_eq!(
+                (status.code(), status.message()),
+                (code, "no node is called b")
+            );
         }
     }
 }

@@ -26,7 +26,11 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn status(&self, call: Request<api::StatusRequest>) -> Reply<api::StatusReply> {
         let api::StatusRequest { former_members } = call.into_inner();
-        let status = if self.is_viewer { viewers::visible_status } else { status };
+        let status = if self.is_viewer {
+            viewers::visible_status
+        } else {
+            status
+        };
         self.with_daemon(move |daemon, driver| Ok(status(daemon, driver, former_members)))
             .await
             .map(Response::new)
@@ -41,15 +45,24 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
         let selector = call.into_inner().machine.map(parse_node).transpose()?;
         let samples = self.with_daemon(move |daemon, driver| {
             let machine = selector.map(|selector| driver.node.presence().select_machine(&selector));
-            let machine = machine.transpose().map_err(convert::status)?.map(Into::into);
+            let machine = machine
+                .transpose()
+                .map_err(convert::status)?
+                .map(Into::into);
             let now = clock::now();
-            Ok(daemon.history.samples(machine, &history::read(driver, now), clock::unix_s(), now))
+            Ok(daemon
+                .history
+                .samples(machine, &history::read(driver, now), clock::unix_s(), now))
         });
-        Ok(Response::new(api::HistoryReply { samples: samples.await? }))
+        Ok(Response::new(api::HistoryReply {
+            samples: samples.await?,
+        }))
     }
 
     async fn mesh(&self, _: Request<api::MeshRequest>) -> Reply<api::MeshReply> {
-        self.run(|driver| Ok(netcheck::mesh(&driver.node.status().mesh()))).await.map(Response::new)
+        self.run(|driver| Ok(netcheck::mesh(&driver.node.status().mesh())))
+            .await
+            .map(Response::new)
     }
 
     async fn netcheck(&self, _: Request<api::NetcheckRequest>) -> Reply<api::NetcheckReply> {
@@ -64,27 +77,48 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn why(&self, call: Request<api::WhyRequest>) -> Reply<api::WhyReply> {
         let node = parse_node(call.into_inner().node)?;
-        self.run(move |driver| why(driver, &node).map_err(convert::status)).await.map(Response::new)
+        self.run(move |driver| why(driver, &node).map_err(convert::status))
+            .await
+            .map(Response::new)
     }
 
     async fn ping(&self, call: Request<api::PingRequest>) -> Reply<api::PingReply> {
         let (node, timeout) = parse_ping(call.into_inner())?;
         let pong = match self.is_viewer {
-            true => self.wait(move |driver| viewers::start_ping(driver, &node, timeout)).await?,
-            false => self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout)).await?,
+            true => {
+                self.wait(move |driver| viewers::start_ping(driver, &node, timeout))
+                    .await?
+            }
+            false => {
+                self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout))
+                    .await?
+            }
         };
         let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
         Ok(Response::new(api::PingReply {
             node: pong.peer.name.to_string(),
             id: pong.peer.node.to_string(),
-            address: pong.address.map_or_else(String::new, |address| address.to_string()),
+            address: pong
+                .address
+                .map_or_else(String::new, |address| address.to_string()),
             rtt_ms: milliseconds(pong.round_trip),
-            path: Some(status::path(&pong.path, Some(pong.round_trip), None, None, &reachability)),
+            path: Some(status::path(
+                &pong.path,
+                Some(pong.round_trip),
+                None,
+                None,
+                &reachability,
+            )),
         }))
     }
 
-    async fn speedtest(&self, call: Request<api::SpeedtestRequest>) -> Reply<Self::SpeedtestStream> {
-        speedtest::start(self, call.into_inner()).await.map(Response::new)
+    async fn speedtest(
+        &self,
+        call: Request<api::SpeedtestRequest>,
+    ) -> Reply<Self::SpeedtestStream> {
+        speedtest::start(self, call.into_inner())
+            .await
+            .map(Response::new)
     }
 }
 
@@ -99,7 +133,11 @@ fn parse_ping(request: api::PingRequest) -> Result<(String, Duration), Status> {
 fn why(driver: &Driver, selector: &str) -> Result<api::WhyReply, CommandError> {
     let Selected { node, name } = driver.node.select(selector)?;
     // Every node that can be selected, except this one, is a peer.
-    let why = driver.node.status().why(&node, clock::now()).ok_or(CommandError::Oneself(name))?;
+    let why = driver
+        .node
+        .status()
+        .why(&node, clock::now())
+        .ok_or(CommandError::Oneself(name))?;
     Ok(netcheck::why(&why, &driver.report().reachability))
 }
 
@@ -109,10 +147,22 @@ mod tests {
 
     #[test]
     fn a_ping_has_a_timeout_of_up_to_a_minute() {
-        let ping = |timeout_ms| parse_ping(api::PingRequest { node: "b".to_owned(), timeout_ms });
-        assert_eq!(ping(1500).unwrap(), ("b".to_owned(), Duration::from_millis(1500)));
+        let ping = |timeout_ms| {
+            parse_ping(api::PingRequest {
+                node: "b".to_owned(),
+                timeout_ms,
+            })
+        };
+        assert_eq!(
+            ping(1500).unwrap(),
+            ("b".to_owned(), Duration::from_millis(1500))
+        );
         for timeout_ms in [0, 60_001] {
-            assert_eq!(ping(timeout_ms).unwrap_err().code(), tonic::Code::InvalidArgument, "{timeout_ms}");
+            assert_eq!(
+                ping(timeout_ms).unwrap_err().code(),
+                tonic::Code::InvalidArgument,
+                "{timeout_ms}"
+            );
         }
     }
 }

@@ -13,13 +13,18 @@ use crate::control_thread::ControlThread;
 #[tonic::async_trait]
 impl api::dns_server::Dns for ControlThread {
     async fn list(&self, _: Request<api::ListDnsRequest>) -> Reply<api::DnsEntries> {
-        self.run(|driver| Ok(entries(driver, |_| true))).await.map(Response::new)
+        self.run(|driver| Ok(entries(driver, |_| true)))
+            .await
+            .map(Response::new)
     }
 
     async fn add(&self, call: Request<api::AddDnsRecordRequest>) -> Reply<api::DnsEntries> {
         let api::AddDnsRecordRequest { name, kind, value } = call.into_inner();
         self.change_dns(move |zone| {
-            Ok(Change::Add(DomainName::of_record(&name, zone)?, Value::new(kind.parse()?, &value, zone)?))
+            Ok(Change::Add(
+                DomainName::of_record(&name, zone)?,
+                Value::new(kind.parse()?, &value, zone)?,
+            ))
         })
         .await
     }
@@ -31,8 +36,15 @@ impl api::dns_server::Dns for ControlThread {
         }
         self.change_dns(move |zone| {
             let kind = kind.map(|kind| kind.parse()).transpose()?;
-            let value = kind.zip(value).map(|(kind, value)| Value::new(kind, &value, zone)).transpose()?;
-            Ok(Change::Remove(DomainName::of_record(&name, zone)?, kind, value))
+            let value = kind
+                .zip(value)
+                .map(|(kind, value)| Value::new(kind, &value, zone))
+                .transpose()?;
+            Ok(Change::Remove(
+                DomainName::of_record(&name, zone)?,
+                kind,
+                value,
+            ))
         })
         .await
     }
@@ -40,8 +52,14 @@ impl api::dns_server::Dns for ControlThread {
     async fn forward(&self, call: Request<api::ForwardDnsRequest>) -> Reply<api::DnsEntries> {
         let api::ForwardDnsRequest { domain, servers } = call.into_inner();
         self.change_dns(move |zone| {
-            let servers = servers.iter().map(|server| server.parse()).collect::<Result<_, _>>()?;
-            Ok(Change::Forward(DomainName::of_domain(&domain, zone)?, servers))
+            let servers = servers
+                .iter()
+                .map(|server| server.parse())
+                .collect::<Result<_, _>>()?;
+            Ok(Change::Forward(
+                DomainName::of_domain(&domain, zone)?,
+                servers,
+            ))
         })
         .await
     }
@@ -54,22 +72,35 @@ impl ControlThread {
         parse: impl FnOnce(&str) -> Result<Change, DnsError> + Send + 'static,
     ) -> Reply<api::DnsEntries> {
         let changed = self.run(|driver| {
-            let zone = driver.settings().dns.zone(driver.node.naming().zone().network.as_str());
+            let zone = driver
+                .settings()
+                .dns
+                .zone(driver.node.naming().zone().network.as_str());
             let change = parse(&zone).map_err(invalid)?;
             let (name, is_record) = match &change {
-                Change::Add(name, _) if !name.in_zone().is_none_or(hopmesh::engine::is_answerable) => {
+                Change::Add(name, _)
+                    if !name.in_zone().is_none_or(hopmesh::engine::is_answerable) =>
+                {
                     let name = name.full(&zone);
                     return Err(invalid(format!(
                         "{name} could capture a name of another network: choose another"
                     )));
                 }
                 Change::Add(name, _) | Change::Remove(name, ..) => (name.full(&zone), true),
-                Change::Forward(domain, _) if domain.is_root() => (DomainName::EVERYTHING.to_owned(), false),
+                Change::Forward(domain, _) if domain.is_root() => {
+                    (DomainName::EVERYTHING.to_owned(), false)
+                }
                 Change::Forward(domain, _) => (domain.full(&zone), false),
             };
-            driver.node.access_mut().change_dns(change, clock::now()).map_err(status)?;
+            driver
+                .node
+                .access_mut()
+                .change_dns(change, clock::now())
+                .map_err(status)?;
             driver.save().map_err(status)?;
-            Ok(entries(driver, |view| view.name == name && view.kind.is_some() == is_record))
+            Ok(entries(driver, |view| {
+                view.name == name && view.kind.is_some() == is_record
+            }))
         });
         changed.await.map(Response::new)
     }
@@ -83,7 +114,19 @@ fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> ap
     }
 }
 
-fn entry(DnsEntryView { name, kind, value, obstacle }: DnsEntryView) -> api::DnsEntry {
+fn entry(
+    DnsEntryView {
+        name,
+        kind,
+        value,
+        obstacle,
+    }: DnsEntryView,
+) -> api::DnsEntry {
     let kind = kind.map_or_else(|| "forward".to_owned(), |kind| kind.to_string());
-    api::DnsEntry { name, kind, value, obstacle: obstacle.unwrap_or_default() }
+    api::DnsEntry {
+        name,
+        kind,
+        value,
+        obstacle: obstacle.unwrap_or_default(),
+    }
 }

@@ -23,7 +23,11 @@ impl api::exits_server::Exits for ControlThread {
     }
 
     async fn select(&self, call: Request<api::SelectExitRequest>) -> Reply<api::SelectExitReply> {
-        let api::SelectExitRequest { node, allow_lan, force } = call.into_inner();
+        let api::SelectExitRequest {
+            node,
+            allow_lan,
+            force,
+        } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let (done, outcome) = oneshot::channel();
         let selected = self
@@ -39,22 +43,31 @@ impl api::exits_server::Exits for ControlThread {
                     .map_err(status)
             })
             .await?;
-        outcome.await.map_err(|_| shutting_down())?.map_err(status)?;
-        let problem =
-            self.run(|driver| Ok(driver.node.naming().exit().and_then(|exit| exit.problem))).await?;
+        outcome
+            .await
+            .map_err(|_| shutting_down())?
+            .map_err(status)?;
+        let problem = self
+            .run(|driver| Ok(driver.node.naming().exit().and_then(|exit| exit.problem)))
+            .await?;
         let is_userspace = self.run(|driver| Ok(driver.is_userspace())).await?;
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
             id: exit.node.to_string(),
             allow_lan,
-            problem: problem.as_ref().map(ToString::to_string).unwrap_or_default(),
+            problem: problem
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
             is_userspace,
         });
         Ok(Response::new(reply.unwrap_or_default()))
     }
 
     async fn list(&self, _: Request<api::ListExitsRequest>) -> Reply<api::ListExitsReply> {
-        self.run(|driver| Ok(exits(&driver.node, &driver.report()))).await.map(Response::new)
+        self.run(|driver| Ok(exits(&driver.node, &driver.report())))
+            .await
+            .map(Response::new)
     }
 }
 
@@ -83,6 +96,10 @@ fn exit(view: &ExitView) -> api::Exit {
         ipv4: view.families.v4,
         ipv6: view.families.v6,
         is_selected: view.is_chosen,
-        problem: view.problem.as_ref().map(ToString::to_string).unwrap_or_default(),
+        problem: view
+            .problem
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     }
 }

@@ -53,7 +53,12 @@ impl api::guests_server::Guests for ControlThread {
         // The caller gets its answer when the guest has an address.
         let added = self.ask(move |daemon, driver, reply| {
             let until = clock::now() + ADDRESS_TIMEOUT;
-            let new = NewGuest { name: guest.name.clone(), full_tunnel, until, reply };
+            let new = NewGuest {
+                name: guest.name.clone(),
+                full_tunnel,
+                until,
+                reply,
+            };
             match add(driver, guest, full_tunnel) {
                 Ok(()) => daemon.new_guests.0.push(new),
                 Err(error) => drop(new.reply.send(Err(error))),
@@ -69,18 +74,26 @@ impl api::guests_server::Guests for ControlThread {
 
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
         let guest = parse_node(call.into_inner().name)?;
-        let revocation = self.change(move |node, now| node.naming_mut().revoke_guest(&guest, now)).await?;
+        let revocation = self
+            .change(move |node, now| node.naming_mut().revoke_guest(&guest, now))
+            .await?;
         let name = revocation.guest.name.to_string();
-        Ok(Response::new(api::RemoveGuestReply { name, warnings: removal_warnings(&revocation) }))
+        Ok(Response::new(api::RemoveGuestReply {
+            name,
+            warnings: removal_warnings(&revocation),
+        }))
     }
 }
 
 fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Status> {
     let key = <[u8; 32]>::try_from(request.public_key.as_slice());
-    let key =
-        key.map_err(|_| invalid("a WireGuard public key has 32 bytes: use the output of `wg pubkey`"))?;
+    let key = key.map_err(|_| {
+        invalid("a WireGuard public key has 32 bytes: use the output of `wg pubkey`")
+    })?;
     if key == [0; 32] {
-        return Err(invalid("this is not a valid WireGuard public key: use the output of `wg pubkey`"));
+        return Err(invalid(
+            "this is not a valid WireGuard public key: use the output of `wg pubkey`",
+        ));
     }
     Ok(GuestRequest {
         name: request.name.parse().map_err(invalid)?,
@@ -99,7 +112,13 @@ impl NewGuests {
     pub(crate) fn review(&mut self, driver: &mut Driver) {
         for new in std::mem::take(&mut self.0) {
             let now = clock::now();
-            match driver.node.naming().hosted_guests().values().find(|guest| guest.name == new.name) {
+            match driver
+                .node
+                .naming()
+                .hosted_guests()
+                .values()
+                .find(|guest| guest.name == new.name)
+            {
                 Some(guest) if guest.v4.is_some() => {
                     drop(new.reply.send(Ok(added(driver, guest, new.full_tunnel))))
                 }
@@ -123,7 +142,11 @@ fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<
             `hopmesh exit use NODE` to use one; then add the guest again",
         ));
     }
-    driver.node.naming_mut().add_guest(request, clock::now()).map_err(status)?;
+    driver
+        .node
+        .naming_mut()
+        .add_guest(request, clock::now())
+        .map_err(status)?;
     driver.save().map_err(status)
 }
 
@@ -132,30 +155,55 @@ pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
     let hosted = driver.node.naming().hosted_guests();
     let own = driver.node.naming().zone().own;
     let view = |guest: ZoneGuest| {
-        let at = hosted.iter().find(|(_, ours)| guest.host == own && ours.name == guest.name);
-        let state = at.map(|(position, _)| driver.guest_state(*position)).unwrap_or_default();
+        let at = hosted
+            .iter()
+            .find(|(_, ours)| guest.host == own && ours.name == guest.name);
+        let state = at
+            .map(|(position, _)| driver.guest_state(*position))
+            .unwrap_or_default();
         api::Guest {
             name: guest.name.to_string(),
             host: guest.host_name.to_string(),
             addresses: texts(guest.addresses()),
             public_key: guest.key.0.to_vec(),
             is_local: guest.host == own,
-            remote: state.remote.and_then(|remote| remote.address()).map(|address| address.to_string()),
+            remote: state
+                .remote
+                .and_then(|remote| remote.address())
+                .map(|address| address.to_string()),
             last_handshake_s: state.last_handshake.map(|age| age.as_secs_f64()),
             rx_bytes: state.rx_bytes,
             tx_bytes: state.tx_bytes,
         }
     };
-    driver.node.naming().guests().into_iter().map(view).collect()
+    driver
+        .node
+        .naming()
+        .guests()
+        .into_iter()
+        .map(view)
+        .collect()
 }
 
 /// Everything that a guest's configuration needs.
 fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGuestReply {
     let report = driver.report();
-    let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
+    let addresses = guest
+        .v4
+        .map(IpAddr::V4)
+        .into_iter()
+        .chain([IpAddr::V6(guest.v6)]);
     let (endpoints, warning) = endpoints(driver, &report);
-    let GuestNetwork { routes, dns, domain } = guest_network(driver);
-    let allowed_ips = if full_tunnel { texts(everything()) } else { routes };
+    let GuestNetwork {
+        routes,
+        dns,
+        domain,
+    } = guest_network(driver);
+    let allowed_ips = if full_tunnel {
+        texts(everything())
+    } else {
+        routes
+    };
     api::AddGuestReply {
         guest: Some(api::Guest {
             name: guest.name.to_string(),
@@ -180,16 +228,31 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     let names = driver.report().dns;
     let answered = names.as_ref().map_or(&[][..], |names| &names.listen);
     let mesh = [own.ipv4.addr().to_string(), own.ipv6().to_string()];
-    let is_answered =
-        |address: &&String| answered.iter().any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address);
+    let is_answered = |address: &&String| {
+        answered
+            .iter()
+            .any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address)
+    };
     let dns: Vec<String> = mesh.iter().filter(is_answered).cloned().collect();
     let mesh_prefixes = own.network_prefixes().map(|prefix| prefix.to_string());
     // The guest reaches the same subnets as this machine, through this machine.
-    let reached = |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
-    let subnets =
-        driver.node.naming().routes().into_iter().filter(reached).map(|view| view.prefix.to_string());
-    let domain = names.filter(|_| !dns.is_empty()).map_or_else(String::new, |names| names.domain);
-    GuestNetwork { routes: mesh_prefixes.into_iter().chain(subnets).collect(), dns, domain }
+    let reached =
+        |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
+    let subnets = driver
+        .node
+        .naming()
+        .routes()
+        .into_iter()
+        .filter(reached)
+        .map(|view| view.prefix.to_string());
+    let domain = names
+        .filter(|_| !dns.is_empty())
+        .map_or_else(String::new, |names| names.domain);
+    GuestNetwork {
+        routes: mesh_prefixes.into_iter().chain(subnets).collect(),
+        dns,
+        domain,
+    }
 }
 
 /// The names and addresses at which this machine can be dialled, best first, and a warning if they may not work.
@@ -203,8 +266,16 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
         | PortMappingView::Failed { .. } => None,
     };
     let advertised = &report.advertised;
-    let candidates = netcheck.candidates.iter().map(wire::Candidate::socket_address);
-    let mut endpoints: Vec<SocketAddr> = advertised.iter().copied().chain(mapped).chain(candidates).collect();
+    let candidates = netcheck
+        .candidates
+        .iter()
+        .map(wire::Candidate::socket_address);
+    let mut endpoints: Vec<SocketAddr> = advertised
+        .iter()
+        .copied()
+        .chain(mapped)
+        .chain(candidates)
+        .collect();
     let rank = |address: &SocketAddr| {
         let is_certain = advertised.contains(address) || Some(*address) == mapped;
         (!is_certain, is_private(address.ip()), address.is_ipv6())
@@ -213,8 +284,10 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
     endpoints.dedup();
     let port = report.port;
     let names = texts(driver.settings().addresses.advertised_names());
-    let is_certain = !names.is_empty() || !advertised.is_empty() || mapped.is_some() || netcheck.is_anchor;
-    let is_open = !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
+    let is_certain =
+        !names.is_empty() || !advertised.is_empty() || mapped.is_some() || netcheck.is_anchor;
+    let is_open =
+        !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
     let warning = (!is_certain && !is_open).then(|| {
             format!(
                 "No peer has reached this machine from outside, so the guest may only be able to connect from this machine's local \
@@ -244,10 +317,22 @@ mod tests {
         };
         assert_eq!(parse_guest(&good).unwrap(), expected);
         for request in [
-            api::AddGuestRequest { name: "a.b".to_owned(), ..good.clone() },
-            api::AddGuestRequest { public_key: vec![5; 31], ..good.clone() },
-            api::AddGuestRequest { public_key: vec![0; 32], ..good.clone() },
-            api::AddGuestRequest { address: Some("b".to_owned()), ..good.clone() },
+            api::AddGuestRequest {
+                name: "a.b".to_owned(),
+                ..good.clone()
+            },
+            api::AddGuestRequest {
+                public_key: vec![5; 31],
+                ..good.clone()
+            },
+            api::AddGuestRequest {
+                public_key: vec![0; 32],
+                ..good.clone()
+            },
+            api::AddGuestRequest {
+                address: Some("b".to_owned()),
+                ..good.clone()
+            },
         ] {
             assert_eq!(
                 parse_guest(&request).unwrap_err().code(),

@@ -18,14 +18,20 @@ impl api::identity_server::Identity for ControlThread {
     async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Reply<api::WhoIsReply> {
         let request = call.into_inner();
         let address = parse_address(&request.address)?;
-        let looked_up =
-            self.run(move |driver| Ok((who_is(&driver.node, address), driver.services.proxy().callers())));
+        let looked_up = self.run(move |driver| {
+            Ok((
+                who_is(&driver.node, address),
+                driver.services.proxy().callers(),
+            ))
+        });
         let (machine, callers) = looked_up.await?;
         if machine.is_ok() || request.port == 0 {
             return machine.map(Response::new);
         }
         let caller = proxied_caller(&callers, address, &request).await?;
-        self.run(move |driver| who_is(&driver.node, caller)).await.map(Response::new)
+        self.run(move |driver| who_is(&driver.node, caller))
+            .await
+            .map(Response::new)
     }
 }
 
@@ -35,11 +41,12 @@ async fn proxied_caller(
     address: IpAddr,
     request: &api::WhoIsRequest,
 ) -> Result<IpAddr, Status> {
-    let port = u16::try_from(request.port).map_err(|_| invalid("the port must be a number up to 65535"))?;
+    let port = u16::try_from(request.port)
+        .map_err(|_| invalid("the port must be a number up to 65535"))?;
     let source = SocketAddr::new(address, port);
     let server = request.server.as_deref().map(str::parse).transpose();
-    let server =
-        server.map_err(|_| invalid("the server must be an address with a port, like 127.0.0.1:80"))?;
+    let server = server
+        .map_err(|_| invalid("the server must be an address with a port, like 127.0.0.1:80"))?;
     let protocol = match request.protocol() {
         api::Protocol::Unspecified => None,
         api::Protocol::Tcp => Some(Protocol::Tcp),
@@ -98,7 +105,14 @@ mod tests {
     fn a_node_has_its_claims_and_a_guest_only_its_host() {
         let identity = Identity::generate([1; 32]);
         let range = "10.7.0.0/16".parse().unwrap();
-        let network = found("home".parse().unwrap(), "a".parse().unwrap(), range, &identity, 1, [2; 32]);
+        let network = found(
+            "home".parse().unwrap(),
+            "a".parse().unwrap(),
+            range,
+            &identity,
+            1,
+            [2; 32],
+        );
         let mut claims = network.chain.claims().clone();
         claims.tags = vec!["web".parse().unwrap()];
         claims.services = vec!["db".parse().unwrap(), "mail".parse().unwrap()];
@@ -129,6 +143,9 @@ mod tests {
             host_id: identity.node().to_string(),
             ..api::WhoIsReply::default()
         };
-        assert_eq!(reply(WhoIs::Guest(guest, vec![]), identity.node()), expected);
+        assert_eq!(
+            reply(WhoIs::Guest(guest, vec![]), identity.node()),
+            expected
+        );
     }
 }

@@ -14,8 +14,13 @@ const ID_LENGTH: usize = 26;
 
 /// The open invites, or `all` that the node remembers.
 pub(super) fn list(node: &Node, all: bool, now: Instant) -> api::ListInvitesReply {
-    let views = node.invites(now).into_iter().filter(|view| all || view.state == InviteState::Open);
-    api::ListInvitesReply { invites: views.map(summary).collect() }
+    let views = node
+        .invites(now)
+        .into_iter()
+        .filter(|view| all || view.state == InviteState::Open);
+    api::ListInvitesReply {
+        invites: views.map(summary).collect(),
+    }
 }
 
 pub(super) fn cancel(
@@ -27,7 +32,10 @@ pub(super) fn cancel(
     let peers = node.status().view(now).peers;
     let has = |state| peers.iter().any(|peer| peer.state == state);
     let has_others = peers.iter().any(|peer| peer.state != PeerState::Revoked);
-    Ok(api::CancelInviteReply { invite, is_only_here: has_others && !has(PeerState::Connected) })
+    Ok(api::CancelInviteReply {
+        invite,
+        is_only_here: has_others && !has(PeerState::Connected),
+    })
 }
 
 /// The id of an invite, or the beginning of one. An error never repeats the text, which may be most of a secret.
@@ -36,19 +44,27 @@ pub(super) fn parse_id(text: &str) -> Result<String, Status> {
         return Ok(text.to_owned());
     }
     match text.parse::<Invite>() {
-        Ok(invite) if invite.role == InviteRole::Public => {
-            Err(invalid("a public link cannot be cancelled: use `hopmesh network close`"))
-        }
+        Ok(invite) if invite.role == InviteRole::Public => Err(invalid(
+            "a public link cannot be cancelled: use `hopmesh network close`",
+        )),
         Ok(invite) => Ok(invite.id.to_string()),
-        Err(InviteError::NotAnInvite) => {
-            Err(invalid("give an ID from `hopmesh invite list`, or the invite itself"))
-        }
+        Err(InviteError::NotAnInvite) => Err(invalid(
+            "give an ID from `hopmesh invite list`, or the invite itself",
+        )),
         Err(error @ (InviteError::Damaged | InviteError::Version)) => Err(invalid(error)),
     }
 }
 
 fn summary(view: InviteView) -> api::InviteSummary {
-    let InviteView { terms, maker, replaces, state, left_s, use_count, machines } = view;
+    let InviteView {
+        terms,
+        maker,
+        replaces,
+        state,
+        left_s,
+        use_count,
+        machines,
+    } = view;
     let state = match state {
         InviteState::Open => api::InviteState::Open,
         InviteState::UsedUp => api::InviteState::Used,

@@ -10,11 +10,14 @@ use crate::control_thread::ControlThread;
 #[tonic::async_trait]
 impl api::daemon_server::Daemon for ControlThread {
     async fn reload(&self, _: Request<api::ReloadRequest>) -> Reply<api::ReloadReply> {
-        self.ask(|daemon, _, answer| daemon.reload.request(Some(answer))).await.map(Response::new)
+        self.ask(|daemon, _, answer| daemon.reload.request(Some(answer)))
+            .await
+            .map(Response::new)
     }
 
     async fn down(&self, _: Request<api::DownRequest>) -> Reply<api::DownReply> {
-        self.ask(|daemon, driver, answer| daemon.end(Shutdown::Down, Some(answer), driver)).await?;
+        self.ask(|daemon, driver, answer| daemon.end(Shutdown::Down, Some(answer), driver))
+            .await?;
         Ok(Response::new(api::DownReply {}))
     }
 

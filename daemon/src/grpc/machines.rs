@@ -17,26 +17,39 @@ impl api::machines_server::Machines for ControlThread {
             driver.report_guest_sessions();
             list(&driver.node, selector.as_deref())
         });
-        Ok(Response::new(api::ListMachinesReply { machines: machines.await? }))
+        Ok(Response::new(api::ListMachinesReply {
+            machines: machines.await?,
+        }))
     }
 
     async fn promote(&self, call: Request<api::PromoteRequest>) -> Reply<api::RoleReply> {
         let machine = parse_node(call.into_inner().node)?;
-        self.change(move |node, now| node.promote(&machine, now)).await.map(role_reply).map(Response::new)
+        self.change(move |node, now| node.promote(&machine, now))
+            .await
+            .map(role_reply)
+            .map(Response::new)
     }
 
     async fn demote(&self, call: Request<api::DemoteRequest>) -> Reply<api::RoleReply> {
         let machine = parse_node(call.into_inner().node)?;
-        self.change(move |node, now| node.demote(&machine, now)).await.map(role_reply).map(Response::new)
+        self.change(move |node, now| node.demote(&machine, now))
+            .await
+            .map(role_reply)
+            .map(Response::new)
     }
 }
 
 fn list(node: &Node, selector: Option<&str>) -> Result<Vec<api::Machine>, Status> {
-    let selected =
-        selector.map(|selector| node.presence().select_machine(selector)).transpose().map_err(status)?;
+    let selected = selector
+        .map(|selector| node.presence().select_machine(selector))
+        .transpose()
+        .map_err(status)?;
     let mut views = node.presence().machines(clock::now());
     views.retain(|view| selected.is_none_or(|ipv6| view.ipv6 == ipv6));
-    Ok(views.into_iter().map(|view| machine(view, node.claims().node)).collect())
+    Ok(views
+        .into_iter()
+        .map(|view| machine(view, node.claims().node))
+        .collect())
 }
 
 fn machine(view: MachineView, own: wire::NodeId) -> api::Machine {
@@ -49,12 +62,25 @@ fn machine(view: MachineView, own: wire::NodeId) -> api::Machine {
         ..api::Machine::default()
     };
     match view.details {
-        MachineDetails::Node { claims, signer, report, has_root_key, revision, guests } => api::Machine {
+        MachineDetails::Node {
+            claims,
+            signer,
+            report,
+            has_root_key,
+            revision,
+            guests,
+        } => api::Machine {
             id: claims.node.to_string(),
             addresses: vec![claims.ipv4.addr().to_string(), view.ipv6.to_string()],
             roles: roles(&claims),
-            system: report.as_ref().map(|report| report.system().to_owned()).unwrap_or_default(),
-            version: report.as_ref().map(|report| report.version().to_owned()).unwrap_or_default(),
+            system: report
+                .as_ref()
+                .map(|report| report.system().to_owned())
+                .unwrap_or_default(),
+            version: report
+                .as_ref()
+                .map(|report| report.version().to_owned())
+                .unwrap_or_default(),
             revision: revision.map(|revision| revision.number().into()),
             is_self: claims.node == own,
             has_root_key,
@@ -80,7 +106,12 @@ fn machine(view: MachineView, own: wire::NodeId) -> api::Machine {
 }
 
 fn role_reply(change: RoleChange) -> api::RoleReply {
-    let RoleChange { selected, is_changed, kept_members, warnings } = change;
+    let RoleChange {
+        selected,
+        is_changed,
+        kept_members,
+        warnings,
+    } = change;
     api::RoleReply {
         node: selected.name.to_string(),
         id: selected.node.to_string(),

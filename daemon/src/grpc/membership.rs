@@ -40,14 +40,24 @@ impl api::membership_server::Membership for ControlThread {
         reply.await.map(Response::new)
     }
 
-    async fn list_invites(&self, call: Request<api::ListInvitesRequest>) -> Reply<api::ListInvitesReply> {
+    async fn list_invites(
+        &self,
+        call: Request<api::ListInvitesRequest>,
+    ) -> Reply<api::ListInvitesReply> {
         let all = call.into_inner().all;
-        self.run(move |driver| Ok(invites::list(&driver.node, all, clock::now()))).await.map(Response::new)
+        self.run(move |driver| Ok(invites::list(&driver.node, all, clock::now())))
+            .await
+            .map(Response::new)
     }
 
-    async fn cancel_invite(&self, call: Request<api::CancelInviteRequest>) -> Reply<api::CancelInviteReply> {
+    async fn cancel_invite(
+        &self,
+        call: Request<api::CancelInviteRequest>,
+    ) -> Reply<api::CancelInviteReply> {
         let prefix = invites::parse_id(&Zeroizing::new(call.into_inner().invite))?;
-        self.change(move |node, now| invites::cancel(node, &prefix, now)).await.map(Response::new)
+        self.change(move |node, now| invites::cancel(node, &prefix, now))
+            .await
+            .map(Response::new)
     }
 
     async fn provisional_admission(
@@ -55,20 +65,28 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::ProvisionalAdmissionRequest>,
     ) -> Reply<api::ProvisionalAdmissionReply> {
         if let Some(is_allowed) = call.into_inner().is_allowed {
-            self.change(move |node, now| node.allow_provisional(is_allowed, now)).await?;
+            self.change(move |node, now| node.allow_provisional(is_allowed, now))
+                .await?;
         }
-        let is_allowed = self.run(|driver| driver.node.allows_provisional().map_err(status)).await?;
+        let is_allowed = self
+            .run(|driver| driver.node.allows_provisional().map_err(status))
+            .await?;
         Ok(Response::new(api::ProvisionalAdmissionReply { is_allowed }))
     }
 
     async fn broadcast(&self, call: Request<api::BroadcastRequest>) -> Reply<api::BroadcastReply> {
         if let Some(is_on) = call.into_inner().is_on {
-            self.change(move |node, now| node.broadcast_mut().switch_broadcast(is_on, now)).await?;
+            self.change(move |node, now| node.broadcast_mut().switch_broadcast(is_on, now))
+                .await?;
         }
         let reply = self.run(|driver| {
             let node = &driver.node;
             let is_on = node.broadcast().is_broadcast_on();
-            let older = if is_on { node.peering().machines_before(Revision::SEVENTH) } else { vec![] };
+            let older = if is_on {
+                node.peering().machines_before(Revision::SEVENTH)
+            } else {
+                vec![]
+            };
             Ok(api::BroadcastReply {
                 is_on,
                 takes_part: node.broadcast().takes_part_in_broadcast(),
@@ -83,8 +101,9 @@ impl api::membership_server::Membership for ControlThread {
         let api::RenameRequest { name, node } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let name = name.parse().map_err(invalid)?;
-        let renamed = self
-            .ask(move |daemon, driver, answer| daemon.renaming.start(driver, node.as_deref(), name, answer));
+        let renamed = self.ask(move |daemon, driver, answer| {
+            daemon.renaming.start(driver, node.as_deref(), name, answer)
+        });
         renamed.await.map(Response::new)
     }
 
@@ -92,8 +111,9 @@ impl api::membership_server::Membership for ControlThread {
         let api::AssignRequest { node, address } = call.into_inner();
         let machine = parse_node(node)?;
         let address = parse_address(&address)?;
-        let (Selected { name, node }, warnings) =
-            self.amend(move |node, now| node.assign(&machine, address, now)).await?;
+        let (Selected { name, node }, warnings) = self
+            .amend(move |node, now| node.assign(&machine, address, now))
+            .await?;
         let address = address.to_string();
         Ok(Response::new(api::AssignReply {
             node: name.to_string(),
@@ -108,8 +128,9 @@ impl api::membership_server::Membership for ControlThread {
         let machine = parse_node(node)?;
         let names = parse_names(&services)?;
         let services = texts(&names);
-        let (Selected { name, node }, warnings) =
-            self.amend(move |node, now| node.delegate(&machine, names, now)).await?;
+        let (Selected { name, node }, warnings) = self
+            .amend(move |node, now| node.delegate(&machine, names, now))
+            .await?;
         Ok(Response::new(api::DelegateReply {
             node: name.to_string(),
             id: node.to_string(),
@@ -120,17 +141,23 @@ impl api::membership_server::Membership for ControlThread {
 
     async fn revoke(&self, call: Request<api::RevokeRequest>) -> Reply<api::RevokeReply> {
         let machine = parse_node(call.into_inner().node)?;
-        self.change(move |node, now| revoke(node, &machine, now)).await.map(Response::new)
+        self.change(move |node, now| revoke(node, &machine, now))
+            .await
+            .map(Response::new)
     }
 
     async fn admission(&self, call: Request<api::AdmissionRequest>) -> Reply<api::AdmissionReply> {
         let api::AdmissionRequest { is_open, limit } = call.into_inner();
         if is_open.is_some() || limit.is_some() {
-            self.change(move |node, now| node.set_admission(is_open, limit, now)).await?;
+            self.change(move |node, now| node.set_admission(is_open, limit, now))
+                .await?;
         }
         let reply = self.run(|driver| {
             let link = driver.node.link(clock::now()).map_err(status)?;
-            Ok(api::AdmissionReply { link: link.to_string(), admission: admission_state(&driver.node) })
+            Ok(api::AdmissionReply {
+                link: link.to_string(),
+                admission: admission_state(&driver.node),
+            })
         });
         reply.await.map(Response::new)
     }
@@ -140,13 +167,21 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::CreateRecoveryKeyRequest>,
     ) -> Reply<api::CreateRecoveryKeyReply> {
         let holders = parse_holders(&call.into_inner().holders)?;
-        let keys =
-            self.run(move |driver| driver.node.recovery_keys(holders, clock::now()).map_err(status)).await?;
+        let keys = self
+            .run(move |driver| {
+                driver
+                    .node
+                    .recovery_keys(holders, clock::now())
+                    .map_err(status)
+            })
+            .await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
             line: key.to_line().to_string(),
             holder: key.holder().map(ToString::to_string),
         };
-        Ok(Response::new(api::CreateRecoveryKeyReply { keys: keys.iter().map(key).collect() }))
+        Ok(Response::new(api::CreateRecoveryKeyReply {
+            keys: keys.iter().map(key).collect(),
+        }))
     }
 
     async fn use_recovery_key(
@@ -156,27 +191,45 @@ impl api::membership_server::Membership for ControlThread {
         let lines = Zeroizing::new(call.into_inner().lines);
         let keys = lines.iter().map(|line| line.parse().map_err(invalid));
         let keys = keys.collect::<Result<Vec<RecoveryKey>, _>>()?;
-        let own = self.change(move |node, now| node.recover(&keys, now)).await?;
+        let own = self
+            .change(move |node, now| node.recover(&keys, now))
+            .await?;
         tracing::info!("this machine now holds the network's root key");
-        Ok(Response::new(api::UseRecoveryKeyReply { node: own.name.to_string(), id: own.node.to_string() }))
+        Ok(Response::new(api::UseRecoveryKeyReply {
+            node: own.name.to_string(),
+            id: own.node.to_string(),
+        }))
     }
 
     async fn rotate_key(&self, call: Request<api::RotateKeyRequest>) -> Reply<api::RotateKeyReply> {
-        let invite =
-            call.into_inner().invite.map(|line| line.parse::<Invite>().map_err(invalid)).transpose()?;
-        if invite.as_ref().is_some_and(|invite| invite.role == InviteRole::Public) {
-            return Err(invalid("a public link cannot replace keys: use `hopmesh invite --replace`"));
+        let invite = call
+            .into_inner()
+            .invite
+            .map(|line| line.parse::<Invite>().map_err(invalid))
+            .transpose()?;
+        if invite
+            .as_ref()
+            .is_some_and(|invite| invite.role == InviteRole::Public)
+        {
+            return Err(invalid(
+                "a public link cannot replace keys: use `hopmesh invite --replace`",
+            ));
         }
         let rotated = |id: wire::NodeId, has_root_key| api::RotateKeyReply {
             id: id.to_string(),
             has_root_key,
             needs_invite: false,
         };
-        Ok(Response::new(match self.wait(move |driver| driver.rotate_key(invite)).await? {
-            Rotated::ByRootKey(id) => rotated(id, true),
-            Rotated::ByAdmin(id) => rotated(id, false),
-            Rotated::NeedsInvite => api::RotateKeyReply { needs_invite: true, ..<_>::default() },
-        }))
+        Ok(Response::new(
+            match self.wait(move |driver| driver.rotate_key(invite)).await? {
+                Rotated::ByRootKey(id) => rotated(id, true),
+                Rotated::ByAdmin(id) => rotated(id, false),
+                Rotated::NeedsInvite => api::RotateKeyReply {
+                    needs_invite: true,
+                    ..<_>::default()
+                },
+            },
+        ))
     }
 }
 
@@ -185,8 +238,14 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         api::Role::Unspecified | api::Role::Member => InviteRole::Member,
         api::Role::Admin => InviteRole::Admin,
     };
-    let name = request.node_name.map(|name| name.parse().map_err(invalid)).transpose()?;
-    let address = request.address.map(|address| parse_address(&address)).transpose()?;
+    let name = request
+        .node_name
+        .map(|name| name.parse().map_err(invalid))
+        .transpose()?;
+    let address = request
+        .address
+        .map(|address| parse_address(&address))
+        .transpose()?;
     let life = Duration::from_secs(request.expires_s);
     if life.is_zero() || life > INVITE_AGE_MAX {
         return Err(invalid("an invite can be valid for one second to 30 days"));
@@ -194,7 +253,8 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     let services = parse_names(&request.services)?;
     let tags = parse_tags(&request.tags)?;
     let replaces = request.replaces.map(parse_node).transpose()?;
-    if replaces.is_some() && (name.is_some() || address.is_some() || !services.is_empty() || !tags.is_empty())
+    if replaces.is_some()
+        && (name.is_some() || address.is_some() || !services.is_empty() || !tags.is_empty())
     {
         return Err(invalid(
             "a replacement gets the old machine's name, address, services and tags: leave these options out",
@@ -202,16 +262,30 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     }
     let is_ephemeral = request.is_ephemeral;
     if replaces.is_some() && is_ephemeral {
-        return Err(invalid("a replacement is ephemeral only if the old machine is: leave out --ephemeral"));
+        return Err(invalid(
+            "a replacement is ephemeral only if the old machine is: leave out --ephemeral",
+        ));
     }
     let uses = match (request.uses, request.is_reusable) {
         (Some(_), true) => {
-            return Err(invalid("a reusable invite has no number of uses: choose one of the two"));
+            return Err(invalid(
+                "a reusable invite has no number of uses: choose one of the two",
+            ));
         }
         (None, true) => None,
         (uses, false) => Some(uses.unwrap_or(1)),
     };
-    Ok(InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral, uses })
+    Ok(InviteRequest {
+        name,
+        address,
+        role,
+        life,
+        services,
+        tags,
+        replaces,
+        is_ephemeral,
+        uses,
+    })
 }
 
 fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeReply, CommandError> {
@@ -225,7 +299,11 @@ fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeRep
             warnings: removal_warnings(&revocation),
         });
     }
-    let RoleChange { selected: revoked, warnings, .. } = node.revoke(machine, now)?;
+    let RoleChange {
+        selected: revoked,
+        warnings,
+        ..
+    } = node.revoke(machine, now)?;
     Ok(api::RevokeReply {
         node: revoked.name.to_string(),
         id: revoked.node.to_string(),
@@ -240,15 +318,28 @@ fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
     if holders.is_empty() {
         return Ok(None);
     }
-    let is_distinct =
-        |[first, second, third]: &[Name; SHARES]| first != second && second != third && first != third;
+    let is_distinct = |[first, second, third]: &[Name; SHARES]| {
+        first != second && second != third && first != third
+    };
     let holders = holders.try_into().ok().filter(is_distinct);
-    holders.map(Some).ok_or_else(|| invalid("shares need three different holders, such as anna,ben,cleo"))
+    holders
+        .map(Some)
+        .ok_or_else(|| invalid("shares need three different holders, such as anna,ben,cleo"))
 }
 
 pub(super) fn admission_state(node: &Node) -> Option<api::AdmissionState> {
-    let AdmissionView { is_open, limit, places, places_taken } = node.admission().ok()?;
-    Some(api::AdmissionState { is_open, limit, places, places_taken })
+    let AdmissionView {
+        is_open,
+        limit,
+        places,
+        places_taken,
+    } = node.admission().ok()?;
+    Some(api::AdmissionState {
+        is_open,
+        limit,
+        places,
+        places_taken,
+    })
 }
 
 /// The call that waits for this machine's new name, if there is one. Unless this node may sign the
@@ -277,13 +368,21 @@ impl Renaming {
         }
         let answer = match driver.node.rename(machine, name.clone(), clock::now()) {
             Ok(selected) if driver.node.wants_name() => {
-                if let Some(earlier) = self.0.replace(Waiting { selected, name, reply }) {
+                if let Some(earlier) = self.0.replace(Waiting {
+                    selected,
+                    name,
+                    reply,
+                }) {
                     let message = "a later request to rename this machine has replaced this one";
-                    let _gone = earlier.reply.send(Err(Status::failed_precondition(message)));
+                    let _gone = earlier
+                        .reply
+                        .send(Err(Status::failed_precondition(message)));
                 }
                 return;
             }
-            Ok(selected) => driver.save().map(|()| renamed_to(&selected, &name, &driver.node)),
+            Ok(selected) => driver
+                .save()
+                .map(|()| renamed_to(&selected, &name, &driver.node)),
             Err(error) => Err(error.into()),
         };
         let _gone = reply.send(answer.map_err(status));
@@ -291,7 +390,14 @@ impl Renaming {
 
     /// Answers the waiting call when this machine has its new name, or when no admin has assigned it in time.
     pub(crate) fn review(&mut self, node: &Node) {
-        let Some(Waiting { selected, name, reply }) = self.0.take_if(|_| !node.wants_name()) else { return };
+        let Some(Waiting {
+            selected,
+            name,
+            reply,
+        }) = self.0.take_if(|_| !node.wants_name())
+        else {
+            return;
+        };
         let answer = if *node.name() == name {
             Ok(renamed_to(&selected, &name, node))
         } else {
@@ -305,10 +411,18 @@ impl Renaming {
 
 fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::RenameReply, Status> {
     let node = name.to_string();
-    let former_name =
-        driver.node.naming_mut().rename_guest(guest, name, clock::now()).map_err(status)?.to_string();
+    let former_name = driver
+        .node
+        .naming_mut()
+        .rename_guest(guest, name, clock::now())
+        .map_err(status)?
+        .to_string();
     driver.save().map_err(status)?;
-    Ok(api::RenameReply { node, former_name, ..<_>::default() })
+    Ok(api::RenameReply {
+        node,
+        former_name,
+        ..<_>::default()
+    })
 }
 
 fn renamed_to(selected: &Selected, name: &Name, node: &Node) -> api::RenameReply {
@@ -340,13 +454,28 @@ mod tests {
             uses: None,
             is_reusable: false,
         };
-        let InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral, uses } =
-            parse_invite(request).unwrap();
+        let InviteRequest {
+            name,
+            address,
+            role,
+            life,
+            services,
+            tags,
+            replaces,
+            is_ephemeral,
+            uses,
+        } = parse_invite(request).unwrap();
         assert!(is_ephemeral && uses == Some(1));
-        assert_eq!((name, address), ("web-1".parse().ok(), Some(IpAddr::from([10, 7, 0, 9]))));
+        assert_eq!(
+            (name, address),
+            ("web-1".parse().ok(), Some(IpAddr::from([10, 7, 0, 9])))
+        );
         assert_eq!(tags, ["a", "b"].map(|tag| tag.parse().unwrap()));
         assert!(matches!(role, InviteRole::Admin));
-        assert_eq!((life, services, replaces), (Duration::from_mins(1), vec!["web".parse().unwrap()], None));
+        assert_eq!(
+            (life, services, replaces),
+            (Duration::from_mins(1), vec!["web".parse().unwrap()], None)
+        );
         let replacing = api::InviteRequest {
             expires_s: 60,
             replaces: Some("b".to_owned()),
@@ -359,15 +488,37 @@ mod tests {
 
     #[test]
     fn malformed_requests_for_an_invite_are_refused() {
-        let good = api::InviteRequest { expires_s: 60, ..api::InviteRequest::default() };
+        let good = api::InviteRequest {
+            expires_s: 60,
+            ..api::InviteRequest::default()
+        };
         assert!(parse_invite(good.clone()).is_ok());
         for request in [
-            api::InviteRequest { expires_s: 0, ..good.clone() },
-            api::InviteRequest { uses: Some(2), is_reusable: true, ..good.clone() },
-            api::InviteRequest { expires_s: u64::MAX, ..good.clone() },
-            api::InviteRequest { node_name: Some("no.label".to_owned()), ..good.clone() },
-            api::InviteRequest { services: vec!["a.b".to_owned()], ..good.clone() },
-            api::InviteRequest { address: Some("10.0.0".to_owned()), ..good.clone() },
+            api::InviteRequest {
+                expires_s: 0,
+                ..good.clone()
+            },
+            api::InviteRequest {
+                uses: Some(2),
+                is_reusable: true,
+                ..good.clone()
+            },
+            api::InviteRequest {
+                expires_s: u64::MAX,
+                ..good.clone()
+            },
+            api::InviteRequest {
+                node_name: Some("no.label".to_owned()),
+                ..good.clone()
+            },
+            api::InviteRequest {
+                services: vec!["a.b".to_owned()],
+                ..good.clone()
+            },
+            api::InviteRequest {
+                address: Some("10.0.0".to_owned()),
+                ..good.clone()
+            },
             api::InviteRequest {
                 node_name: Some("a".to_owned()),
                 replaces: Some("b".to_owned()),
@@ -384,14 +535,18 @@ mod tests {
 
     #[test]
     fn a_recovery_key_has_no_holder_or_three() {
-        let holders =
-            |names: &[&str]| parse_holders(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let holders = |names: &[&str]| {
+            parse_holders(&names.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         assert_eq!(holders(&[]).unwrap(), None);
         let three = ["anna", "ben", "cleo"].map(|name| name.parse().unwrap());
         assert_eq!(holders(&["Anna", "ben", "cleo"]).unwrap(), Some(three));
-        for wrong in
-            [&["anna"][..], &["anna", "ben", "anna"], &["anna", "ben", "cleo", "dora"], &["a.b", "c", "d"]]
-        {
+        for wrong in [
+            &["anna"][..],
+            &["anna", "ben", "anna"],
+            &["anna", "ben", "cleo", "dora"],
+            &["a.b", "c", "d"],
+        ] {
             assert!(holders(wrong).is_err(), "{wrong:?}");
         }
     }

@@ -141,16 +141,25 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
         machines_server::SERVICE_NAME => MachinesServer::new(thread).call(request),
         membership_server::SERVICE_NAME => MembershipServer::new(thread).call(request),
         policy_server::SERVICE_NAME => PolicyServer::new(thread).call(request),
-        records_server::SERVICE_NAME => RecordsServer::new(Records { thread, caller }).call(request),
+        records_server::SERVICE_NAME => {
+            RecordsServer::new(Records { thread, caller }).call(request)
+        }
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
-        tunnels_server::SERVICE_NAME => {
-            TunnelsServer::new(TunnelService { thread, caller: caller.uid }).call(request)
-        }
-        wires_server::SERVICE_NAME => {
-            WiresServer::new(VwireService { thread, caller: caller.program() }).call(request)
-        }
-        _ => Box::pin(ready(Ok(Status::unimplemented("this daemon has no such service").into_http()))),
+        tunnels_server::SERVICE_NAME => TunnelsServer::new(TunnelService {
+            thread,
+            caller: caller.uid,
+        })
+        .call(request),
+        wires_server::SERVICE_NAME => WiresServer::new(VwireService {
+            thread,
+            caller: caller.program(),
+        })
+        .call(request),
+        _ => Box::pin(ready(Ok(Status::unimplemented(
+            "this daemon has no such service",
+        )
+        .into_http()))),
     }
 }
 
@@ -162,17 +171,34 @@ mod tests {
     fn each_access_level_covers_the_expected_methods() {
         let generated = include_str!("../../../api/src/generated/hopmesh.v1.rs");
         let is_path = |text: &&str| text.starts_with("/hopmesh.v1.");
-        let paths: std::collections::BTreeSet<&str> = generated.split('"').filter(is_path).collect();
+        let paths: std::collections::BTreeSet<&str> =
+            generated.split('"').filter(is_path).collect();
         let of = |wanted: Access| -> Vec<&str> {
-            paths.iter().copied().filter(|path| access(path) == wanted).collect()
+            paths
+                .iter()
+                .copied()
+                .filter(|path| access(path) == wanted)
+                .collect()
         };
-        assert_eq!(of(Access::Owner), ["/hopmesh.v1.Membership/CreateRecoveryKey"]);
-        let for_viewers = paths.iter().filter(|path| matches!(access(path), Access::Viewer(_)));
-        let for_viewers: Vec<&str> =
-            for_viewers.map(|path| path.trim_start_matches("/hopmesh.v1.")).collect();
+        assert_eq!(
+            of(Access::Owner),
+            ["/hopmesh.v1.Membership/CreateRecoveryKey"]
+        );
+        let for_viewers = paths
+            .iter()
+            .filter(|path| matches!(access(path), Access::Viewer(_)));
+        let for_viewers: Vec<&str> = for_viewers
+            .map(|path| path.trim_start_matches("/hopmesh.v1."))
+            .collect();
         assert_eq!(
             for_viewers,
-            ["Diagnosis/Ping", "Diagnosis/Status", "Machines/List", "Services/List", "Services/Resolve"]
+            [
+                "Diagnosis/Ping",
+                "Diagnosis/Status",
+                "Machines/List",
+                "Services/List",
+                "Services/Resolve"
+            ]
         );
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [

@@ -31,45 +31,79 @@ impl api::policy_server::Policy for ControlThread {
     async fn get(&self, call: Request<api::GetPolicyRequest>) -> Reply<api::GetPolicyReply> {
         let policy = self.policy().await?;
         let id = call.into_inner().version;
-        let files =
-            if id.is_empty() { current_files(&policy)?.clone() } else { files_of(&policy.history, &id)? };
+        let files = if id.is_empty() {
+            current_files(&policy)?.clone()
+        } else {
+            files_of(&policy.history, &id)?
+        };
         let documents = files::with(&files::rego(&files), RULES, files::rules(&files));
-        Ok(Response::new(api::GetPolicyReply { documents, is_set: files.contains_key(RULES) }))
+        Ok(Response::new(api::GetPolicyReply {
+            documents,
+            is_set: files.contains_key(RULES),
+        }))
     }
 
     async fn test(&self, call: Request<api::PolicyChange>) -> Reply<api::PolicyEffect> {
-        Ok(Response::new(self.test_change(call.into_inner()).await?.effect))
+        Ok(Response::new(
+            self.test_change(call.into_inner()).await?.effect,
+        ))
     }
 
     async fn set(&self, call: Request<api::PolicyChange>) -> Reply<api::PolicyEffect> {
-        let change::Tested { files, parents, mut effect } = self.test_change(call.into_inner()).await?;
+        let change::Tested {
+            files,
+            parents,
+            mut effect,
+        } = self.test_change(call.into_inner()).await?;
         if let Some(failure) = effect.failures.first() {
-            return Err(Status::failed_precondition(format!("the policy is unchanged, because {failure}")));
+            return Err(Status::failed_precondition(format!(
+                "the policy is unchanged, because {failure}"
+            )));
         }
         if !effect.is_unchanged {
-            let signed = self.change(move |node, now| node.access_mut().set_policy(&files, parents, now));
+            let signed =
+                self.change(move |node, now| node.access_mut().set_policy(&files, parents, now));
             effect.version = signed.await?.to_string();
         }
         Ok(Response::new(effect))
     }
 
     async fn log(&self, call: Request<api::PolicyLogRequest>) -> Reply<api::PolicyLogReply> {
-        let count = Some(call.into_inner().count as usize).filter(|count| *count > 0).unwrap_or(LOG_LENGTH);
+        let count = Some(call.into_inner().count as usize)
+            .filter(|count| *count > 0)
+            .unwrap_or(LOG_LENGTH);
         let history = self.policy().await?.history;
-        let list =
-            move || history.versions().into_iter().take(count).map(|it| log_entry(&history, it)).collect();
-        Ok(Response::new(api::PolicyLogReply { versions: compute(list).await? }))
+        let list = move || {
+            history
+                .versions()
+                .into_iter()
+                .take(count)
+                .map(|it| log_entry(&history, it))
+                .collect()
+        };
+        Ok(Response::new(api::PolicyLogReply {
+            versions: compute(list).await?,
+        }))
     }
 
-    async fn machines(&self, _: Request<api::PolicyMachinesRequest>) -> Reply<api::PolicyMachinesReply> {
+    async fn machines(
+        &self,
+        _: Request<api::PolicyMachinesRequest>,
+    ) -> Reply<api::PolicyMachinesReply> {
         let (latest, machines) = self
             .run(|driver| {
-                Ok((driver.node.access().policy().history.heads(), driver.node.access().machine_policies()))
+                Ok((
+                    driver.node.access().policy().history.heads(),
+                    driver.node.access().machine_policies(),
+                ))
             })
             .await?;
         Ok(Response::new(api::PolicyMachinesReply {
             versions: texts(&latest),
-            machines: machines.iter().map(|machine| machine_entry(machine, &latest)).collect(),
+            machines: machines
+                .iter()
+                .map(|machine| machine_entry(machine, &latest))
+                .collect(),
         }))
     }
 
@@ -81,7 +115,11 @@ impl api::policy_server::Policy for ControlThread {
         if Resource::has_kind(&call.get_ref().destination) {
             return self.may_use(call.into_inner()).await.map(Response::new);
         }
-        let api::AllowedRequest { source, destination, port } = call.into_inner();
+        let api::AllowedRequest {
+            source,
+            destination,
+            port,
+        } = call.into_inner();
         let ports = parse_port(&port).map_err(invalid)?;
         let from = self.full_name(source).await?;
         let to = self.full_name(destination).await?;
@@ -89,26 +127,38 @@ impl api::policy_server::Policy for ControlThread {
         let files = current_files(&policy)?;
         let document = policy.document.clone();
         let service = to.strip_prefix("service:").unwrap_or(&to).parse().ok();
-        let inventory = self.inventory(document.services().cloned().chain(service).collect()).await?;
+        let inventory = self
+            .inventory(document.services().cloned().chain(service).collect())
+            .await?;
         let table = compute(|| Table::compile(document, inventory, &[])).await?;
-        let questions = table.questions(&from, &to, ports.as_ref()).map_err(Status::not_found)?;
-        let pairs =
-            questions.iter().take(REGO_PAIRS_MAX).map(|question| (question.from, question.to)).collect();
+        let questions = table
+            .questions(&from, &to, ports.as_ref())
+            .map_err(Status::not_found)?;
+        let pairs = questions
+            .iter()
+            .take(REGO_PAIRS_MAX)
+            .map(|question| (question.from, question.to))
+            .collect();
         let table = with_rego(table, files, pairs).await;
         let is_set = files.contains_key(RULES);
         let reply = compute(move || answer(&table, &questions, is_set)).await?;
-        let filtered = self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)));
+        let filtered =
+            self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)));
         filtered.await.map(Response::new)
     }
 
     async fn grants(&self, call: Request<api::GrantsRequest>) -> Reply<api::GrantsReply> {
-        self.grants_of(&call.into_inner().machine).await.map(Response::new)
+        self.grants_of(&call.into_inner().machine)
+            .await
+            .map(Response::new)
     }
 
     type WatchStream = Replies<api::WatchPolicyReply>;
 
     async fn watch(&self, _: Request<api::WatchPolicyRequest>) -> Reply<Self::WatchStream> {
-        let tables = self.run(|driver| Ok(driver.snapshots.subscribe_grants(&driver.node))).await?;
+        let tables = self
+            .run(|driver| Ok(driver.snapshots.subscribe_grants(&driver.node)))
+            .await?;
         Ok(Response::new(grants::changes(tables)))
     }
 
@@ -119,8 +169,14 @@ impl api::policy_server::Policy for ControlThread {
         let names = texts(&tags);
         let reply = self.change(move |node, now| {
             let name = node.access_mut().tag(&machine, tags, now)?;
-            let warnings = node.select(&machine).map(|selected| node.demotion_warnings(&selected.node));
-            Ok(api::TagReply { machine: name, tags: names, warnings: warnings.unwrap_or_default() })
+            let warnings = node
+                .select(&machine)
+                .map(|selected| node.demotion_warnings(&selected.node));
+            Ok(api::TagReply {
+                machine: name,
+                tags: names,
+                warnings: warnings.unwrap_or_default(),
+            })
         });
         reply.await.map(Response::new)
     }
@@ -128,19 +184,30 @@ impl api::policy_server::Policy for ControlThread {
 
 impl ControlThread {
     async fn policy(&self) -> Result<PolicyView, Status> {
-        self.run(|driver| Ok(driver.node.access().policy().clone())).await
+        self.run(|driver| Ok(driver.node.access().policy().clone()))
+            .await
     }
 
     /// The inventory with all known services and the given ones. Services of other shards are looked up.
     async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
-        let (mut inventory, zone) =
-            self.run(|driver| Ok((driver.node.access().inventory(), driver.node.naming().zone()))).await?;
+        let (mut inventory, zone) = self
+            .run(|driver| {
+                Ok((
+                    driver.node.access().inventory(),
+                    driver.node.naming().zone(),
+                ))
+            })
+            .await?;
         // `service:*` needs all of them.
         for name in zone.services.keys().filter(|name| zone.knows(name)) {
             add_service(&mut inventory, &zone, name);
         }
         for name in services {
-            let found = if zone.knows(&name) { None } else { self.find(name.clone()).await.ok() };
+            let found = if zone.knows(&name) {
+                None
+            } else {
+                self.find(name.clone()).await.ok()
+            };
             add_service(&mut inventory, found.as_ref().unwrap_or(&zone), &name);
         }
         Ok(inventory)
@@ -157,19 +224,34 @@ impl ControlThread {
     }
 }
 
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
+async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Status::internal(error.to_string()))
 }
 
 fn current_files(policy: &PolicyView) -> Result<&PolicyFiles, Status> {
-    policy.files.as_deref().ok_or_else(|| status(CommandError::PolicyMissing))
+    policy
+        .files
+        .as_deref()
+        .ok_or_else(|| status(CommandError::PolicyMissing))
 }
 
 fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
-    let mut found = history.versions().into_iter().filter(|version| version.id.to_string().starts_with(id));
-    let files = found.next().filter(|_| found.next().is_none()).and_then(PolicyVersion::files);
+    let mut found = history
+        .versions()
+        .into_iter()
+        .filter(|version| version.id.to_string().starts_with(id));
+    let files = found
+        .next()
+        .filter(|_| found.next().is_none())
+        .and_then(PolicyVersion::files);
     files.ok_or_else(|| {
-        Status::not_found(format!("{id:?} does not identify a version: `hopmesh policy log` lists them"))
+        Status::not_found(format!(
+            "{id:?} does not identify a version: `hopmesh policy log` lists them"
+        ))
     })
 }
 
@@ -191,7 +273,9 @@ fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
 }
 
 fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
-    let is_old = machine.revision.is_some_and(|revision| revision < Kind::PolicyReport.revision());
+    let is_old = machine
+        .revision
+        .is_some_and(|revision| revision < Kind::PolicyReport.revision());
     let state = match &machine.report {
         Some(report) if report.is_closed => api::PolicyState::Closed,
         Some(report) if report.versions == latest => api::PolicyState::Current,
@@ -199,8 +283,16 @@ fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePol
         None if is_old => api::PolicyState::OldNode,
         None => api::PolicyState::Unspecified,
     };
-    let versions = machine.report.iter().flat_map(|report| &report.versions).map(ToString::to_string);
-    api::MachinePolicy { name: machine.name.to_string(), state: state.into(), versions: versions.collect() }
+    let versions = machine
+        .report
+        .iter()
+        .flat_map(|report| &report.versions)
+        .map(ToString::to_string);
+    api::MachinePolicy {
+        name: machine.name.to_string(),
+        state: state.into(),
+        versions: versions.collect(),
+    }
 }
 
 /// A number alone is a TCP port.
@@ -221,21 +313,32 @@ async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, us
         return table;
     }
     let machine = |party: usize| table.inventory().machines.get(party).cloned();
-    let grantees = if files::may_grant(files) { REGO_PAIRS_MAX } else { 0 };
+    let grantees = if files::may_grant(files) {
+        REGO_PAIRS_MAX
+    } else {
+        0
+    };
     let pairs = pairs
         .into_iter()
         .filter(|(from, to)| from != to)
         .chain((0..grantees).map(|party| (party, party)))
         .filter_map(|(from, to)| machine(from).zip(machine(to)));
-    let request = RegoRequest { documents, pairs: pairs.collect() };
+    let request = RegoRequest {
+        documents,
+        pairs: pairs.collect(),
+    };
     table.with_rego(&rego::evaluate(&request).await)
 }
 
 /// Explains the first question that is denied, or else the first about two different parties.
 fn answer(table: &Table, questions: &[Question], is_set: bool) -> api::AllowedReply {
-    let first =
-        questions.iter().min_by_key(|question| (table.is_allowed(question), question.from == question.to));
-    reply(table.explain(first.expect("there is at least one question")), is_set)
+    let first = questions
+        .iter()
+        .min_by_key(|question| (table.is_allowed(question), question.from == question.to));
+    reply(
+        table.explain(first.expect("there is at least one question")),
+        is_set,
+    )
 }
 
 /// Denies what the policy allows if the destination is this machine, and its inbound filter is closed for it.
@@ -251,13 +354,20 @@ fn with_inbound_filter(
         return reply;
     }
     let reason = "the policy allows it, but this machine's inbound filter does not: publish the port, or add it to `inbound.allow`";
-    api::AllowedReply { reason: reason.to_owned(), ..api::AllowedReply::default() }
+    api::AllowedReply {
+        reason: reason.to_owned(),
+        ..api::AllowedReply::default()
+    }
 }
 
 fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {
     if !is_set && explanation.is_allowed {
         let reason = "this network has no access policy, so it is allowed".to_owned();
-        return api::AllowedReply { is_allowed: true, reason, ..api::AllowedReply::default() };
+        return api::AllowedReply {
+            is_allowed: true,
+            reason,
+            ..api::AllowedReply::default()
+        };
     }
     api::AllowedReply {
         is_allowed: explanation.is_allowed,

@@ -59,13 +59,21 @@ impl api::records_server::Records for Records {
         let api::PutRecordRequest { name, value, ttl_s } = call.into_inner();
         let name = self.writable(&name)?;
         let ttl = ttl_s.map(|ttl_s| Duration::from_secs(ttl_s.into()));
-        self.write(move |node| node.directory_mut().put_record(&name, &value, ttl, clock::now())).await?;
+        self.write(move |node| {
+            node.directory_mut()
+                .put_record(&name, &value, ttl, clock::now())
+        })
+        .await?;
         Ok(Response::new(api::PutRecordReply {}))
     }
 
-    async fn delete(&self, call: Request<api::DeleteRecordRequest>) -> Reply<api::DeleteRecordReply> {
+    async fn delete(
+        &self,
+        call: Request<api::DeleteRecordRequest>,
+    ) -> Reply<api::DeleteRecordReply> {
         let name = self.writable(&call.into_inner().name)?;
-        self.write(move |node| node.directory_mut().delete_record(&name, clock::now())).await?;
+        self.write(move |node| node.directory_mut().delete_record(&name, clock::now()))
+            .await?;
         Ok(Response::new(api::DeleteRecordReply {}))
     }
 
@@ -91,8 +99,12 @@ impl api::records_server::Records for Records {
             Selection::Name(name) => self.thread.find_records(name).await?,
             Selection::Prefix(_) => self.thread.read_records().await?,
         };
-        let watcher =
-            Watcher { snapshots, selection, thread: self.thread.clone(), read_timeout: READ_TIMEOUT };
+        let watcher = Watcher {
+            snapshots,
+            selection,
+            thread: self.thread.clone(),
+            read_timeout: READ_TIMEOUT,
+        };
         Ok(Response::new(watcher.stream()))
     }
 }
@@ -104,7 +116,8 @@ impl Records {
         self.caller.check_namespace(name.namespace())?;
         // These records can take names and guests out of DNS.
         if hopmesh::engine::is_read_by_node(&name) {
-            self.caller.check_own_rights(Access::Program(Permission::Wires))?;
+            self.caller
+                .check_own_rights(Access::Program(Permission::Wires))?;
         }
         Ok(name)
     }
@@ -151,7 +164,8 @@ impl ControlThread {
     /// The records that this node holds, with all records of a name. Asks other nodes for them if necessary.
     async fn find_records(&self, name: &AppRecordName) -> Result<Snapshots, Status> {
         let wanted = name.clone();
-        self.run(move |driver| start_lookup(&mut driver.node, &wanted)).await?;
+        self.run(move |driver| start_lookup(&mut driver.node, &wanted))
+            .await?;
         let mut snapshots = self.read_records().await?;
         let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
         let late = |_| {
@@ -159,15 +173,22 @@ impl ControlThread {
                 "other machines hold the records called {name}, and none of them answers: try again in a moment"
             ))
         };
-        timeout(FIND_TIMEOUT, found).await.map_err(late)?.map_err(|_| shutting_down())?;
+        timeout(FIND_TIMEOUT, found)
+            .await
+            .map_err(late)?
+            .map_err(|_| shutting_down())?;
         Ok(snapshots)
     }
 }
 
 /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
 fn start_lookup(node: &mut Node, name: &AppRecordName) -> Result<(), Status> {
-    let busy = || Status::resource_exhausted("too many names are looked up now: try again in a moment");
-    node.directory_mut().find_record(name, clock::now()).then_some(()).ok_or_else(busy)
+    let busy =
+        || Status::resource_exhausted("too many names are looked up now: try again in a moment");
+    node.directory_mut()
+        .find_record(name, clock::now())
+        .then_some(())
+        .ok_or_else(busy)
 }
 
 /// The snapshots, and whether the latest one has all changes until now.
@@ -176,7 +197,10 @@ fn subscribe(driver: &Driver) -> Result<(Snapshots, bool), Status> {
         let message = format!("{READERS_MAX} programs read records already: end a watch first");
         return Err(Status::resource_exhausted(message));
     }
-    Ok((driver.snapshots.subscribe_app_records(), driver.node.directory().has_current_app_records()))
+    Ok((
+        driver.snapshots.subscribe_app_records(),
+        driver.node.directory().has_current_app_records(),
+    ))
 }
 
 /// A record as a message of the API.
@@ -187,7 +211,9 @@ fn message(record: &AppRecord, now: Instant) -> api::Record {
         owner: record.owner_name.to_string(),
         owner_id: record.owner().to_string(),
         value: record.value().to_vec(),
-        expires_s: record.expires.map(|expires| u32::try_from(left_s(expires)).unwrap_or(u32::MAX)),
+        expires_s: record
+            .expires
+            .map(|expires| u32::try_from(left_s(expires)).unwrap_or(u32::MAX)),
     }
 }
 
@@ -209,10 +235,20 @@ fn with_name(snapshot: &AppRecords, name: &AppRecordName) -> Result<api::GetReco
 }
 
 /// The records whose names start with `prefix`, in at least one message.
-fn list(snapshot: Arc<AppRecords>, prefix: String) -> impl Iterator<Item = api::ListRecordsReply> + Send {
-    let count = snapshot.with_prefix(&prefix).len().div_ceil(LISTED_AT_ONCE).max(1);
+fn list(
+    snapshot: Arc<AppRecords>,
+    prefix: String,
+) -> impl Iterator<Item = api::ListRecordsReply> + Send {
+    let count = snapshot
+        .with_prefix(&prefix)
+        .len()
+        .div_ceil(LISTED_AT_ONCE)
+        .max(1);
     (0..count).map(move |number| {
-        let part = snapshot.with_prefix(&prefix).chunks(LISTED_AT_ONCE).nth(number);
+        let part = snapshot
+            .with_prefix(&prefix)
+            .chunks(LISTED_AT_ONCE)
+            .nth(number);
         api::ListRecordsReply {
             records: part.map(messages).unwrap_or_default(),
             is_complete: snapshot.is_complete(),
@@ -271,7 +307,10 @@ impl Watcher {
     }
 
     /// Sends the current records and then every change. Returns the reason why the watch ends.
-    async fn run(mut self, replies: mpsc::Sender<api::WatchRecordsReply>) -> Result<Infallible, Status> {
+    async fn run(
+        mut self,
+        replies: mpsc::Sender<api::WatchRecordsReply>,
+    ) -> Result<Infallible, Status> {
         let mut again = interval(LOOKUP_INTERVAL);
         let mut before = self.snapshots.borrow_and_update().clone();
         for (kind, record) in changes(&[], self.selection.of(&before)) {
@@ -302,13 +341,19 @@ impl Watcher {
         replies: &mpsc::Sender<api::WatchRecordsReply>,
     ) -> Result<(), Status> {
         let record = record.map(|record| message(record, clock::now()));
-        let reply = api::WatchRecordsReply { change: kind.into(), record };
-        replies.send_timeout(reply, self.read_timeout).await.map_err(|error| match error {
-            SendTimeoutError::Timeout(_) => {
-                Status::resource_exhausted("the client reads changes too slowly: watch again")
-            }
-            SendTimeoutError::Closed(_) => gone(),
-        })
+        let reply = api::WatchRecordsReply {
+            change: kind.into(),
+            record,
+        };
+        replies
+            .send_timeout(reply, self.read_timeout)
+            .await
+            .map_err(|error| match error {
+                SendTimeoutError::Timeout(_) => {
+                    Status::resource_exhausted("the client reads changes too slowly: watch again")
+                }
+                SendTimeoutError::Closed(_) => gone(),
+            })
     }
 
     /// Looks the name up again if other nodes may hold it. The result is in a later snapshot.
@@ -317,7 +362,10 @@ impl Watcher {
             && !latest.is_complete()
         {
             let name = name.clone();
-            let _in_a_snapshot = self.thread.run(move |driver| start_lookup(&mut driver.node, &name)).await;
+            let _in_a_snapshot = self
+                .thread
+                .run(move |driver| start_lookup(&mut driver.node, &name))
+                .await;
         }
     }
 }
@@ -328,14 +376,19 @@ fn gone() -> Status {
 }
 
 /// The differences between two lists that are ordered by name and owner. Removed records come first.
-fn changes<'a>(before: &'a [AppRecord], after: &'a [AppRecord]) -> Vec<(RecordChangeKind, &'a AppRecord)> {
+fn changes<'a>(
+    before: &'a [AppRecord],
+    after: &'a [AppRecord],
+) -> Vec<(RecordChangeKind, &'a AppRecord)> {
     let removed = before.iter().filter(|record| find(after, record).is_none());
     let removed = removed.map(|record| (RecordChangeKind::Removed, record));
-    let others = after.iter().filter_map(|record| match find(before, record) {
-        None => Some((RecordChangeKind::Added, record)),
-        Some(earlier) if is_same(earlier, record) => None,
-        Some(_) => Some((RecordChangeKind::Changed, record)),
-    });
+    let others = after
+        .iter()
+        .filter_map(|record| match find(before, record) {
+            None => Some((RecordChangeKind::Added, record)),
+            Some(earlier) if is_same(earlier, record) => None,
+            Some(_) => Some((RecordChangeKind::Changed, record)),
+        });
     removed.chain(others).collect()
 }
 

@@ -13,7 +13,10 @@ use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::routes_server::Routes for ControlThread {
-    async fn advertise(&self, call: Request<api::AdvertiseRouteRequest>) -> Reply<api::AdvertiseRouteReply> {
+    async fn advertise(
+        &self,
+        call: Request<api::AdvertiseRouteRequest>,
+    ) -> Reply<api::AdvertiseRouteReply> {
         let offer = parse_offer(&call.into_inner())?;
         let advertised = self.run(move |driver| {
             if !offer.is_masqueraded && matches!(driver.network(), Network::Stack(_)) {
@@ -36,7 +39,10 @@ impl api::routes_server::Routes for ControlThread {
         advertised.await.map(Response::new)
     }
 
-    async fn withdraw(&self, call: Request<api::WithdrawRouteRequest>) -> Reply<api::WithdrawRouteReply> {
+    async fn withdraw(
+        &self,
+        call: Request<api::WithdrawRouteRequest>,
+    ) -> Reply<api::WithdrawRouteReply> {
         let prefix = parse_prefix(&call.into_inner().prefix)?;
         self.run(move |driver| {
             driver
@@ -47,26 +53,41 @@ impl api::routes_server::Routes for ControlThread {
         Ok(Response::new(api::WithdrawRouteReply {}))
     }
 
-    async fn approve(&self, call: Request<api::ApproveRouteRequest>) -> Reply<api::ApproveRouteReply> {
+    async fn approve(
+        &self,
+        call: Request<api::ApproveRouteRequest>,
+    ) -> Reply<api::ApproveRouteReply> {
         let api::ApproveRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let (Selected { name, node }, warnings) =
-            self.amend(move |node, now| node.approve_route(&router, prefix, now)).await?;
-        Ok(Response::new(api::ApproveRouteReply { node: name.to_string(), id: node.to_string(), warnings }))
+        let (Selected { name, node }, warnings) = self
+            .amend(move |node, now| node.approve_route(&router, prefix, now))
+            .await?;
+        Ok(Response::new(api::ApproveRouteReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            warnings,
+        }))
     }
 
     async fn reject(&self, call: Request<api::RejectRouteRequest>) -> Reply<api::RejectRouteReply> {
         let api::RejectRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let (Selected { name, node }, warnings) =
-            self.amend(move |node, now| node.reject_route(&router, prefix, now)).await?;
-        Ok(Response::new(api::RejectRouteReply { node: name.to_string(), id: node.to_string(), warnings }))
+        let (Selected { name, node }, warnings) = self
+            .amend(move |node, now| node.reject_route(&router, prefix, now))
+            .await?;
+        Ok(Response::new(api::RejectRouteReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            warnings,
+        }))
     }
 
     async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {
-        let routes = self.run(|driver| Ok(driver.node.naming().routes().iter().map(route).collect())).await?;
+        let routes = self
+            .run(|driver| Ok(driver.node.naming().routes().iter().map(route).collect()))
+            .await?;
         Ok(Response::new(api::ListRoutesReply { routes }))
     }
 }
@@ -74,7 +95,11 @@ impl api::routes_server::Routes for ControlThread {
 fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, Status> {
     let prefix = parse_prefix(&request.prefix)?;
     let behind = request.behind.as_deref().map(parse_prefix).transpose()?;
-    let offer = AdvertisedRoute { prefix, behind, is_masqueraded: !request.no_snat };
+    let offer = AdvertisedRoute {
+        prefix,
+        behind,
+        is_masqueraded: !request.no_snat,
+    };
     if let Some(behind) = behind.filter(|_| is_routable(&prefix) && !offer.is_valid()) {
         return Err(invalid(format!(
             "{behind} cannot be advertised as {prefix}: they must be different subnets of the same address family and length"
@@ -84,21 +109,35 @@ fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, 
 }
 
 fn parse_prefix(text: &str) -> Result<IpNet, Status> {
-    text.parse().map_err(|_| invalid(format!("{text:?} is not a prefix: expected one like 192.168.1.0/24")))
+    text.parse().map_err(|_| {
+        invalid(format!(
+            "{text:?} is not a prefix: expected one like 192.168.1.0/24"
+        ))
+    })
 }
 
 fn route(view: &RouteView) -> api::Route {
     let (state, via, reason) = match &view.state {
         RouteState::Active(node) => {
             let router = view.routers.iter().find(|router| router.node == *node);
-            (api::RouteState::Active, router.map(|router| router.name.to_string()), None)
+            (
+                api::RouteState::Active,
+                router.map(|router| router.name.to_string()),
+                None,
+            )
         }
         RouteState::Serving => (api::RouteState::Serving, None, None),
         RouteState::PendingApproval => {
             let reason = "no approved router advertises it, so packets to it are dropped";
-            (api::RouteState::PendingApproval, None, view.is_blocked.then(|| reason.to_owned()))
+            (
+                api::RouteState::PendingApproval,
+                None,
+                view.is_blocked.then(|| reason.to_owned()),
+            )
         }
-        RouteState::Rejected(refusal) => (api::RouteState::Rejected, None, Some(refusal.to_string())),
+        RouteState::Rejected(refusal) => {
+            (api::RouteState::Rejected, None, Some(refusal.to_string()))
+        }
     };
     api::Route {
         prefix: view.prefix.to_string(),
@@ -115,9 +154,16 @@ fn router(view: &RouterView) -> api::SubnetRouter {
         id: view.node.to_string(),
         is_approved: view.is_approved,
         is_advertised: view.offer.is_some(),
-        behind: view.offer.and_then(|offer| offer.behind).map(|behind| behind.to_string()),
+        behind: view
+            .offer
+            .and_then(|offer| offer.behind)
+            .map(|behind| behind.to_string()),
         no_snat: view.offer.is_some_and(|offer| !offer.is_masqueraded),
-        problem: view.problem.as_ref().map(ToString::to_string).unwrap_or_default(),
+        problem: view
+            .problem
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     }
 }
 
@@ -129,7 +175,11 @@ mod tests {
     fn a_route_may_translate_a_subnet_of_the_same_length() {
         let offer = |prefix: &str, behind: Option<&str>| {
             let behind = behind.map(str::to_owned);
-            parse_offer(&api::AdvertiseRouteRequest { prefix: prefix.to_owned(), behind, no_snat: true })
+            parse_offer(&api::AdvertiseRouteRequest {
+                prefix: prefix.to_owned(),
+                behind,
+                no_snat: true,
+            })
         };
         let prefix = "10.50.1.0/24";
         let behind = "192.168.1.0/24";
@@ -139,9 +189,17 @@ mod tests {
             is_masqueraded: false,
         };
         assert_eq!(offer(prefix, Some(behind)).unwrap(), expected);
-        for (prefix, behind) in [("nonsense", None), (prefix, Some("10.0.0.0/8")), (prefix, Some(prefix))] {
+        for (prefix, behind) in [
+            ("nonsense", None),
+            (prefix, Some("10.0.0.0/8")),
+            (prefix, Some(prefix)),
+        ] {
             let refused = offer(prefix, behind).unwrap_err();
-            assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{prefix} {behind:?}");
+            assert_eq!(
+                refused.code(),
+                tonic::Code::InvalidArgument,
+                "{prefix} {behind:?}"
+            );
         }
     }
 }

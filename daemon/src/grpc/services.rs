@@ -36,14 +36,21 @@ impl api::services_server::Services for ControlThread {
         // Another node may own the name.
         self.zone_with(&definition.name).await?;
         let name = definition.name.clone();
-        let mut reply = self.run(move |driver| publish(driver, definition, &nodes)).await?;
+        let mut reply = self
+            .run(move |driver| publish(driver, definition, &nodes))
+            .await?;
         // The next job runs after the host has redirected the port, so the caller can connect at once.
         let _applied_or_busy = self.run(|_| Ok(())).await;
         if reply.url.is_some()
-            && let Err(error) =
-                self.await_certificate(move |node, now| node.certificates().certificate(&name, now)).await?
+            && let Err(error) = self
+                .await_certificate(move |node, now| node.certificates().certificate(&name, now))
+                .await?
         {
-            let other = reply.warning.take().map(|warning| format!(" {warning}")).unwrap_or_default();
+            let other = reply
+                .warning
+                .take()
+                .map(|warning| format!(" {warning}"))
+                .unwrap_or_default();
             reply.warning = Some(format!(
                 "It has no certificate yet, because {error}. HTTPS starts as soon as the certificate arrives.{other}"
             ));
@@ -54,8 +61,10 @@ impl api::services_server::Services for ControlThread {
     async fn unpublish(&self, call: Request<api::UnpublishRequest>) -> Reply<api::UnpublishReply> {
         let (name, version) = parse_unpublish(&call.into_inner())?;
         let reply = self.run(move |driver| {
-            let withdrawn =
-                driver.services.unpublish(&mut driver.node, &name, version.as_ref()).map_err(status)?;
+            let withdrawn = driver
+                .services
+                .unpublish(&mut driver.node, &name, version.as_ref())
+                .map_err(status)?;
             driver.save().map_err(status)?;
             Ok(api::UnpublishReply {
                 name: name.to_string(),
@@ -68,8 +77,15 @@ impl api::services_server::Services for ControlThread {
 
     async fn list(&self, _: Request<api::ListServicesRequest>) -> Reply<api::ListServicesReply> {
         let reply = self.run(|driver| {
-            let targets = driver.services.proxy().views().map(|it| ((it.name, it.version), it.target));
-            Ok(zone::services(&driver.node.naming().zone(), &targets.collect()))
+            let targets = driver
+                .services
+                .proxy()
+                .views()
+                .map(|it| ((it.name, it.version), it.target));
+            Ok(zone::services(
+                &driver.node.naming().zone(),
+                &targets.collect(),
+            ))
         });
         reply.await.map(Response::new)
     }
@@ -83,7 +99,11 @@ impl api::services_server::Services for ControlThread {
     type WatchStream = Replies<api::WatchReply>;
 
     async fn watch(&self, call: Request<api::WatchRequest>) -> Reply<Self::WatchStream> {
-        let name = call.into_inner().name.map(|name| name.parse::<Name>().map_err(invalid)).transpose()?;
+        let name = call
+            .into_inner()
+            .name
+            .map(|name| name.parse::<Name>().map_err(invalid))
+            .transpose()?;
         let mut zones = self.run(|driver| start_watch(driver)).await?;
         if let Some(name) = name.clone() {
             zones.follow(name).await.map_err(status)?;
@@ -95,7 +115,8 @@ impl api::services_server::Services for ControlThread {
 impl ControlThread {
     /// Looks up a service on other nodes.
     pub(super) async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
-        self.wait(move |driver| Ok(driver.lookups.find(&mut driver.node, name))).await
+        self.wait(move |driver| Ok(driver.lookups.find(&mut driver.node, name)))
+            .await
     }
 
     /// A zone that is complete for this service name.
@@ -111,7 +132,11 @@ async fn complete(
     name: &Name,
     lookup: impl Future<Output = Result<Arc<Zone>, Status>>,
 ) -> Result<Arc<Zone>, Status> {
-    if zone.knows(name) { Ok(zone) } else { lookup.await }
+    if zone.knows(name) {
+        Ok(zone)
+    } else {
+        lookup.await
+    }
 }
 
 fn publish(
@@ -121,16 +146,36 @@ fn publish(
 ) -> Result<api::PublishReply, Status> {
     let definition = driver.services.for_other_program(definition);
     if definition.is_https() {
-        driver.node.certificates().may_have_certificates().map_err(certificates::unavailable)?;
+        driver
+            .node
+            .certificates()
+            .may_have_certificates()
+            .map_err(certificates::unavailable)?;
     }
-    let addresses = driver.report().addresses.into_iter().map(|ip| SocketAddr::new(ip, definition.port));
-    let zone = driver.settings().dns.zone(driver.node.naming().zone().network.as_str());
+    let addresses = driver
+        .report()
+        .addresses
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, definition.port));
+    let zone = driver
+        .settings()
+        .dns
+        .zone(driver.node.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
-    driver.services.publish(&mut driver.node, definition.clone(), nodes).map_err(status)?;
+    driver
+        .services
+        .publish(&mut driver.node, definition.clone(), nodes)
+        .map_err(status)?;
     driver.save().map_err(status)?;
-    let port = if definition.port == 443 { String::new() } else { format!(":{}", definition.port) };
+    let port = if definition.port == 443 {
+        String::new()
+    } else {
+        format!(":{}", definition.port)
+    };
     Ok(api::PublishReply {
-        url: definition.is_https().then(|| format!("https://{dns_name}{port}")),
+        url: definition
+            .is_https()
+            .then(|| format!("https://{dns_name}{port}")),
         name: definition.name.to_string(),
         version: definition.version.as_ref().map(ToString::to_string),
         addresses: texts(addresses),
@@ -158,10 +203,20 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         api::Protocol::Udp => Protocol::Udp,
     };
     let sharing = sharing(&request)?;
-    let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
+    let nodes = request
+        .sharing_nodes
+        .into_iter()
+        .map(parse_node)
+        .collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
-    let target: Option<Target> = request.to.as_deref().map(str::parse).transpose().map_err(invalid)?;
-    let is_proxied = request.proxy_loopback || request.proxy_protocol || request.https_port.is_some();
+    let target: Option<Target> = request
+        .to
+        .as_deref()
+        .map(str::parse)
+        .transpose()
+        .map_err(invalid)?;
+    let is_proxied =
+        request.proxy_loopback || request.proxy_protocol || request.https_port.is_some();
     let proxies_loopback = is_proxied && target.is_none();
     let health = match request.health.as_str() {
         "" => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
@@ -173,7 +228,11 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         protocol,
         port: port.ok_or_else(|| invalid("the port must be a number from 1 to 65535"))?,
         labels: request.labels.into_iter().collect(),
-        ttl_s: if request.ttl_s == 0 { TTL_S_DEFAULT } else { request.ttl_s },
+        ttl_s: if request.ttl_s == 0 {
+            TTL_S_DEFAULT
+        } else {
+            request.ttl_s
+        },
         sharing,
         health,
         target,
@@ -186,14 +245,23 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
             .with_proxy_header()
             .ok_or_else(|| invalid("the PROXY protocol needs the protocol tcp"))?;
     }
-    let Some(port) = request.https_port else { return Ok((published, nodes)) };
+    let Some(port) = request.https_port else {
+        return Ok((published, nodes));
+    };
     let port = u16::try_from(port).ok().filter(|port| *port != 0);
     let published = port.and_then(|port| published.with_https(port));
-    Ok((published.ok_or_else(|| invalid("HTTPS needs the protocol tcp, and a port from 1 to 65535"))?, nodes))
+    Ok((
+        published
+            .ok_or_else(|| invalid("HTTPS needs the protocol tcp, and a port from 1 to 65535"))?,
+        nodes,
+    ))
 }
 
 fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), Status> {
-    Ok((request.name.parse().map_err(invalid)?, parse_version(request.version.as_deref())?))
+    Ok((
+        request.name.parse().map_err(invalid)?,
+        parse_version(request.version.as_deref())?,
+    ))
 }
 
 fn parse_version(text: Option<&str>) -> Result<Option<Version>, Status> {
@@ -204,11 +272,15 @@ fn sharing(request: &api::PublishRequest) -> Result<Sharing, Status> {
     let sharing = request.sharing();
     let named = request.sharing_nodes.len();
     match sharing {
-        api::Sharing::Nodes if (1..=SHARED_NODES_MAX).contains(&named) => Ok(Sharing::Nodes(vec![])),
+        api::Sharing::Nodes if (1..=SHARED_NODES_MAX).contains(&named) => {
+            Ok(Sharing::Nodes(vec![]))
+        }
         api::Sharing::Nodes => Err(invalid(format!(
             "a name can be shared with 1 to {SHARED_NODES_MAX} nodes, or with all members"
         ))),
-        _ if named > 0 => Err(invalid("nodes are listed, but the name is not shared with individual nodes")),
+        _ if named > 0 => Err(invalid(
+            "nodes are listed, but the name is not shared with individual nodes",
+        )),
         api::Sharing::Unspecified | api::Sharing::Owner => Ok(Sharing::Owner),
         api::Sharing::Members => Ok(Sharing::Members),
     }

@@ -30,10 +30,19 @@ impl api::tunnels_server::Tunnels for TunnelService {
 
     async fn forward(&self, call: Request<api::ForwardRequest>) -> Reply<Self::ForwardStream> {
         let request = call.into_inner();
-        let protocol = if request.protocol() == api::Protocol::Udp { Protocol::Udp } else { Protocol::Tcp };
+        let protocol = if request.protocol() == api::Protocol::Udp {
+            Protocol::Udp
+        } else {
+            Protocol::Tcp
+        };
         let listen: SocketAddr = request.listen.parse().map_err(invalid)?;
         let to = request.to.parse().map_err(invalid)?;
-        if !listen.ip().is_loopback() && !request.allow.iter().any(|user| user == config::Proxy::EVERYONE) {
+        if !listen.ip().is_loopback()
+            && !request
+                .allow
+                .iter()
+                .any(|user| user == config::Proxy::EVERYONE)
+        {
             return Err(invalid(format!(
                 "other machines can reach {listen}: add `--allow everyone` if they should"
             )));
@@ -43,11 +52,20 @@ impl api::tunnels_server::Tunnels for TunnelService {
                 "only {ROOT} may forward this port: choose one above 1023, or {USE_PRIVILEGES}"
             )));
         }
-        let opened = self.tunnels(request.allow).await?.forward(listen, to, protocol).await;
+        let opened = self
+            .tunnels(request.allow)
+            .await?
+            .forward(listen, to, protocol)
+            .await;
         let (listen, mut problems) = opened.map_err(failed)?;
         let replies = once(ready(String::new()))
             .chain(poll_fn(move |context| problems.poll_recv(context)))
-            .map(move |problem| Ok(api::ForwardReply { listen: listen.to_string(), problem }))
+            .map(move |problem| {
+                Ok(api::ForwardReply {
+                    listen: listen.to_string(),
+                    problem,
+                })
+            })
             .chain(once(ready(Err(shutting_down()))));
         Ok(Response::new(Box::pin(replies)))
     }
@@ -55,7 +73,9 @@ impl api::tunnels_server::Tunnels for TunnelService {
     async fn dial(&self, call: Request<api::DialRequest>) -> Reply<api::DialReply> {
         let to = call.into_inner().to.parse().map_err(invalid)?;
         let address = self.tunnels(vec![]).await?.dial(to).await.map_err(failed)?;
-        Ok(Response::new(api::DialReply { address: address.to_string() }))
+        Ok(Response::new(api::DialReply {
+            address: address.to_string(),
+        }))
     }
 }
 
@@ -63,7 +83,9 @@ impl TunnelService {
     async fn tunnels(&self, allow: Vec<String>) -> Result<Tunnels, Status> {
         let caller = self.caller;
         self.thread
-            .with_daemon(move |daemon, driver| Ok(daemon.local_proxy.tunnels(driver, caller, allow)?))
+            .with_daemon(move |daemon, driver| {
+                Ok(daemon.local_proxy.tunnels(driver, caller, allow)?)
+            })
             .await
     }
 }
@@ -84,7 +106,10 @@ mod tests {
     #[test]
     fn an_operator_cannot_borrow_the_daemons_right_to_low_ports() {
         let operator = Some(platform::process::effective_uid() + 1);
-        assert_eq!([0, 22, 1023, 1024].map(|port| may_listen(operator, port)), [true, false, false, true]);
+        assert_eq!(
+            [0, 22, 1023, 1024].map(|port| may_listen(operator, port)),
+            [true, false, false, true]
+        );
         assert!(may_listen(Some(0), 22));
     }
 }

@@ -63,7 +63,10 @@ impl Viewers {
         let mut state = self.state();
         let (is_admitted, what) = match is_ping {
             true => (state.pings.take(uid, USER_PINGS, ALL_PINGS, now), "pings"),
-            false => (state.calls.take(uid, USER_CALLS, ALL_CALLS, now), "requests"),
+            false => (
+                state.calls.take(uid, USER_CALLS, ALL_CALLS, now),
+                "requests",
+            ),
         };
         if is_admitted {
             return Ok(());
@@ -97,11 +100,17 @@ pub(super) fn start_ping(
         let message = format!("too many pings are in progress: wait a moment, or {USE_PRIVILEGES}");
         return Err(CallError::new(CallErrorKind::Exhausted, message));
     }
-    driver.pings.start(&mut driver.node, peer, timeout.min(PING_TIMEOUT_MAX))
+    driver
+        .pings
+        .start(&mut driver.node, peer, timeout.min(PING_TIMEOUT_MAX))
 }
 
 /// The part of the status that viewers see. A new field stays hidden until it is listed here.
-pub(super) fn visible_status(daemon: &Daemon, driver: &Driver, former_members: bool) -> api::StatusReply {
+pub(super) fn visible_status(
+    daemon: &Daemon,
+    driver: &Driver,
+    former_members: bool,
+) -> api::StatusReply {
     let full = super::status(daemon, driver, former_members);
     let mut network = full.network;
     if driver.node.claims().roles.admission != Admission::Private {
@@ -142,9 +151,16 @@ mod tests {
     fn one_user_cannot_use_up_the_pings_of_others() {
         let viewers = Viewers::default();
         let now = platform::clock::now();
-        let pings = |uid, now| (0..100).filter(|_| viewers.admit(uid, true, now).is_ok()).count();
+        let pings = |uid, now| {
+            (0..100)
+                .filter(|_| viewers.admit(uid, true, now).is_ok())
+                .count()
+        };
         assert_eq!([pings(1, now), pings(2, now), pings(3, now)], [10, 6, 0]);
-        assert!(viewers.admit(1, false, now).is_ok(), "other calls must have their own limit");
+        assert!(
+            viewers.admit(1, false, now).is_ok(),
+            "other calls must have their own limit"
+        );
         assert_eq!(pings(1, now + Duration::from_secs(1)), 5);
     }
 

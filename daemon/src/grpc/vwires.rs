@@ -32,7 +32,8 @@ pub(super) struct VwireService {
 #[tonic::async_trait]
 impl api::wires_server::Wires for VwireService {
     async fn open(&self, call: Request<api::OpenWireRequest>) -> Reply<api::Wire> {
-        platform::vwire::check_supported().map_err(|error| Status::failed_precondition(error.to_string()))?;
+        platform::vwire::check_supported()
+            .map_err(|error| Status::failed_precondition(error.to_string()))?;
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
         let opened = self.retry(POLICY_TIMEOUT, move |daemon, driver| {
@@ -43,23 +44,40 @@ impl api::wires_server::Wires for VwireService {
             }
             let port = daemon.vwires.open(terms, &mut driver.node, clock::now())?;
             hopmesh::engine::settle(driver, daemon);
-            port.map(|port| Ok((port, daemon.vwires.describe_port(port)?))).transpose()
+            port.map(|port| Ok((port, daemon.vwires.describe_port(port)?)))
+                .transpose()
         });
-        let undecided =
-            || Status::unavailable("this node is waiting for the access policy: try again in a moment");
+        let undecided = || {
+            Status::unavailable("this node is waiting for the access policy: try again in a moment")
+        };
         let (port, wire) = opened.await?.ok_or_else(undecided)?;
-        Ok(Response::new(if is_guest { self.with_addresses(port).await? } else { wire }))
+        Ok(Response::new(if is_guest {
+            self.with_addresses(port).await?
+        } else {
+            wire
+        }))
     }
 
     async fn attach(&self, call: Request<api::AttachWireRequest>) -> Reply<api::Wire> {
         let internet = call.get_ref().internet();
-        let (_, extensions, api::AttachWireRequest { id, descriptor, context, .. }) = call.into_parts();
+        let (
+            _,
+            extensions,
+            api::AttachWireRequest {
+                id,
+                descriptor,
+                context,
+                ..
+            },
+        ) = call.into_parts();
         let device = match descriptor {
             Some(number) => Some(adopt(extensions.get(), number).await?),
             None => None,
         };
         if context.len() > CONTEXT_LENGTH_MAX {
-            return Err(invalid(format!("a context has at most {CONTEXT_LENGTH_MAX} bytes")));
+            return Err(invalid(format!(
+                "a context has at most {CONTEXT_LENGTH_MAX} bytes"
+            )));
         }
         let caller = self.caller;
         let attached = self.thread.with_daemon(move |daemon, _| {
@@ -81,7 +99,10 @@ impl api::wires_server::Wires for VwireService {
         renewed.await.map(Response::new)
     }
 
-    async fn set_dns_view(&self, call: Request<api::SetDnsViewRequest>) -> Reply<api::SetDnsViewReply> {
+    async fn set_dns_view(
+        &self,
+        call: Request<api::SetDnsViewRequest>,
+    ) -> Reply<api::SetDnsViewReply> {
         let view = parse_view(call.get_ref())?;
         let set = self.thread.run(move |driver| {
             driver.set_dns_view(view);
@@ -102,9 +123,13 @@ impl api::wires_server::Wires for VwireService {
         let id = call.into_inner().id;
         let caller = self.caller;
         let closing = self.thread.with_daemon(move |daemon, driver| {
-            let Ok(port) = daemon.vwires.port_of(&id, caller) else { return Ok(None) };
+            let Ok(port) = daemon.vwires.port_of(&id, caller) else {
+                return Ok(None);
+            };
             let closed = daemon.vwires.device_closed(port);
-            daemon.vwires.close(port, "it was closed on request", &mut driver.node);
+            daemon
+                .vwires
+                .close(port, "it was closed on request", &mut driver.node);
             Ok(closed)
         });
         if let Some(closed) = closing.await? {
@@ -118,7 +143,10 @@ impl api::wires_server::Wires for VwireService {
     async fn list(&self, call: Request<api::ListWiresRequest>) -> Reply<Self::ListStream> {
         let id = call.into_inner().id;
         let caller = self.caller;
-        let wires = self.thread.with_daemon(move |daemon, _| Ok(daemon.vwires.list(&id, caller))).await?;
+        let wires = self
+            .thread
+            .with_daemon(move |daemon, _| Ok(daemon.vwires.list(&id, caller)))
+            .await?;
         Ok(Response::new(Box::pin(iter(wires.into_iter().map(Ok)))))
     }
 
@@ -126,20 +154,28 @@ impl api::wires_server::Wires for VwireService {
 
     async fn watch(&self, _: Request<api::WatchWiresRequest>) -> Reply<Self::WatchStream> {
         let caller = self.caller;
-        let changes = self.thread.with_daemon(move |daemon, _| daemon.vwires.watch(caller)).await?;
-        Ok(Response::new(Box::pin(try_unfold(changes, |mut changes| async {
-            let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
-            let change = changes.recv().await.ok_or_else(|| Status::unavailable(ended))?;
-            Ok(Some((Arc::unwrap_or_clone(change), changes)))
-        }))))
+        let changes = self
+            .thread
+            .with_daemon(move |daemon, _| daemon.vwires.watch(caller))
+            .await?;
+        Ok(Response::new(Box::pin(try_unfold(
+            changes,
+            |mut changes| async {
+                let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
+                let change = changes
+                    .recv()
+                    .await
+                    .ok_or_else(|| Status::unavailable(ended))?;
+                Ok(Some((Arc::unwrap_or_clone(change), changes)))
+            },
+        ))))
     }
 }
 
 impl VwireService {
     /// Waits until a guest has its addresses, and closes its end if they do not arrive.
     async fn with_addresses(&self, port: u32) -> Result<api::Wire, Status> {
-        const WHY: &str =
-            "no admin has assigned an IPv4 address to the guest: start an admin's machine, or remove guests";
+        const WHY: &str = "no admin has assigned an IPv4 address to the guest: start an admin's machine, or remove guests";
         let complete = self.retry(ADDRESS_TIMEOUT, move |daemon, _| {
             // The caller cannot renew the lease before it has the reply.
             let wire = daemon.vwires.describe_port(port)?;
@@ -161,7 +197,10 @@ impl VwireService {
     async fn retry<T: Send + 'static>(
         &self,
         duration: Duration,
-        work: impl FnOnce(&mut Daemon, &mut Driver) -> Result<Option<T>, Status> + Clone + Send + 'static,
+        work: impl FnOnce(&mut Daemon, &mut Driver) -> Result<Option<T>, Status>
+        + Clone
+        + Send
+        + 'static,
     ) -> Result<Option<T>, Status> {
         let until = clock::now() + duration;
         loop {
@@ -177,11 +216,16 @@ impl VwireService {
 
 /// The device among the descriptors of the caller's connection.
 async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<VwireDevice, Status> {
-    let descriptor = descriptors.and_then(|all| all.take(number)).ok_or_else(|| {
-        invalid(format!("descriptor {number} has not arrived: send it first, on the same connection"))
-    })?;
-    let adopted =
-        tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor)).await.map_err(|_| shutting_down())?;
+    let descriptor = descriptors
+        .and_then(|all| all.take(number))
+        .ok_or_else(|| {
+            invalid(format!(
+                "descriptor {number} has not arrived: send it first, on the same connection"
+            ))
+        })?;
+    let adopted = tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor))
+        .await
+        .map_err(|_| shutting_down())?;
     adopted.map_err(|error| invalid(format!("a wire cannot use this descriptor: {error}")))
 }
 
@@ -195,8 +239,11 @@ fn parse_view(request: &api::SetDnsViewRequest) -> Result<DnsView, Status> {
     for record in &request.records {
         let name = &record.name;
         let added = parse_view_data(record).and_then(|data| view.add(name, &data));
-        added
-            .ok_or_else(|| invalid(format!("the record {name:?} is invalid, or outside the domain local")))?;
+        added.ok_or_else(|| {
+            invalid(format!(
+                "the record {name:?} is invalid, or outside the domain local"
+            ))
+        })?;
     }
     Ok(view)
 }

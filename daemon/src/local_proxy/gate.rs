@@ -45,7 +45,10 @@ pub(super) struct Shared {
 impl Default for Shared {
     fn default() -> Self {
         let limits = [OWNER_CLIENTS_MAX, ALLOWED_CLIENTS_MAX, STRANGER_CLIENTS_MAX];
-        Self { quotas: limits.map(|max| Arc::new(Semaphore::new(max))), own_ports: Mutex::default() }
+        Self {
+            quotas: limits.map(|max| Arc::new(Semaphore::new(max))),
+            own_ports: Mutex::default(),
+        }
     }
 }
 
@@ -79,32 +82,61 @@ impl Gate {
     }
 
     pub(super) fn of_tunnel(dialer: Dialer, shared: Arc<Shared>, allow: Vec<String>) -> Self {
-        Self { dialer, shared, callers: Callers::default(), allow: allow.into(), has_fixed_target: true }
+        Self {
+            dialer,
+            shared,
+            callers: Callers::default(),
+            allow: allow.into(),
+            has_fixed_target: true,
+        }
     }
 
     /// Notes a port as the node's own, until the result is dropped.
     pub(super) fn claim(&self, port: OwnPort) -> Arc<OwnPort> {
         let port = Arc::new(port);
-        let mut ports = self.shared.own_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self
+            .shared
+            .own_ports
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         ports.retain(|port| port.strong_count() > 0);
         ports.push(Arc::downgrade(&port));
         port
     }
 
     fn is_own(&self, port: OwnPort) -> bool {
-        let ports = self.shared.own_ports.lock().unwrap_or_else(PoisonError::into_inner);
-        ports.iter().filter_map(Weak::upgrade).any(|own| *own == port)
+        let ports = self
+            .shared
+            .own_ports
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        ports
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|own| *own == port)
     }
 
     /// The standing of the user whose socket at `client` has sent something to ours at `server`.
-    pub(super) fn standing(&self, protocol: Protocol, client: SocketAddr, server: SocketAddr) -> Standing {
-        let is_node =
-            self.callers.contains(protocol, client, server) || self.is_own((protocol, client.port()));
-        let owner = listeners::owner(protocol, client, server)
-            .inspect_err(|error| tracing::debug!(%client, %error, "cannot identify a local client"));
+    pub(super) fn standing(
+        &self,
+        protocol: Protocol,
+        client: SocketAddr,
+        server: SocketAddr,
+    ) -> Standing {
+        let is_node = self.callers.contains(protocol, client, server)
+            || self.is_own((protocol, client.port()));
+        let owner = listeners::owner(protocol, client, server).inspect_err(
+            |error| tracing::debug!(%client, %error, "cannot identify a local client"),
+        );
         match owner.ok().filter(|_| !is_node) {
             Some(uid) if uid == 0 || uid == process::effective_uid() => Standing::Owner,
-            _ if self.allow.iter().any(|user| user == config::Proxy::EVERYONE) => Standing::Allowed,
+            _ if self
+                .allow
+                .iter()
+                .any(|user| user == config::Proxy::EVERYONE) =>
+            {
+                Standing::Allowed
+            }
             Some(uid) if self.lists(uid) => Standing::Allowed,
             Some(_) | None => Standing::Stranger,
         }
@@ -113,13 +145,22 @@ impl Gate {
     fn lists(&self, uid: u32) -> bool {
         let accounts = Accounts::read();
         let names = accounts.names_of(uid);
-        self.allow.iter().any(|user| user.parse() == Ok(uid) || names.iter().any(|name| name == user))
+        self.allow
+            .iter()
+            .any(|user| user.parse() == Ok(uid) || names.iter().any(|name| name == user))
     }
 
     /// Counts a client. Returns `None` if there are too many of its standing.
     pub(super) fn admit(&self, standing: Standing) -> Option<Client> {
-        let permit = self.shared.quotas[standing as usize].clone().try_acquire_owned().ok()?;
-        Some(Client { gate: self.clone(), standing, _permit: permit })
+        let permit = self.shared.quotas[standing as usize]
+            .clone()
+            .try_acquire_owned()
+            .ok()?;
+        Some(Client {
+            gate: self.clone(),
+            standing,
+            _permit: permit,
+        })
     }
 }
 
@@ -134,7 +175,11 @@ impl Client {
     /// Identifies a TCP client again after its first byte: only then is a socket of a published service known.
     pub(super) fn confirm(self, client: SocketAddr, server: SocketAddr) -> Option<Self> {
         let standing = self.gate.standing(Protocol::Tcp, client, server);
-        if standing == self.standing { Some(self) } else { self.gate.admit(standing) }
+        if standing == self.standing {
+            Some(self)
+        } else {
+            self.gate.admit(standing)
+        }
     }
 
     /// Fails with `PermissionDenied` if the user may not use the port.
@@ -142,22 +187,39 @@ impl Client {
         if self.standing != Standing::Stranger {
             return Ok(());
         }
-        let remedy = if self.gate.has_fixed_target { "--allow" } else { "`proxy.allow`" };
+        let remedy = if self.gate.has_fixed_target {
+            "--allow"
+        } else {
+            "`proxy.allow`"
+        };
         let message = format!("the port belongs to another user, who can share it with {remedy}");
         Err(io::Error::new(ErrorKind::PermissionDenied, message))
     }
 
     /// Opens a TCP connection for this user.
     pub(super) async fn connect(&self, host: &str, port: u16) -> io::Result<Connection> {
-        self.gate.dialer.connect_any(&self.resolve(host, (Protocol::Tcp, port)).await?, port).await
+        self.gate
+            .dialer
+            .connect_any(&self.resolve(host, (Protocol::Tcp, port)).await?, port)
+            .await
     }
 
     /// Opens a UDP socket for this user, and returns it with the address of the target.
-    pub(super) async fn connect_udp(&self, host: &str, port: u16) -> io::Result<(Datagrams, SocketAddr)> {
+    pub(super) async fn connect_udp(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> io::Result<(Datagrams, SocketAddr)> {
         let mut outcome = Err(ErrorKind::NotFound.into());
         for address in self.resolve(host, (Protocol::Udp, port)).await? {
             let target = SocketAddr::new(address, port);
-            outcome = self.gate.dialer.network().connect_udp(target).await.map(|socket| (socket, target));
+            outcome = self
+                .gate
+                .dialer
+                .network()
+                .connect_udp(target)
+                .await
+                .map(|socket| (socket, target));
             if outcome.is_ok() {
                 break;
             }
@@ -167,12 +229,19 @@ impl Client {
 
     /// Whether a name now has only other addresses than `address`.
     pub(super) async fn has_moved(&self, host: &str, address: IpAddr) -> bool {
-        self.gate.dialer.resolve(host).await.is_ok_and(|addresses| !addresses.contains(&address))
+        self.gate
+            .dialer
+            .resolve(host)
+            .await
+            .is_ok_and(|addresses| !addresses.contains(&address))
     }
 
     /// Waits until a connection of this client must end, because it bypasses an exit that was chosen later.
     pub(super) fn diverted(&self, target: &Connection) -> impl Future<Output = ()> + use<> {
-        let outside = target.peer_addr().ok().filter(|_| matches!(target, Connection::System(_)));
+        let outside = target
+            .peer_addr()
+            .ok()
+            .filter(|_| matches!(target, Connection::System(_)));
         self.gate.dialer.network().diverted(outside)
     }
 
@@ -182,14 +251,17 @@ impl Client {
         target: &Datagrams,
         address: SocketAddr,
     ) -> impl Future<Output = ()> + use<> {
-        self.gate.dialer.network().diverted(matches!(target, Datagrams::System(_)).then_some(address))
+        self.gate
+            .dialer
+            .network()
+            .diverted(matches!(target, Datagrams::System(_)).then_some(address))
     }
 
     async fn resolve(&self, host: &str, port: OwnPort) -> io::Result<Vec<IpAddr>> {
         self.check()?;
         let mut addresses = self.gate.dialer.resolve(host).await?;
-        let is_trusted =
-            (self.standing == Standing::Owner || self.gate.has_fixed_target) && !self.gate.is_own(port);
+        let is_trusted = (self.standing == Standing::Owner || self.gate.has_fixed_target)
+            && !self.gate.is_own(port);
         addresses.retain(|address| is_trusted || is_elsewhere(*address));
         if addresses.is_empty() {
             let message = format!("{host} is this machine: connect to it directly");
@@ -202,5 +274,6 @@ impl Client {
 /// Whether an address certainly belongs to another machine. Only this machine's own can be bound.
 fn is_elsewhere(address: IpAddr) -> bool {
     !address.is_loopback()
-        && UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+        && UdpSocket::bind((address, 0))
+            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }

@@ -44,7 +44,11 @@ struct Exchange {
 
 /// Answers requests, and then carries the tunnel if there is one.
 pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<()> {
-    let exchange = Arc::new(Exchange { client, server: Mutex::default(), tunnel: Mutex::default() });
+    let exchange = Arc::new(Exchange {
+        client,
+        server: Mutex::default(),
+        tunnel: Mutex::default(),
+    });
     let shared = exchange.clone();
     server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -52,10 +56,15 @@ pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<(
         .max_buf_size(HEAD_LENGTH_MAX)
         .half_close(true)
         .preserve_header_case(true)
-        .serve_connection(TokioIo::new(stream), service_fn(move |request| shared.clone().answer(request)))
+        .serve_connection(
+            TokioIo::new(stream),
+            service_fn(move |request| shared.clone().answer(request)),
+        )
         .with_upgrades()
         .await?;
-    let Some((upgrade, mut target)) = exchange.tunnel.lock().await.take() else { return Ok(()) };
+    let Some((upgrade, mut target)) = exchange.tunnel.lock().await.take() else {
+        return Ok(());
+    };
     let parts = upgrade.await?.downcast::<TokioIo<TcpStream>>();
     let upgrade::Parts { io, read_buf, .. } =
         parts.map_err(|_| anyhow!("hyper has changed the connection"))?;
@@ -71,18 +80,37 @@ impl Exchange {
             (Some(host), Some(port)) if request.method() == Method::CONNECT => {
                 self.connect(request, host, port).await
             }
-            (Some(host), port) if request.method() != Method::CONNECT && uri.scheme_str() == Some("http") => {
+            (Some(host), port)
+                if request.method() != Method::CONNECT && uri.scheme_str() == Some("http") =>
+            {
                 self.forward(request, host, port).await
             }
-            _ => return Ok(page(StatusCode::BAD_REQUEST, "this port is a proxy, and not a web server")),
+            _ => {
+                return Ok(page(
+                    StatusCode::BAD_REQUEST,
+                    "this port is a proxy, and not a web server",
+                ));
+            }
         };
         Ok(outcome.unwrap_or_else(|error| {
             let is_denied = error.kind() == ErrorKind::PermissionDenied;
-            page(if is_denied { StatusCode::FORBIDDEN } else { StatusCode::BAD_GATEWAY }, &error.to_string())
+            page(
+                if is_denied {
+                    StatusCode::FORBIDDEN
+                } else {
+                    StatusCode::BAD_GATEWAY
+                },
+                &error.to_string(),
+            )
         }))
     }
 
-    async fn connect(&self, request: Request<Incoming>, host: &str, port: u16) -> io::Result<Reply> {
+    async fn connect(
+        &self,
+        request: Request<Incoming>,
+        host: &str,
+        port: u16,
+    ) -> io::Result<Reply> {
         let target = self.client.connect(host, port).await?;
         *self.tunnel.lock().await = Some((upgrade::on(request), target));
         Ok(Response::new(Either::Left(Full::default())))
@@ -95,7 +123,10 @@ impl Exchange {
         host: &str,
         port: Option<u16>,
     ) -> io::Result<Reply> {
-        let target = self.client.connect(host, port.unwrap_or(DEFAULT_PORT)).await?;
+        let target = self
+            .client
+            .connect(host, port.unwrap_or(DEFAULT_PORT))
+            .await?;
         let diverted = self.client.diverted(&target);
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
@@ -111,15 +142,27 @@ impl Exchange {
             }
         });
         *self.server.lock().await = task;
-        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        *request.uri_mut() = request
+            .uri()
+            .path_and_query()
+            .cloned()
+            .map(Uri::from)
+            .unwrap_or_default();
         let headers = request.headers_mut();
         // Clients open WebSockets with CONNECT.
         headers.remove(UPGRADE);
         headers.remove(HOST);
         remove_hop_by_hop(headers);
-        append(headers, "host", port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")));
+        append(
+            headers,
+            "host",
+            port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
+        );
         append(headers, "connection", "close");
-        let mut response = sender.send_request(request).await.map_err(io::Error::other)?;
+        let mut response = sender
+            .send_request(request)
+            .await
+            .map_err(io::Error::other)?;
         prepare_response(&mut response);
         Ok(response.map(Either::Right))
     }
@@ -129,7 +172,11 @@ impl Exchange {
 fn page(status: StatusCode, text: &str) -> Reply {
     let mut reply = Response::new(Either::Left(format!("hopmesh: {text}\n").into()));
     *reply.status_mut() = status;
-    append(reply.headers_mut(), "content-type", "text/plain; charset=utf-8");
+    append(
+        reply.headers_mut(),
+        "content-type",
+        "text/plain; charset=utf-8",
+    );
     append(reply.headers_mut(), "connection", "close");
     reply
 }

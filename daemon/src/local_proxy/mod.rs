@@ -60,7 +60,10 @@ impl LocalProxy {
         if self.settings.as_ref() == Some(settings) && self.problem.is_none() {
             return;
         }
-        let before = self.settings.replace(settings.clone()).and_then(|before| before.listen);
+        let before = self
+            .settings
+            .replace(settings.clone())
+            .and_then(|before| before.listen);
         let stays = settings.listen == before || settings.listen == self.address();
         let listener = match (self.port.take().filter(|_| stays), settings.listen) {
             (Some(port), _) => Ok(port.listener),
@@ -68,11 +71,16 @@ impl LocalProxy {
             (None, None) if driver.is_userspace() => listen_at_default(),
             (None, None) => return self.problem = None,
         };
-        self.problem = listener.and_then(|listener| self.serve(listener, driver)).err().map(|error| {
-            let problem = Problem::ProxyCannotListen { reason: error.to_string() };
-            tracing::warn!("{problem}");
-            problem
-        });
+        self.problem = listener
+            .and_then(|listener| self.serve(listener, driver))
+            .err()
+            .map(|error| {
+                let problem = Problem::ProxyCannotListen {
+                    reason: error.to_string(),
+                };
+                tracing::warn!("{problem}");
+                problem
+            });
     }
 
     fn serve(&mut self, listener: TcpListener, driver: &Driver) -> io::Result<()> {
@@ -91,7 +99,11 @@ impl LocalProxy {
             }
         });
         tracing::info!(address = %listener.local_addr()?, "the proxy is running");
-        self.port = Some(Port { listener, _claim: claim, _stop: stop });
+        self.port = Some(Port {
+            listener,
+            _claim: claim,
+            _stop: stop,
+        });
         Ok(())
     }
 
@@ -102,7 +114,10 @@ impl LocalProxy {
         caller: Option<u32>,
         allow: Vec<String>,
     ) -> io::Result<Tunnels> {
-        let users = allow.into_iter().chain(caller.map(|uid| uid.to_string())).collect();
+        let users = allow
+            .into_iter()
+            .chain(caller.map(|uid| uid.to_string()))
+            .collect();
         Ok(Tunnels {
             runtime: self.runtime()?,
             gate: Gate::of_tunnel(driver.dialer(), self.shared.clone(), users),
@@ -123,14 +138,19 @@ impl LocalProxy {
         if let Some((handle, _)) = &self.thread {
             return Ok(handle.clone());
         }
-        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let runtime = Builder::new_current_thread()
+            .enable_io()
+            .enable_time()
+            .build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel();
-        std::thread::Builder::new().name("local-proxy".to_owned()).spawn(move || {
-            let _dropped = runtime.block_on(stopped);
-            // Do not wait for unanswered name lookups.
-            runtime.shutdown_background();
-        })?;
+        std::thread::Builder::new()
+            .name("local-proxy".to_owned())
+            .spawn(move || {
+                let _dropped = runtime.block_on(stopped);
+                // Do not wait for unanswered name lookups.
+                runtime.shutdown_background();
+            })?;
         self.thread = Some((handle.clone(), stop));
         Ok(handle)
     }
@@ -138,8 +158,10 @@ impl LocalProxy {
 
 fn listen_at_default() -> io::Result<TcpListener> {
     let listen = |port| platform::proxy::listen((Ipv4Addr::LOCALHOST, port).into(), None);
-    let listener =
-        DEFAULT_PORTS.into_iter().find_map(|port| listen(port).ok()).map_or_else(|| listen(0), Ok)?;
+    let listener = DEFAULT_PORTS
+        .into_iter()
+        .find_map(|port| listen(port).ok())
+        .map_or_else(|| listen(0), Ok)?;
     let usual = *DEFAULT_PORTS.start();
     let port = listener.local_addr()?.port();
     if port != usual {
@@ -154,8 +176,9 @@ fn listen_at_default() -> io::Result<TcpListener> {
 async fn serve_client(stream: TcpStream, client: Client, gate: Gate) -> anyhow::Result<()> {
     let mut first = [0];
     tokio::time::timeout(tcp::REQUEST_TIMEOUT, stream.peek(&mut first)).await??;
-    let client =
-        client.confirm(stream.peer_addr()?, stream.local_addr()?).context("too many local clients")?;
+    let client = client
+        .confirm(stream.peer_addr()?, stream.local_addr()?)
+        .context("too many local clients")?;
     match first {
         [fast_socks5::consts::SOCKS5_VERSION] => socks::serve(stream, client, gate).await,
         _ => http::serve(stream, client).await,

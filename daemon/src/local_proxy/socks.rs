@@ -16,13 +16,20 @@ use super::udp::{self, Target};
 /// Answers one request, and carries its traffic.
 pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyhow::Result<()> {
     let own = stream.local_addr()?.ip();
-    let read = async { Socks5ServerProtocol::accept_no_auth(stream).await?.read_command().await };
+    let read = async {
+        Socks5ServerProtocol::accept_no_auth(stream)
+            .await?
+            .read_command()
+            .await
+    };
     let (request, command, target) = timeout(REQUEST_TIMEOUT, read).await??;
     let (host, port) = target.into_string_and_port();
     match command {
         Socks5Command::TCPConnect => match client.connect(&host, port).await {
             Ok(target) => {
-                let stream = request.reply_success(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).await?;
+                let stream = request
+                    .reply_success(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))
+                    .await?;
                 tcp::relay(&client, stream, target).await?;
             }
             Err(error) => request.reply_error(&reply_to(&error)).await?,
@@ -37,19 +44,32 @@ pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyh
                 _ = copy(&mut stream, &mut nowhere) => {}
             }
         }
-        Socks5Command::UDPAssociate => request.reply_error(&ReplyError::ConnectionNotAllowed).await?,
-        Socks5Command::TCPBind => request.reply_error(&ReplyError::CommandNotSupported).await?,
+        Socks5Command::UDPAssociate => {
+            request
+                .reply_error(&ReplyError::ConnectionNotAllowed)
+                .await?
+        }
+        Socks5Command::TCPBind => {
+            request
+                .reply_error(&ReplyError::CommandNotSupported)
+                .await?
+        }
     }
     Ok(())
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "SOCKS has no code for the other kinds")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "SOCKS has no code for the other kinds"
+)]
 fn reply_to(error: &io::Error) -> ReplyError {
     match error.kind() {
         ErrorKind::PermissionDenied => ReplyError::ConnectionNotAllowed,
         ErrorKind::ConnectionRefused => ReplyError::ConnectionRefused,
         ErrorKind::NetworkUnreachable => ReplyError::NetworkUnreachable,
-        ErrorKind::NotFound | ErrorKind::HostUnreachable | ErrorKind::TimedOut => ReplyError::HostUnreachable,
+        ErrorKind::NotFound | ErrorKind::HostUnreachable | ErrorKind::TimedOut => {
+            ReplyError::HostUnreachable
+        }
         _ => ReplyError::GeneralFailure,
     }
 }

@@ -16,8 +16,11 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs `serve` for each connection, forever. Dropping the future closes them.
-pub(super) async fn accept_all<F>(listener: &TcpListener, gate: &Gate, serve: impl Fn(TcpStream, Client) -> F)
-where
+pub(super) async fn accept_all<F>(
+    listener: &TcpListener,
+    gate: &Gate,
+    serve: impl Fn(TcpStream, Client) -> F,
+) where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     let mut tasks = JoinSet::new();
@@ -37,7 +40,10 @@ where
 /// Waits for a connection, and identifies its user. Cancel-safe.
 pub(super) async fn accept(listener: &TcpListener, gate: &Gate) -> (TcpStream, Standing) {
     loop {
-        match listener.accept().await.and_then(|(stream, client)| Ok((stream.local_addr()?, client, stream)))
+        match listener
+            .accept()
+            .await
+            .and_then(|(stream, client)| Ok((stream.local_addr()?, client, stream)))
         {
             Ok((server, client, stream)) => {
                 let _only_an_optimization = stream.set_nodelay(true);
@@ -49,7 +55,11 @@ pub(super) async fn accept(listener: &TcpListener, gate: &Gate) -> (TcpStream, S
 }
 
 /// Runs [`hopmesh::engine::relay`] for the `stream` of a client, while its target may be reached that way.
-pub(super) async fn relay(client: &Client, stream: TcpStream, target: Connection) -> io::Result<()> {
+pub(super) async fn relay(
+    client: &Client,
+    stream: TcpStream,
+    target: Connection,
+) -> io::Result<()> {
     let diverted = client.diverted(&target);
     tokio::select! {
         ended = hopmesh::engine::relay(Connection::System(stream), target) => ended,

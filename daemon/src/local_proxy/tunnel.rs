@@ -45,7 +45,11 @@ impl Tunnels {
         let _entered = runtime.enter();
         let refusal = |error: io::Error| {
             let is_privileged = error.kind() == io::ErrorKind::PermissionDenied;
-            let advice = if is_privileged { "a port above 1023" } else { "another port or address" };
+            let advice = if is_privileged {
+                "a port above 1023"
+            } else {
+                "another port or address"
+            };
             anyhow!("cannot listen at {listen} ({error}): choose {advice}")
         };
         let address = match protocol {
@@ -54,7 +58,9 @@ impl Tunnels {
                     TcpListener::from_std(platform::proxy::listen(listen, None).map_err(refusal)?)?;
                 let address = listener.local_addr()?;
                 runtime.spawn(async move {
-                    let serve = |stream, client| forward_client(stream, client, to.clone(), problems.clone());
+                    let serve = |stream, client| {
+                        forward_client(stream, client, to.clone(), problems.clone())
+                    };
                     tokio::select! {
                         () = tcp::accept_all(&listener, &gate, serve) => {}
                         () = problems.closed() => {}
@@ -63,7 +69,8 @@ impl Tunnels {
                 address
             }
             Protocol::Udp => {
-                let socket = UdpSocket::from_std(platform::proxy::receive(listen, None).map_err(refusal)?)?;
+                let socket =
+                    UdpSocket::from_std(platform::proxy::receive(listen, None).map_err(refusal)?)?;
                 let address = socket.local_addr()?;
                 runtime.spawn(async move {
                     tokio::select! {
@@ -83,10 +90,16 @@ impl Tunnels {
         let (reply, outcome) = oneshot::channel();
         runtime.spawn(async move {
             let open = async {
-                let client = gate.admit(Standing::Owner).context("too many connections are open")?;
+                let client = gate
+                    .admit(Standing::Owner)
+                    .context("too many connections are open")?;
                 let target = client.connect(&to.host, to.port).await;
                 let target = target.with_context(|| format!("cannot connect to {to}"))?;
-                anyhow::Ok((client, target, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?))
+                anyhow::Ok((
+                    client,
+                    target,
+                    TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
+                ))
             };
             let (client, target, listener) = match open.await {
                 Ok(opened) => opened,
@@ -94,7 +107,8 @@ impl Tunnels {
             };
             let _gone = reply.send(listener.local_addr().map_err(Into::into));
             if let Ok(stream) = timeout(REQUEST_TIMEOUT, accept_caller(listener, &gate)).await {
-                let _noticed_by_the_caller: io::Result<()> = tcp::relay(&client, stream, target).await;
+                let _noticed_by_the_caller: io::Result<()> =
+                    tcp::relay(&client, stream, target).await;
             }
         });
         outcome.await.context("the daemon is shutting down")?

@@ -65,21 +65,37 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
             Some(_) = tasks.join_next() => continue,
         };
         // Windows reports here that an earlier client has ended.
-        let Ok((length, source)) = received else { continue };
+        let Ok((length, source)) = received else {
+            continue;
+        };
         if only_source.is_some_and(|only| only != source) {
             continue;
         }
-        let Some((to, payload)) = target.parse(&buffer[..length]).await else { continue };
+        let Some((to, payload)) = target.parse(&buffer[..length]).await else {
+            continue;
+        };
         let key = (source, to);
         let identify = || gate.standing(Protocol::Udp, source, server);
         let mut flow = flows.remove(&key).and_then(|flow| flow.renew(identify));
         if flow.is_none() {
             let standing = identify();
-            let Some(client) = gate.admit(standing).filter(|client| client.check().is_ok()) else { continue };
+            let Some(client) = gate.admit(standing).filter(|client| client.check().is_ok()) else {
+                continue;
+            };
             let (outbound, waiting) = mpsc::channel(WAITING_MAX);
             only_source = has_header.then_some(source);
-            tasks.spawn(carry(client, key.clone(), waiting, socket.clone(), has_header));
-            flow = Some(Flow { outbound, standing, checked: Instant::now() });
+            tasks.spawn(carry(
+                client,
+                key.clone(),
+                waiting,
+                socket.clone(),
+                has_header,
+            ));
+            flow = Some(Flow {
+                outbound,
+                standing,
+                checked: Instant::now(),
+            });
             make_room(&mut flows);
         }
         if let Some(flow) = flow {
@@ -115,7 +131,10 @@ impl Flow {
 fn make_room(flows: &mut BTreeMap<FlowKey, Flow>) {
     flows.retain(|_, flow| !flow.outbound.is_closed());
     if flows.len() >= FLOWS_MAX
-        && let Some(oldest) = flows.iter().min_by_key(|(_, flow)| flow.checked).map(|(key, _)| key.clone())
+        && let Some(oldest) = flows
+            .iter()
+            .min_by_key(|(_, flow)| flow.checked)
+            .map(|(key, _)| key.clone())
     {
         flows.remove(&oldest);
     }
@@ -130,7 +149,11 @@ async fn carry(
     has_header: bool,
 ) -> anyhow::Result<()> {
     let (target, address) = client.connect_udp(&host, port).await?;
-    let header = if has_header { new_udp_header(address)? } else { vec![] };
+    let header = if has_header {
+        new_udp_header(address)?
+    } else {
+        vec![]
+    };
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
     let mut diverted = pin!(client.diverted_udp(&target, address));

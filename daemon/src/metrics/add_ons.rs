@@ -16,16 +16,32 @@ pub(crate) fn render_add_ons(services: &BTreeMap<&str, Health>) -> String {
         Health::Down(_) => (*program, None),
     });
     let mut out = Exposition::default();
-    out.gauge("hopmesh_add_on_up", "Whether the service of an add-on answers.")
-        .by("program", reports.clone().map(|(program, report)| (program, u8::from(report.is_some()))));
-    out.gauge("hopmesh_add_on_problems", "Problems of an add-on that `hopmesh status` shows.").by(
+    out.gauge(
+        "hopmesh_add_on_up",
+        "Whether the service of an add-on answers.",
+    )
+    .by(
         "program",
-        reports.clone().map(|(program, report)| (program, report.map_or(1, |it| it.problems.len()))),
+        reports
+            .clone()
+            .map(|(program, report)| (program, u8::from(report.is_some()))),
+    );
+    out.gauge(
+        "hopmesh_add_on_problems",
+        "Problems of an add-on that `hopmesh status` shows.",
+    )
+    .by(
+        "program",
+        reports
+            .clone()
+            .map(|(program, report)| (program, report.map_or(1, |it| it.problems.len()))),
     );
     for (program, report) in reports {
         // One malformed line would make Prometheus reject the metrics of the node too.
-        for (name, metric) in
-            report.iter().flat_map(|report| &report.metrics).filter(|(name, _)| is_valid(name))
+        for (name, metric) in report
+            .iter()
+            .flat_map(|report| &report.metrics)
+            .filter(|(name, _)| is_valid(name))
         {
             let Metric { kind, help, value } = metric;
             let kind = match kind {
@@ -34,12 +50,14 @@ pub(crate) fn render_add_ons(services: &BTreeMap<&str, Health>) -> String {
                 Kind::Untyped => "untyped",
             };
             let help = sdk::printable(help).replace('\\', r"\\");
-            out.family(&format!("hopmesh_{program}_{name}"), kind, &help).value(value);
+            out.family(&format!("hopmesh_{program}_{name}"), kind, &help)
+                .value(value);
         }
     }
     out.finish()
 }
 
 fn is_valid(name: &str) -> bool {
-    name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+    name.bytes()
+        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
 }

@@ -21,7 +21,11 @@ impl ByPath {
 
     /// Each count with the label of its kind.
     pub(super) fn each(&self) -> [(&'static str, u64); 3] {
-        [("direct", self.direct), ("stream", self.stream), ("hop", self.hop)]
+        [
+            ("direct", self.direct),
+            ("stream", self.stream),
+            ("hop", self.hop),
+        ]
     }
 }
 

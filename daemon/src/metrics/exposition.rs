@@ -25,7 +25,10 @@ impl Exposition {
     /// Starts a family of any type.
     pub(super) fn family<'a>(&'a mut self, name: &'a str, kind: &str, help: &str) -> Family<'a> {
         let _infallible = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        Family { text: &mut self.text, name }
+        Family {
+            text: &mut self.text,
+            name,
+        }
     }
 
     /// Returns the complete text.
@@ -47,7 +50,11 @@ impl Family<'_> {
     }
 
     /// Adds one sample for each value of `label`.
-    pub(super) fn by<'a>(mut self, label: &str, samples: impl IntoIterator<Item = (&'a str, impl Display)>) {
+    pub(super) fn by<'a>(
+        mut self,
+        label: &str,
+        samples: impl IntoIterator<Item = (&'a str, impl Display)>,
+    ) {
         for (label_value, value) in samples {
             self.sample(&[(label, label_value)], value);
         }
@@ -68,7 +75,10 @@ impl Family<'_> {
 }
 
 fn escaped(value: &str) -> String {
-    value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
+    value
+        .replace('\\', r"\\")
+        .replace('"', "\\\"")
+        .replace('\n', r"\n")
 }
 
 #[cfg(test)]

@@ -32,9 +32,17 @@ impl Listener {
     /// For example if another program uses the port.
     pub(crate) async fn bind(address: SocketAddr) -> Result<Self, Problem> {
         let bound = TcpListener::bind(address).await;
-        bound.and_then(|socket| Ok(Self { address: socket.local_addr()?, socket })).map_err(|error| {
-            Problem::MetricsCannotListen { address: address.to_string(), reason: error.to_string() }
-        })
+        bound
+            .and_then(|socket| {
+                Ok(Self {
+                    address: socket.local_addr()?,
+                    socket,
+                })
+            })
+            .map_err(|error| Problem::MetricsCannotListen {
+                address: address.to_string(),
+                reason: error.to_string(),
+            })
     }
 }
 
@@ -55,7 +63,9 @@ pub(crate) async fn serve<F>(
                 None => scraped(scrape().await),
                 Some(refusal) => refusal,
             };
-            answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            answer
+                .headers_mut()
+                .insert(header::CONNECTION, HeaderValue::from_static("close"));
             answer
         }
     };
@@ -64,14 +74,22 @@ pub(crate) async fn serve<F>(
 
 /// The error response for an invalid request; `None` if the request is valid.
 fn refusal(request: &Parts, hosts: &[String]) -> Option<HttpResponse> {
-    let refused = |status, sentence: &'static str| Some(with_status(status, text(PLAIN, sentence.into())));
+    let refused =
+        |status, sentence: &'static str| Some(with_status(status, text(PLAIN, sentence.into())));
     if !has_allowed_host(request, hosts) {
-        return refused(StatusCode::MISDIRECTED_REQUEST, "This server does not accept this host name.\n");
+        return refused(
+            StatusCode::MISDIRECTED_REQUEST,
+            "This server does not accept this host name.\n",
+        );
     }
     if request.method != Method::GET {
-        let mut answer =
-            with_status(StatusCode::METHOD_NOT_ALLOWED, text(PLAIN, "Only GET is allowed.\n".into()));
-        answer.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+        let mut answer = with_status(
+            StatusCode::METHOD_NOT_ALLOWED,
+            text(PLAIN, "Only GET is allowed.\n".into()),
+        );
+        answer
+            .headers_mut()
+            .insert(header::ALLOW, HeaderValue::from_static("GET"));
         return Some(answer);
     }
     if request.uri.path() != "/metrics" {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use overlay::{
-    DropReason, Drops, Event, Handshakes, Identity, Node, Params, PathView, PeerState, PeerView, Remote,
-    View, found,
+    DropReason, Drops, Event, Handshakes, Identity, Node, Params, PathView, PeerState, PeerView,
+    Remote, View, found,
 };
 use platform::outcome::Trouble;
 use sdk::report::{Health, Kind, Report};
@@ -33,7 +33,14 @@ pub(crate) fn node_with_seed(seed: u8) -> Node {
     let identity = Identity::generate([seed; 32]);
     let range = "10.7.0.0/24".parse().unwrap();
     let params = Params {
-        network: found(name("home"), name("a"), range, &identity, clock::unix_s(), [2; 32]),
+        network: found(
+            name("home"),
+            name("a"),
+            range,
+            &identity,
+            clock::unix_s(),
+            [2; 32],
+        ),
         identity,
         invites: vec![],
         records: vec![],
@@ -65,7 +72,9 @@ fn peer(view: &View, number: u64) -> PeerView {
         addresses: vec![],
         state: PeerState::Connected,
         remote: None,
-        path: PathView::Direct { remote: Remote::Circuit(7) },
+        path: PathView::Direct {
+            remote: Remote::Circuit(7),
+        },
         round_trip: Some(Duration::from_millis(25)),
         loss_per_mille: Some(100),
         shaping: overlay::ShapingView {
@@ -109,13 +118,29 @@ fn text(peers: u64) -> String {
         view: &view,
         drops: &drops,
         sent: node.peering().sent(),
-        handshakes: Handshakes { initiated: 5, answered: 6 },
+        handshakes: Handshakes {
+            initiated: 5,
+            answered: 6,
+        },
         events: &events,
-        dns: Some(Counters { queries: 8, forward_failed: 4, upstream_invalid: 5, ..Counters::default() }),
+        dns: Some(Counters {
+            queries: 8,
+            forward_failed: 4,
+            upstream_invalid: 5,
+            ..Counters::default()
+        }),
         proxied_services: 2,
         proxied_connections: 9,
-        proxy: hopmesh::engine::ProxyCounters { passed: 40, refused: 7, unreached: 1 },
-        wires: VwireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
+        proxy: hopmesh::engine::ProxyCounters {
+            passed: 40,
+            refused: 7,
+            unreached: 1,
+        },
+        wires: VwireCounts {
+            ends: 2,
+            rx_bytes: 70,
+            tx_bytes: 80,
+        },
         services: 3,
         problems: 1,
         mtu: 1420,
@@ -144,7 +169,10 @@ fn scraped(text: &str) -> Scrape {
             let (name, kind) = kind.split_once(' ').unwrap();
             assert_eq!(name, helped, "HELP must precede TYPE");
             assert_eq!(kind == "counter", name.ends_with("_total"), "{line}");
-            assert!(["counter", "gauge"].contains(&kind) && name.starts_with("hopmesh_"), "{line}");
+            assert!(
+                ["counter", "gauge"].contains(&kind) && name.starts_with("hopmesh_"),
+                "{line}"
+            );
             assert_eq!(
                 scrape.families.insert(name.to_owned(), kind.to_owned()),
                 None,
@@ -193,7 +221,10 @@ fn each_series_has_the_expected_value() {
         ("hopmesh_dns_upstream_invalid_total", 5.0),
         ("hopmesh_proxied_services", 2.0),
         ("hopmesh_proxied_connections", 9.0),
-        ("hopmesh_proxied_connections_total{outcome=\"refused\"}", 7.0),
+        (
+            "hopmesh_proxied_connections_total{outcome=\"refused\"}",
+            7.0,
+        ),
         ("hopmesh_services", 3.0),
         ("hopmesh_interface_mtu_bytes", 1420.0),
     ] {
@@ -204,9 +235,17 @@ fn each_series_has_the_expected_value() {
 #[test]
 fn an_add_on_cannot_damage_the_format() {
     let mut report = Report::default();
-    report.add(Kind::Counter, "refused_total", "Refused\nhopmesh_problems 7 clients.", 3);
+    report.add(
+        Kind::Counter,
+        "refused_total",
+        "Refused\nhopmesh_problems 7 clients.",
+        3,
+    );
     report.add(Kind::Gauge, "a 1\nhopmesh_epoch", "Forged.", 1);
-    let trouble = Trouble { reason: "it has stopped".into(), to_do: "start it".into() };
+    let trouble = Trouble {
+        reason: "it has stopped".into(),
+        to_do: "start it".into(),
+    };
     let services = [("hub", Health::Up(report)), ("nsm", Health::Down(trouble))].into();
     let samples = scraped(&render_add_ons(&services)).samples;
     let expected = [
@@ -216,7 +255,12 @@ fn an_add_on_cannot_damage_the_format() {
         (r#"hopmesh_add_on_up{program="nsm"}"#, 0.0),
         ("hopmesh_hub_refused_total", 3.0),
     ];
-    assert_eq!(samples, expected.map(|(series, value)| (series.to_owned(), value)).into());
+    assert_eq!(
+        samples,
+        expected
+            .map(|(series, value)| (series.to_owned(), value))
+            .into()
+    );
     assert_eq!(render_add_ons(&BTreeMap::new()), "");
 }
 
@@ -225,7 +269,9 @@ fn every_reason_of_a_drop_has_a_series_from_the_start() {
     let scrape = scraped(&text(0));
     for (reason, _) in Drops::default().all() {
         assert!(
-            scrape.samples.contains_key(&format!("hopmesh_drops_total{{reason=\"{reason}\"}}")),
+            scrape
+                .samples
+                .contains_key(&format!("hopmesh_drops_total{{reason=\"{reason}\"}}")),
             "{reason}"
         );
     }
@@ -239,7 +285,10 @@ fn only_the_busiest_peers_get_their_own_series() {
         scrape.samples.contains_key(&series)
     };
     assert!(!of_peers(4) && of_peers(5) && of_peers(PEERS_MAX + 4));
-    assert_eq!(scrape.samples["hopmesh_peers{state=\"connected\"}"], PEERS_MAX as f64 + 5.0);
+    assert_eq!(
+        scrape.samples["hopmesh_peers{state=\"connected\"}"],
+        PEERS_MAX as f64 + 5.0
+    );
 }
 
 /// The names of our metrics in a Prometheus query.
@@ -262,7 +311,10 @@ fn the_dashboard_queries_only_existing_metrics() {
             let names = names_in(query);
             assert!(!names.is_empty(), "{query}");
             for name in names {
-                let kind = scrape.families.get(name).unwrap_or_else(|| panic!("nobody exports {name}"));
+                let kind = scrape
+                    .families
+                    .get(name)
+                    .unwrap_or_else(|| panic!("nobody exports {name}"));
                 let is_rate = query.contains("rate(") || query.contains("increase(");
                 assert_eq!(
                     is_rate,
@@ -273,8 +325,16 @@ fn the_dashboard_queries_only_existing_metrics() {
             }
         }
     }
-    for important in ["hopmesh_drops_total", "hopmesh_paths", "hopmesh_problems", "hopmesh_peers"] {
-        assert!(asked.contains(important), "the dashboard must query {important}");
+    for important in [
+        "hopmesh_drops_total",
+        "hopmesh_paths",
+        "hopmesh_problems",
+        "hopmesh_peers",
+    ] {
+        assert!(
+            asked.contains(important),
+            "the dashboard must query {important}"
+        );
     }
 }
 
@@ -301,9 +361,16 @@ async fn ask(address: SocketAddr, request: &str) -> String {
 #[tokio::test]
 async fn a_scrape_over_http_returns_the_same_text() {
     let (address, _running) = exporter().await;
-    let said = ask(address, &format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\n\r\n")).await;
+    let said = ask(
+        address,
+        &format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\n\r\n"),
+    )
+    .await;
     assert!(said.starts_with("HTTP/1.1 200"), "{said}");
-    assert!(said.contains("content-type: text/plain; version=0.0.4"), "{said}");
+    assert!(
+        said.contains("content-type: text/plain; version=0.0.4"),
+        "{said}"
+    );
     assert!(said.ends_with("\r\n\r\nhopmesh_problems 0\n"), "{said}");
 }
 
@@ -312,12 +379,24 @@ async fn misdirected_requests_get_no_metrics() {
     let (address, running) = exporter().await;
     for (request, status) in [
         (format!("GET / HTTP/1.1\r\nHost: {address}\r\n\r\n"), "404"),
-        (format!("POST /metrics HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n"), "405"),
-        (format!("GET /metrics HTTP/1.1\r\nHost: evil.example:{}\r\n\r\n", address.port()), "421"),
+        (
+            format!("POST /metrics HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n"),
+            "405",
+        ),
+        (
+            format!(
+                "GET /metrics HTTP/1.1\r\nHost: evil.example:{}\r\n\r\n",
+                address.port()
+            ),
+            "421",
+        ),
         ("GET /metrics HTTP/1.1\r\n\r\n".to_owned(), "421"),
     ] {
         let said = ask(address, &request).await;
-        assert!(said.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {said}");
+        assert!(
+            said.starts_with(&format!("HTTP/1.1 {status}")),
+            "{request}: {said}"
+        );
         assert!(!said.contains("hopmesh_problems"), "{said}");
     }
     drop(running);
@@ -326,12 +405,17 @@ async fn misdirected_requests_get_no_metrics() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), is_closed).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(10), is_closed)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn a_port_in_use_is_reported() {
     let (address, _running) = exporter().await;
     let error = Listener::bind(address).await.unwrap_err().to_string();
-    assert!(error.contains(&address.to_string()) && error.contains("[metrics]"), "{error}");
+    assert!(
+        error.contains(&address.to_string()) && error.contains("[metrics]"),
+        "{error}"
+    );
 }

@@ -20,7 +20,9 @@ pub(super) fn serve() -> Result<()> {
     let Batch { documents, inputs } = serde_json::from_reader(stdin().lock())?;
     limit_further_cpu(CPU_S_MAX)?;
     let mut engine = regorus::Engine::new();
-    let parsed = documents.into_iter().try_for_each(|(name, text)| engine.add_policy(name, text).map(drop));
+    let parsed = documents
+        .into_iter()
+        .try_for_each(|(name, text)| engine.add_policy(name, text).map(drop));
     for input in inputs {
         limit_further_cpu(CPU_S_MAX)?;
         let line: Line = match &parsed {
@@ -35,23 +37,41 @@ pub(super) fn serve() -> Result<()> {
 
 /// An input without a destination asks for the grants of its source.
 fn answer(engine: &mut regorus::Engine, input: &Value) -> Result<Value> {
-    let rule = if input.get("to").is_some() { "allow" } else { "grants" };
+    let rule = if input.get("to").is_some() {
+        "allow"
+    } else {
+        "grants"
+    };
     engine.set_input_json(&input.to_string())?;
-    let results = engine.eval_query(format!("data.hopmesh.{rule}"), false)?.result;
-    let Some(found) = results.first().and_then(|result| result.expressions.first()) else {
+    let results = engine
+        .eval_query(format!("data.hopmesh.{rule}"), false)?
+        .result;
+    let Some(found) = results
+        .first()
+        .and_then(|result| result.expressions.first())
+    else {
         return Ok(false.into());
     };
     let answer = serde_json::to_string(&found.value)?;
-    ensure!(answer.len() <= ANSWER_LENGTH_MAX, "`{rule}` is longer than {ANSWER_LENGTH_MAX} bytes");
+    ensure!(
+        answer.len() <= ANSWER_LENGTH_MAX,
+        "`{rule}` is longer than {ANSWER_LENGTH_MAX} bytes"
+    );
     Ok(serde_json::from_str(&answer)?)
 }
 
 /// The position and the message of an error, without the quoted source.
 fn one_line(error: &anyhow::Error) -> String {
     let text = error.to_string();
-    let lines = text.lines().map(|line| line.trim_start_matches("-->").trim());
-    let is_quote =
-        |line: &str| line.trim_start_matches(|c: char| c.is_ascii_digit() || c == ' ').starts_with('|');
-    let lines: Vec<&str> = lines.filter(|line| !line.is_empty() && !is_quote(line)).collect();
+    let lines = text
+        .lines()
+        .map(|line| line.trim_start_matches("-->").trim());
+    let is_quote = |line: &str| {
+        line.trim_start_matches(|c: char| c.is_ascii_digit() || c == ' ')
+            .starts_with('|')
+    };
+    let lines: Vec<&str> = lines
+        .filter(|line| !line.is_empty() && !is_quote(line))
+        .collect();
     lines.join(": ").chars().take(ERROR_LENGTH_MAX).collect()
 }

@@ -50,12 +50,23 @@ pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
             json!({ "from": describe(from), "to": describe(to) })
         }
     };
-    let lines = run(&request.documents, &request.pairs.iter().map(input).collect::<Vec<_>>()).await;
-    let is_entry =
-        |text: &str| text.lines().any(|line| line.split_whitespace().take(2).eq(["package", "hopmesh"]));
-    let entries = request.documents.iter().filter(|(_, text)| is_entry(text)).map(|(name, _)| name.clone());
-    let document =
-        entries.reduce(|all, name| format!("{all} or {name}")).unwrap_or_else(|| "Rego".to_owned());
+    let lines = run(
+        &request.documents,
+        &request.pairs.iter().map(input).collect::<Vec<_>>(),
+    )
+    .await;
+    let is_entry = |text: &str| {
+        text.lines()
+            .any(|line| line.split_whitespace().take(2).eq(["package", "hopmesh"]))
+    };
+    let entries = request
+        .documents
+        .iter()
+        .filter(|(_, text)| is_entry(text))
+        .map(|(name, _)| name.clone());
+    let document = entries
+        .reduce(|all, name| format!("{all} or {name}"))
+        .unwrap_or_else(|| "Rego".to_owned());
     let result = |(pair, line): (&(Machine, Machine), Line)| {
         let (ports, grants) = match line {
             Ok(value) if pair.0 == pair.1 => match grants(&value) {
@@ -64,14 +75,24 @@ pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
             },
             line => (line.and_then(|value| ports(&value)), vec![]),
         };
-        (pair.clone(), RegoResult { document: document.clone(), ports, grants })
+        (
+            pair.clone(),
+            RegoResult {
+                document: document.clone(),
+                ports,
+                grants,
+            },
+        )
     };
     request.pairs.iter().zip(lines).map(result).collect()
 }
 
 /// Checks the syntax of documents.
 pub(crate) async fn check(documents: &PolicyFiles) -> Result<(), String> {
-    run(documents, &[Value::Null]).await.into_iter().try_for_each(|line| line.map(drop))
+    run(documents, &[Value::Null])
+        .await
+        .into_iter()
+        .try_for_each(|line| line.map(drop))
 }
 
 /// The main function of the child.
@@ -96,12 +117,20 @@ async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
     if !IS_SUPPORTED {
         return vec![Err(UNSUPPORTED.to_owned()); inputs.len()];
     }
-    let mut error =
-        format!("it needed more than {CPU_S_MAX} s of processor time or {MEMORY_MIB_MAX} MiB of memory");
+    let mut error = format!(
+        "it needed more than {CPU_S_MAX} s of processor time or {MEMORY_MIB_MAX} MiB of memory"
+    );
     let mut lines = vec![];
     for _ in 0..ATTEMPTS_MAX {
-        let Some(rest @ [_, ..]) = inputs.get(lines.len()..) else { break };
-        match run_child(&Batch { documents: documents.clone(), inputs: rest.to_vec() }).await {
+        let Some(rest @ [_, ..]) = inputs.get(lines.len()..) else {
+            break;
+        };
+        match run_child(&Batch {
+            documents: documents.clone(),
+            inputs: rest.to_vec(),
+        })
+        .await
+        {
             // The error stands for the input at which the child has died, if there is one.
             Ok(more) => lines.extend(more.into_iter().chain([Err(error.clone())])),
             Err(failure) => {
@@ -117,7 +146,11 @@ async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
 async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
     let mut command = platform::process::this_program();
     command.arg("eval-rego").env_clear().kill_on_drop(true);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()?;
     let exchange = async {
         let mut input = child.stdin.take().expect("stdin was configured as a pipe");
         input.write_all(&serde_json::to_vec(batch)?).await?;
@@ -125,7 +158,10 @@ async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
         child.wait_with_output().await
     };
     let output = tokio::time::timeout(BATCH_TIME_MAX, exchange).await??;
-    Ok(serde_json::Deserializer::from_slice(&output.stdout).into_iter().map_while(Result::ok).collect())
+    Ok(serde_json::Deserializer::from_slice(&output.stdout)
+        .into_iter()
+        .map_while(Result::ok)
+        .collect())
 }
 
 /// Interprets the value of `allow`: a boolean, or a list of `"tcp/443"` or `{"proto": "tcp", "ports": [443, 443]}`.
@@ -138,13 +174,18 @@ fn ports(value: &Value) -> Result<Ports, String> {
     }
     let of_row = |row| match row {
         Row::Text(text) => text.parse(),
-        Row::Range { proto, ports: [first, last] } => format!("{proto}/{first}-{last}").parse(),
+        Row::Range {
+            proto,
+            ports: [first, last],
+        } => format!("{proto}/{first}-{last}").parse(),
     };
     match (value.as_bool(), Vec::<Row>::deserialize(value)) {
         (Some(true), _) => Ok(Ports::all()),
         (Some(false), _) => Ok(Ports::default()),
         (None, Ok(rows)) => rows.into_iter().map(of_row).collect(),
-        (None, Err(_)) => Err(r#"`allow` must be true, false, or a list such as ["tcp/443"]"#.to_owned()),
+        (None, Err(_)) => {
+            Err(r#"`allow` must be true, false, or a list such as ["tcp/443"]"#.to_owned())
+        }
     }
 }
 
@@ -184,7 +225,13 @@ mod tests {
             text(json!(["udp/53", { "proto": "tcp", "ports": [80, 90] }])).unwrap(),
             "tcp/80-90 udp/53"
         );
-        for wrong in [json!(1), json!("tcp/80"), json!([{ "proto": "tcp" }]), json!(["tcp/0"]), json!({})] {
+        for wrong in [
+            json!(1),
+            json!("tcp/80"),
+            json!([{ "proto": "tcp" }]),
+            json!(["tcp/0"]),
+            json!({}),
+        ] {
             assert!(text(wrong.clone()).is_err(), "{wrong}");
         }
     }

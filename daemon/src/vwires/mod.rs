@@ -109,7 +109,11 @@ impl Vwires {
 
     /// Closes an end whose device a worker has found deleted, unless it has a new one.
     pub(crate) fn handle_device_gone(&mut self, port: u32, node: &mut Node) {
-        if self.at(port).and_then(|end| end.attached.as_ref()).is_some_and(|attached| attached.is_stopped()) {
+        if self
+            .at(port)
+            .and_then(|end| end.attached.as_ref())
+            .is_some_and(|attached| attached.is_stopped())
+        {
             self.close(port, "its device was deleted", node);
         }
     }
@@ -125,13 +129,17 @@ impl Vwires {
     pub(crate) async fn finish(&mut self, shutdown: Shutdown) {
         self.watches.clear();
         self.await_devices();
-        for attached in std::mem::take(&mut self.ends).into_values().filter_map(|end| end.attached) {
+        for attached in std::mem::take(&mut self.ends)
+            .into_values()
+            .filter_map(|end| end.attached)
+        {
             self.devices.remove(&attached);
         }
         let store = std::mem::take(&mut self.store);
         let mut closing = std::mem::take(&mut self.closing);
         closing.spawn_blocking(move || store.close(shutdown == Shutdown::Restart));
-        let _the_exit_closes_the_rest = tokio::time::timeout(SHUTDOWN_WAIT, closing.join_all()).await;
+        let _the_exit_closes_the_rest =
+            tokio::time::timeout(SHUTDOWN_WAIT, closing.join_all()).await;
     }
 
     fn await_devices(&mut self) {
@@ -149,25 +157,40 @@ impl Vwires {
     ) -> Result<Option<u32>, Status> {
         if let Some(end) = terms.end() {
             let path = node.peering().vwire_path(&end.peer).ok_or_else(|| {
-                Status::not_found(format!("{} is not a member of this network", end.peer.short()))
+                Status::not_found(format!(
+                    "{} is not a member of this network",
+                    end.peer.short()
+                ))
             })?;
             if path.is_outdated {
                 let message = format!("{} is too old for wires: upgrade Hopmesh there", path.name);
                 return Err(Status::failed_precondition(message));
             }
-            let Some(verdict) = node.peering().check_vwire(&end, &terms.service) else { return Ok(None) };
+            let Some(verdict) = node.peering().check_vwire(&end, &terms.service) else {
+                return Ok(None);
+            };
             verdict.map_err(Status::permission_denied)?;
         }
         let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
-        let port = next.find(|port| !self.ends.contains_key(&slot_of(*port))).ok_or_else(|| {
-            Status::resource_exhausted(format!("this node has {ENDS_MAX} wires: close some first"))
-        })?;
+        let port = next
+            .find(|port| !self.ends.contains_key(&slot_of(*port)))
+            .ok_or_else(|| {
+                Status::resource_exhausted(format!(
+                    "this node has {ENDS_MAX} wires: close some first"
+                ))
+            })?;
         self.insert(port, terms, node, now)?;
         self.last_port = port;
         Ok(Some(port))
     }
 
-    fn insert(&mut self, port: u32, terms: Terms, node: &mut Node, now: Instant) -> Result<(), Status> {
+    fn insert(
+        &mut self,
+        port: u32,
+        terms: Terms,
+        node: &mut Node,
+        now: Instant,
+    ) -> Result<(), Status> {
         let in_use = |what| Status::already_exists(format!("another wire has this {what}"));
         if self.ports.contains_key(&terms.id) {
             return Err(in_use("ID"));
@@ -178,23 +201,39 @@ impl Vwires {
                 key: guest.key,
                 address: guest.address().map(IpAddr::V4),
             };
-            let position = node.naming_mut().add_transient_guest(request, now).map_err(status)?;
+            let position = node
+                .naming_mut()
+                .add_transient_guest(request, now)
+                .map_err(status)?;
             self.guests.insert(position, port);
             Target::Guest(position)
         } else {
-            let end = terms.end().ok_or_else(|| invalid("the number of a wire is below 2^31"))?;
+            let end = terms
+                .end()
+                .ok_or_else(|| invalid("the number of a wire is below 2^31"))?;
             if !node.peering_mut().open_vwire(&end, port, now) {
                 return Err(in_use("number"));
             }
             self.known.add_end(end.peer);
-            if end.peer == node.claims().node { Target::Local(end) } else { Target::Remote(end) }
+            if end.peer == node.claims().node {
+                Target::Local(end)
+            } else {
+                Target::Remote(end)
+            }
         };
         tracing::debug!(id = terms.id, service = terms.service, "opened a wire");
         let expires = now + terms.lease();
         self.next_expiry = Some(self.next_expiry.map_or(expires, |next| next.min(expires)));
         self.ports.insert(terms.id.clone(), port);
-        let end =
-            End { port, terms, target, expires, counters: Arc::default(), attached: None, addresses: vec![] };
+        let end = End {
+            port,
+            terms,
+            target,
+            expires,
+            counters: Arc::default(),
+            attached: None,
+            addresses: vec![],
+        };
         // Otherwise the next review announces the end, with its path or its addresses.
         let is_complete = self.known.path(&end).is_some();
         self.ends.insert(slot_of(port), end);
@@ -213,22 +252,38 @@ impl Vwires {
         internet: api::InternetAccess,
     ) -> Result<(), Status> {
         let end = self.ends.get_mut(&slot_of(port)).ok_or_else(unknown)?;
-        if device.as_ref().is_some_and(|device| device.is_ethernet() != end.terms.is_ethernet) {
-            return Err(invalid("an Ethernet wire needs a TAP device, and an IP wire a TUN device"));
+        if device
+            .as_ref()
+            .is_some_and(|device| device.is_ethernet() != end.terms.is_ethernet)
+        {
+            return Err(invalid(
+                "an Ethernet wire needs a TAP device, and an IP wire a TUN device",
+            ));
         }
         if let Some(replaced) = end.attached.take_if(|_| device.is_some()) {
             self.devices.remove(&replaced);
             self.store.remove(port);
         }
         end.terms.context = context;
-        if end.terms.internet.replace(internet.into()).unwrap_or_default() != i32::from(internet) {
-            end.attached.iter().for_each(|attached| attached.set_internet(end.terms.internet()));
+        if end
+            .terms
+            .internet
+            .replace(internet.into())
+            .unwrap_or_default()
+            != i32::from(internet)
+        {
+            end.attached
+                .iter()
+                .for_each(|attached| attached.set_internet(end.terms.internet()));
             self.known.is_outdated = true;
         }
         self.store.save(port, &end.terms);
         if let Some(device) = device {
             self.connect(port, device);
-            self.at(port).iter().flat_map(|end| &end.attached).for_each(|attached| self.store.add(attached));
+            self.at(port)
+                .iter()
+                .flat_map(|end| &end.attached)
+                .for_each(|attached| self.store.add(attached));
         }
         self.announce(port, None);
         Ok(())
@@ -236,8 +291,12 @@ impl Vwires {
 
     /// Gives the device of an end to the workers.
     fn connect(&mut self, port: u32, device: VwireDevice) {
-        let Some(end) = self.ends.get_mut(&slot_of(port)) else { return };
-        let attached = self.devices.insert(port, end.target, device, end.counters.clone());
+        let Some(end) = self.ends.get_mut(&slot_of(port)) else {
+            return;
+        };
+        let attached = self
+            .devices
+            .insert(port, end.target, device, end.counters.clone());
         attached.set_internet(end.terms.internet());
         self.devices.set_ready(&attached, self.known.is_ready(end));
         end.attached = Some(attached);
@@ -247,13 +306,16 @@ impl Vwires {
     pub(crate) fn renew(&mut self, id: &str, caller: Owner, now: Instant) -> bool {
         let slot = self.find(id, caller).map(|end| slot_of(end.port));
         let end = slot.and_then(|slot| self.ends.get_mut(&slot));
-        end.map(|end| end.expires = now + end.terms.lease()).is_some()
+        end.map(|end| end.expires = now + end.terms.lease())
+            .is_some()
     }
 
     pub(crate) fn close(&mut self, port: u32, why: &str, node: &mut Node) {
         self.announce(port, Some(why));
         let slot = self.at(port).map(|_| slot_of(port));
-        let Some(end) = slot.and_then(|slot| self.ends.remove(&slot)) else { return };
+        let Some(end) = slot.and_then(|slot| self.ends.remove(&slot)) else {
+            return;
+        };
         tracing::debug!(id = end.terms.id, "closed a wire: {why}");
         self.ports.remove(&end.terms.id);
         self.store.remove(port);
@@ -276,7 +338,9 @@ impl Vwires {
 
     /// The port of the caller's end with this ID.
     pub(crate) fn port_of(&self, id: &str, caller: Owner) -> Result<u32, Status> {
-        self.find(id, caller).map(|end| end.port).ok_or_else(unknown)
+        self.find(id, caller)
+            .map(|end| end.port)
+            .ok_or_else(unknown)
     }
 
     /// Completes when the kernel has deleted the device of an end, if it has one.
@@ -289,7 +353,8 @@ impl Vwires {
     }
 
     fn find(&self, id: &str, caller: Owner) -> Option<&End> {
-        self.at(*self.ports.get(id)?).filter(|end| end.terms.is_visible_to(caller))
+        self.at(*self.ports.get(id)?)
+            .filter(|end| end.terms.is_visible_to(caller))
     }
 }
 

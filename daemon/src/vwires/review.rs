@@ -35,7 +35,14 @@ impl Known {
     }
 
     pub(super) fn remove_end(&mut self, peer: NodeId) {
-        if self.peers.entry(peer).and_modify(|peer| peer.ends -= 1).or_default().ends == 0 {
+        if self
+            .peers
+            .entry(peer)
+            .and_modify(|peer| peer.ends -= 1)
+            .or_default()
+            .ends
+            == 0
+        {
             self.peers.remove(&peer);
         }
     }
@@ -64,8 +71,11 @@ impl Vwires {
     /// The addresses of the guests with their internet access, if these may have changed. It must precede [`Self::review`].
     pub(crate) fn internet_access(&self) -> Option<Vec<(IpAddr, InternetAccess)>> {
         let guests = self.guests.values().filter_map(|port| self.at(*port));
-        let addresses =
-            guests.flat_map(|end| end.addresses.iter().map(|address| (*address, end.terms.internet())));
+        let addresses = guests.flat_map(|end| {
+            end.addresses
+                .iter()
+                .map(|address| (*address, end.terms.internet()))
+        });
         self.known.is_outdated.then(|| addresses.collect())
     }
 
@@ -94,20 +104,27 @@ impl Vwires {
                 None => _ = gone.insert(*id),
                 Some(path) => {
                     changed.insert(*id);
-                    visible.extend((peer.path.as_ref().map(shown) != Some(shown(&path))).then_some(*id));
+                    visible.extend(
+                        (peer.path.as_ref().map(shown) != Some(shown(&path))).then_some(*id),
+                    );
                     peer.path = Some(path);
                 }
             }
         }
-        self.ports_to(&changed).into_iter().for_each(|port| self.apply_readiness(port));
-        self.ports_to(&visible).into_iter().for_each(|port| self.announce(port, None));
+        self.ports_to(&changed)
+            .into_iter()
+            .for_each(|port| self.apply_readiness(port));
+        self.ports_to(&visible)
+            .into_iter()
+            .for_each(|port| self.announce(port, None));
         for port in self.ports_to(&gone) {
             self.close(port, "one of its nodes has left the network", node);
         }
     }
 
     fn review_policy(&mut self, node: &mut Node) {
-        let table = (!node.access().policy().document.allows_all()).then(|| node.access().policy_table());
+        let table =
+            (!node.access().policy().document.allows_all()).then(|| node.access().policy_table());
         let before = std::mem::replace(&mut self.known.policy, table.clone());
         if table.is_none_or(|table| before.is_some_and(|before| Arc::ptr_eq(&before, &table))) {
             return;
@@ -118,7 +135,10 @@ impl Vwires {
             let verdict = verdicts.entry((end.peer, end.address.is_endpoint(), &terms.service));
             Some((
                 *port,
-                verdict.or_insert_with(|| node.peering().check_vwire(&end, &terms.service)).clone()?.err()?,
+                verdict
+                    .or_insert_with(|| node.peering().check_vwire(&end, &terms.service))
+                    .clone()?
+                    .err()?,
             ))
         });
         for (port, why) in denied.collect::<Vec<_>>() {
@@ -131,11 +151,14 @@ impl Vwires {
         self.known.guest_network = network;
         let hosted = node.naming().hosted_guests();
         for (position, port) in self.guests.clone() {
-            let Some((hosted, end)) = hosted.get(&position).zip(self.ends.get_mut(&slot_of(port))) else {
+            let Some((hosted, end)) = hosted.get(&position).zip(self.ends.get_mut(&slot_of(port)))
+            else {
                 self.close(port, "its guest was removed", node);
                 continue;
             };
-            let addresses = hosted.v4.map_or_else(Vec::new, |v4| vec![v4.into(), hosted.v6.into()]);
+            let addresses = hosted
+                .v4
+                .map_or_else(Vec::new, |v4| vec![v4.into(), hosted.v6.into()]);
             if let Role::Guest(guest) = &mut end.terms.role
                 && (is_new_network || addresses != end.addresses)
             {
@@ -147,7 +170,13 @@ impl Vwires {
     }
 
     fn apply_readiness(&self, port: u32) {
-        if let Some(end @ End { attached: Some(attached), .. }) = self.at(port) {
+        if let Some(
+            end @ End {
+                attached: Some(attached),
+                ..
+            },
+        ) = self.at(port)
+        {
             self.devices.set_ready(attached, self.known.is_ready(end));
         }
     }
@@ -160,6 +189,10 @@ impl Vwires {
     }
 
     fn select(&self, is_wanted: impl Fn(&End) -> bool) -> Vec<u32> {
-        self.ends.values().filter(|end| is_wanted(end)).map(|end| end.port).collect()
+        self.ends
+            .values()
+            .filter(|end| is_wanted(end))
+            .map(|end| end.port)
+            .collect()
     }
 }

@@ -26,10 +26,15 @@ impl Store {
         if !inherited.is_empty() {
             self.start(inherited.remove(STATE).map(MemoryFile::from));
         }
-        let Some((store, state)) = &self.0 else { return vec![] };
+        let Some((store, state)) = &self.0 else {
+            return vec![];
+        };
         let mut ends = vec![];
         for (name, descriptor) in inherited {
-            let saved = name.parse().ok().and_then(|port| Some((port, load(state, port)?)));
+            let saved = name
+                .parse()
+                .ok()
+                .and_then(|port| Some((port, load(state, port)?)));
             match (saved, VwireDevice::adopt(descriptor)) {
                 (Some((port, terms)), Ok(device)) => ends.push((port, terms, device)),
                 _ => store.remove(&name),
@@ -44,7 +49,8 @@ impl Store {
             self.start(None);
         }
         let Some((_, state)) = &self.0 else { return };
-        if let Err(error) = state.write_all_at(&wire::cbor::encode(&(port, terms)), offset_of(port)) {
+        if let Err(error) = state.write_all_at(&wire::cbor::encode(&(port, terms)), offset_of(port))
+        {
             tracing::warn!(%error, id = terms.id, "this wire will not survive a restart");
         }
     }
@@ -81,7 +87,9 @@ impl Store {
 }
 
 fn open(state: Option<MemoryFile>) -> io::Result<Option<(DescriptorStore, Arc<MemoryFile>)>> {
-    let Some(store) = DescriptorStore::open(CHANGES_MAX)? else { return Ok(None) };
+    let Some(store) = DescriptorStore::open(CHANGES_MAX)? else {
+        return Ok(None);
+    };
     if let Some(state) = state {
         return Ok(Some((store, Arc::new(state))));
     }

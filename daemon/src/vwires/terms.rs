@@ -63,22 +63,40 @@ impl Role {
 impl Terms {
     pub(crate) fn parse(request: api::OpenWireRequest, owner: Owner) -> Result<Self, Status> {
         let role = parse_role(&request)?;
-        let api::OpenWireRequest { id, service, is_ethernet, lease_s, .. } = request;
+        let api::OpenWireRequest {
+            id,
+            service,
+            is_ethernet,
+            lease_s,
+            ..
+        } = request;
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
         if !(1..=ID_LENGTH_MAX).contains(&id.len()) || !id.bytes().all(is_plain) {
             return Err(invalid(format!(
                 "the ID of a wire has 1 to {ID_LENGTH_MAX} letters, digits, dots and hyphens"
             )));
         }
-        if !(1..=SERVICE_LENGTH_MAX).contains(&service.len()) || service.contains(char::is_control) {
+        if !(1..=SERVICE_LENGTH_MAX).contains(&service.len()) || service.contains(char::is_control)
+        {
             return Err(invalid(format!(
                 "the name of a service has 1 to {SERVICE_LENGTH_MAX} bytes of printable text"
             )));
         }
         if !(1..=LEASE_S_MAX).contains(&lease_s) {
-            return Err(invalid(format!("the lease of a wire is 1 to {LEASE_S_MAX} seconds")));
+            return Err(invalid(format!(
+                "the lease of a wire is 1 to {LEASE_S_MAX} seconds"
+            )));
         }
-        Ok(Self { id, owner, service, is_ethernet, lease_s, role, context: vec![], internet: None })
+        Ok(Self {
+            id,
+            owner,
+            service,
+            is_ethernet,
+            lease_s,
+            role,
+            context: vec![],
+            internet: None,
+        })
     }
 
     pub(super) fn request(&self) -> api::OpenWireRequest {
@@ -89,15 +107,33 @@ impl Terms {
         };
         let id = self.id.clone();
         let service = self.service.clone();
-        let &Self { is_ethernet, lease_s, .. } = self;
-        api::OpenWireRequest { id, role: role.into(), service, peer_id, number, is_ethernet, lease_s }
+        let &Self {
+            is_ethernet,
+            lease_s,
+            ..
+        } = self;
+        api::OpenWireRequest {
+            id,
+            role: role.into(),
+            service,
+            peer_id,
+            number,
+            is_ethernet,
+            lease_s,
+        }
     }
 
     /// `None` for a guest, and for an invalid number.
     pub(super) fn end(&self) -> Option<VwireEnd> {
-        let (Role::Client(peer, number) | Role::Endpoint(peer, number)) = self.role else { return None };
+        let (Role::Client(peer, number) | Role::Endpoint(peer, number)) = self.role else {
+            return None;
+        };
         let address = VwireAddress::new(number, matches!(self.role, Role::Endpoint(..)))?;
-        Some(VwireEnd { peer, address, is_ethernet: self.is_ethernet })
+        Some(VwireEnd {
+            peer,
+            address,
+            is_ethernet: self.is_ethernet,
+        })
     }
 
     pub(super) fn internet(&self) -> InternetAccess {
@@ -119,18 +155,29 @@ impl Terms {
 
 fn parse_role(request: &api::OpenWireRequest) -> Result<Role, Status> {
     let bytes = data_encoding::BASE32_NOPAD.decode(request.peer_id.to_ascii_uppercase().as_bytes());
-    let peer = bytes.ok().and_then(|bytes| bytes.try_into().ok()).map(NodeId);
+    let peer = bytes
+        .ok()
+        .and_then(|bytes| bytes.try_into().ok())
+        .map(NodeId);
     let peer = peer.ok_or_else(|| invalid("the peer of a wire is a complete node ID in base32"));
     match request.role() {
         WireRole::Unspecified => Err(invalid("the end of a wire needs a role")),
         WireRole::Client => Ok(Role::Client(peer?, request.number)),
         WireRole::Endpoint => Ok(Role::Endpoint(peer?, request.number)),
-        WireRole::Guest if request.is_ethernet || request.number != 0 || !request.peer_id.is_empty() => {
-            Err(invalid("the wire of a guest carries IP, and has no peer and no number"))
+        WireRole::Guest
+            if request.is_ethernet || request.number != 0 || !request.peer_id.is_empty() =>
+        {
+            Err(invalid(
+                "the wire of a guest carries IP, and has no peer and no number",
+            ))
         }
         WireRole::Guest => {
             let name = request.service.parse().map_err(invalid)?;
-            Ok(Role::Guest(Guest { name, key: GuestKey(entropy::seed()), ipv4: None }))
+            Ok(Role::Guest(Guest {
+                name,
+                key: GuestKey(entropy::seed()),
+                ipv4: None,
+            }))
         }
     }
 }

@@ -27,12 +27,14 @@ impl Vwires {
             let service = &end.terms.service;
             let role = end.terms.role.name();
             let peer = self.peer_name(end);
-            let group = groups.entry((service, role, peer)).or_insert_with(|| api::WireGroup {
-                service: service.clone(),
-                role: role.to_owned(),
-                peer: peer.to_owned(),
-                ..api::WireGroup::default()
-            });
+            let group = groups
+                .entry((service, role, peer))
+                .or_insert_with(|| api::WireGroup {
+                    service: service.clone(),
+                    role: role.to_owned(),
+                    peer: peer.to_owned(),
+                    ..api::WireGroup::default()
+                });
             group.count += 1;
             group.rx_bytes += end.counters.rx.bytes();
             group.tx_bytes += end.counters.tx.bytes();
@@ -41,11 +43,13 @@ impl Vwires {
     }
 
     pub(crate) fn counts(&self) -> VwireCounts {
-        self.ends.values().fold(self.closed, |sum, end| VwireCounts {
-            ends: sum.ends + 1,
-            rx_bytes: sum.rx_bytes + end.counters.rx.bytes(),
-            tx_bytes: sum.tx_bytes + end.counters.tx.bytes(),
-        })
+        self.ends
+            .values()
+            .fold(self.closed, |sum, end| VwireCounts {
+                ends: sum.ends + 1,
+                rx_bytes: sum.rx_bytes + end.counters.rx.bytes(),
+                tx_bytes: sum.tx_bytes + end.counters.tx.bytes(),
+            })
     }
 
     /// The caller's end with this ID, or all its ends if the ID is empty.
@@ -58,7 +62,10 @@ impl Vwires {
     }
 
     /// The current ends, a change without an end, and all later changes. The channel closes if its reader is too slow.
-    pub(crate) fn watch(&mut self, caller: Owner) -> Result<mpsc::Receiver<Arc<api::WireChange>>, Status> {
+    pub(crate) fn watch(
+        &mut self,
+        caller: Owner,
+    ) -> Result<mpsc::Receiver<Arc<api::WireChange>>, Status> {
         self.watches.retain(|watch| !watch.changes.is_closed());
         if self.watches.len() >= WATCHES_MAX {
             let message = format!("{WATCHES_MAX} programs watch wires already: end a watch first");
@@ -66,7 +73,10 @@ impl Vwires {
         }
         let (changes, receiver) = mpsc::channel(CHANGES_MAX);
         for vwire in self.list("", caller).into_iter().map(Some).chain([None]) {
-            let _has_room = changes.try_send(Arc::new(api::WireChange { wire: vwire, closed: None }));
+            let _has_room = changes.try_send(Arc::new(api::WireChange {
+                wire: vwire,
+                closed: None,
+            }));
         }
         self.watches.push(Watch { caller, changes });
         Ok(receiver)
@@ -81,7 +91,8 @@ impl Vwires {
                 closed: closed.map(str::to_owned),
             });
             watches.retain(|watch| {
-                !end.terms.is_visible_to(watch.caller) || watch.changes.try_send(change.clone()).is_ok()
+                !end.terms.is_visible_to(watch.caller)
+                    || watch.changes.try_send(change.clone()).is_ok()
             });
         }
         self.watches = watches;
@@ -89,19 +100,33 @@ impl Vwires {
 
     /// The end with this port.
     pub(crate) fn describe_port(&self, port: u32) -> Result<api::Wire, Status> {
-        self.at(port).map(|end| self.describe(end)).ok_or_else(unknown)
+        self.at(port)
+            .map(|end| self.describe(end))
+            .ok_or_else(unknown)
     }
 
     fn describe(&self, end: &End) -> api::Wire {
-        let GuestNetwork { routes, dns, domain } = match end.target {
+        let GuestNetwork {
+            routes,
+            dns,
+            domain,
+        } = match end.target {
             Target::Guest(_) => self.known.guest_network.clone(),
             Target::Local(_) | Target::Remote(_) => GuestNetwork::default(),
         };
         api::Wire {
             request: Some(end.terms.request()),
             peer: self.peer_name(end).to_owned(),
-            mtu: self.known.path(end).map_or(GUEST_MTU, |path| path.mtu(end.terms.is_ethernet)).into(),
-            interface: end.attached.as_ref().map_or("", |attached| attached.device.name()).to_owned(),
+            mtu: self
+                .known
+                .path(end)
+                .map_or(GUEST_MTU, |path| path.mtu(end.terms.is_ethernet))
+                .into(),
+            interface: end
+                .attached
+                .as_ref()
+                .map_or("", |attached| attached.device.name())
+                .to_owned(),
             context: end.terms.context.clone(),
             rx_bytes: end.counters.rx.bytes(),
             tx_bytes: end.counters.tx.bytes(),

@@ -34,13 +34,26 @@ fn a_topic_holds_many_owners_and_one_host_cannot_fill_the_result() {
     }
     let owners = (0..50).map(|number| {
         let owner = network.host();
-        (publish(&mut network, owner, topic, number, 1).key, entry(number, 1))
+        (
+            publish(&mut network, owner, topic, number, 1).key,
+            entry(number, 1),
+        )
     });
     let expected: List = owners.collect();
     let before = (network.sent, network.now);
-    assert_eq!(search(&mut network, Topic::new(" Chess"), PATHS, UNIX), expected);
-    println!("{} queries in {:?}", network.sent - before.0, network.now - before.1);
-    assert_eq!(search(&mut network, Topic::new("go"), PATHS, UNIX), List::new());
+    assert_eq!(
+        search(&mut network, Topic::new(" Chess"), PATHS, UNIX),
+        expected
+    );
+    println!(
+        "{} queries in {:?}",
+        network.sent - before.0,
+        network.now - before.1
+    );
+    assert_eq!(
+        search(&mut network, Topic::new("go"), PATHS, UNIX),
+        List::new()
+    );
 }
 
 #[test]
@@ -70,8 +83,14 @@ fn right_searches(paths: usize) -> usize {
             // Even a search that fails must not give a name to another key or link.
             for (owner, found) in &found {
                 let number = found.link[0];
-                assert!(number < 4 && key(number).verifying_key().as_bytes() == owner, "seed {seed}");
-                assert!([entry(number, 1), entry(number, 2)].contains(found), "seed {seed}");
+                assert!(
+                    number < 4 && key(number).verifying_key().as_bytes() == owner,
+                    "seed {seed}"
+                );
+                assert!(
+                    [entry(number, 1), entry(number, 2)].contains(found),
+                    "seed {seed}"
+                );
             }
             right += usize::from(found == expected);
         }
@@ -88,20 +107,34 @@ fn populate(network: &mut Network, topic: Topic) -> List {
         let owner = network.host();
         let old = publish(network, owner, topic, number, 1);
         if number == 0 {
-            network.finish(owner, |client| client.put(Entry::tombstone(&key(number), topic, 2)));
+            network.finish(owner, |client| {
+                client.put(Entry::tombstone(&key(number), topic, 2))
+            });
         } else {
-            expected.insert(publish(network, owner, topic, number, 2).key, entry(number, 2));
+            expected.insert(
+                publish(network, owner, topic, number, 2).key,
+                entry(number, 2),
+            );
         }
         let usurper = entry(99, 9).sign(&key(99), topic, 9).unwrap();
-        let forged = Item { key: old.key, ..usurper.clone() };
+        let forged = Item {
+            key: old.key,
+            ..usurper.clone()
+        };
         // An invented pointer with the owner's address and tag.
         let mut invented = old.target();
         invented.0[2..].copy_from_slice(&Id::of(&[&old.key]).0[2..]);
         let (tag, ports) = encode_pointer(invented);
         let peer = |port| SocketAddrV4::new(*owner.ip(), port);
         let liars = &mut network.conspiracy;
-        liars.peers.entry(topic.list(UNIX)).or_default().push(peer(tag));
-        liars.peers.insert(topic.pointer(tag), ports.into_iter().map(peer).collect());
+        liars
+            .peers
+            .entry(topic.list(UNIX))
+            .or_default()
+            .push(peer(tag));
+        liars
+            .peers
+            .insert(topic.pointer(tag), ports.into_iter().map(peer).collect());
         liars.items.insert(invented, vec![usurper.clone()]);
         liars.items.insert(old.target(), vec![old, usurper, forged]);
     }
@@ -117,8 +150,16 @@ fn entry(owner: u8, sequence: u8) -> Entry {
     }
 }
 
-fn publish(network: &mut Network, host: SocketAddrV4, topic: Topic, owner: u8, sequence: u8) -> Item {
-    let item = entry(owner, sequence).sign(&key(owner), topic, sequence.into()).unwrap();
+fn publish(
+    network: &mut Network,
+    host: SocketAddrV4,
+    topic: Topic,
+    owner: u8,
+    sequence: u8,
+) -> Item {
+    let item = entry(owner, sequence)
+        .sign(&key(owner), topic, sequence.into())
+        .unwrap();
     network.finish(host, |client| client.put(item.clone()));
     network.finish(host, |client| client.enlist(topic, &item.key, UNIX));
     item

@@ -27,7 +27,10 @@ fn light_lookups_are_cheap_and_find_items_among_dead_nodes() {
     for _ in 0..READS {
         network.run_for(5 * SECOND);
         let events = network.finish(reader, |client| client.get_versions(&item.key));
-        assert_eq!(events, [Event::Item(item.clone()), Event::Done { stored: 0 }]);
+        assert_eq!(
+            events,
+            [Event::Item(item.clone()), Event::Done { stored: 0 }]
+        );
     }
 
     let queries = (network.sent - before) / READS;
@@ -61,7 +64,10 @@ fn an_announced_port_is_reported_once() {
 
     let events = network.finish(reader, |client| client.get_peers(infohash));
     let announced = SocketAddrV4::new(*peer.ip(), 41_820);
-    assert_eq!(events, [Event::Peers(vec![announced]), Event::Done { stored: 0 }]);
+    assert_eq!(
+        events,
+        [Event::Peers(vec![announced]), Event::Done { stored: 0 }]
+    );
 }
 
 #[test]

@@ -33,19 +33,27 @@ pub(super) struct Network {
 type Datagram = (SocketAddrV4, Vec<u8>);
 
 impl Network {
-    #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "virtual time counts from any instant"
+    )]
     pub(super) fn new(seed: u64, count: usize, liars: usize) -> Self {
         let mut random = ChaCha12Rng::seed_from_u64(seed);
         let now = Instant::now();
         let addresses: Vec<_> = (0..count).map(|_| address(&mut random)).collect();
-        let all: Vec<_> =
-            addresses.iter().map(|node| (random_id(&mut random).bound_to(*node.ip()), *node)).collect();
+        let all: Vec<_> = addresses
+            .iter()
+            .map(|node| (random_id(&mut random).bound_to(*node.ip()), *node))
+            .collect();
         // Routing tables are filled in list order, so the liars must be scattered across the list.
         let mut lying = all.clone();
         lying.sort_by_cached_key(|_| random.next_u32());
         lying.truncate(liars);
         let nodes = (0..count).map(|number| {
-            (addresses[number], Node::new(number, lying.contains(&all[number]), &all, &mut random))
+            (
+                addresses[number],
+                Node::new(number, lying.contains(&all[number]), &all, &mut random),
+            )
         });
         Self {
             start: now,
@@ -66,7 +74,8 @@ impl Network {
 
     /// Stops nodes. They stay in the routing tables.
     pub(super) fn kill(&mut self, percent: u32) {
-        self.nodes.retain(|_, _| self.random.next_u32() % 100 >= percent);
+        self.nodes
+            .retain(|_, _| self.random.next_u32() % 100 >= percent);
     }
 
     /// Adds a client that knows nothing but its bootstrap nodes.
@@ -74,7 +83,8 @@ impl Network {
         let mut client = Client::new(std::array::from_fn(|_| self.random.next_u32() as u8));
         let mut bootstrap = BTreeSet::new();
         while bootstrap.len() < BOOTSTRAP {
-            bootstrap.insert(self.addresses[self.random.next_u32() as usize % self.addresses.len()]);
+            bootstrap
+                .insert(self.addresses[self.random.next_u32() as usize % self.addresses.len()]);
         }
         client.add_nodes(&Vec::from_iter(bootstrap));
         let host = address(&mut self.random);
@@ -116,11 +126,16 @@ impl Network {
 
     pub(super) fn next_event(&mut self, deadline: Instant) -> Option<(SocketAddrV4, Event)> {
         while self.events.is_empty() {
-            let next = self.agenda.first_entry().filter(|next| next.key().0 <= deadline)?;
+            let next = self
+                .agenda
+                .first_entry()
+                .filter(|next| next.key().0 <= deadline)?;
             let ((now, host), datagrams) = next.remove_entry();
             self.now = now;
             if let Some(client) = self.clients.get_mut(&host) {
-                datagrams.iter().for_each(|(from, datagram)| client.handle_datagram(*from, datagram, now));
+                datagrams
+                    .iter()
+                    .for_each(|(from, datagram)| client.handle_datagram(*from, datagram, now));
                 self.poll(host);
             }
         }
@@ -143,13 +158,28 @@ impl Network {
     }
 
     fn exchange(&mut self, host: SocketAddrV4, to: SocketAddrV4, query: &[u8]) {
-        assert!(is_public(to), "a referral must not lead to the private address {to}");
+        assert!(
+            is_public(to),
+            "a referral must not lead to the private address {to}"
+        );
         self.sent += 1;
         let arrives = self.random.next_u32() % 100 >= self.loss_percent;
-        let Some(node) = self.nodes.get_mut(&to).filter(|_| arrives) else { return };
-        let mut response = node.respond(host, query, &mut self.conspiracy, &mut self.random, self.now);
+        let Some(node) = self.nodes.get_mut(&to).filter(|_| arrives) else {
+            return;
+        };
+        let mut response = node.respond(
+            host,
+            query,
+            &mut self.conspiracy,
+            &mut self.random,
+            self.now,
+        );
         // Liars answer first.
-        let delay = Duration::from_millis(if node.lies { 10 } else { 20 + self.random.next_u64() % 100 });
+        let delay = Duration::from_millis(if node.lies {
+            10
+        } else {
+            20 + self.random.next_u64() % 100
+        });
         if self.random.next_u32() % 100 < self.damage_percent {
             let at = self.random.next_u32() as usize % response.len();
             match self.random.next_u32() % 5 {
@@ -159,7 +189,10 @@ impl Network {
                 _ => response[at] = self.random.next_u32() as u8,
             }
         }
-        self.agenda.entry((self.now + delay + self.extra_delay, host)).or_default().push((to, response));
+        self.agenda
+            .entry((self.now + delay + self.extra_delay, host))
+            .or_default()
+            .push((to, response));
     }
 }
 

@@ -15,7 +15,10 @@ struct Fixture {
 
 impl Fixture {
     fn new(forgets: u64) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         Self {
             lifetime: Lifetime::new(now),
@@ -40,7 +43,10 @@ impl Fixture {
         while self.now < end {
             match self.lifetime.poll_output(self.now) {
                 LifetimeOutput::OpenSocket => {
-                    assert!(!std::mem::replace(&mut self.is_open, true), "only one spare socket may be open");
+                    assert!(
+                        !std::mem::replace(&mut self.is_open, true),
+                        "only one spare socket may be open"
+                    );
                     self.last = None;
                 }
                 LifetimeOutput::CloseSocket => assert!(std::mem::take(&mut self.is_open)),
@@ -73,14 +79,29 @@ impl Fixture {
 
 #[test]
 fn the_keepalive_interval_follows_the_mapping_lifetime() {
-    for (forgets, interval) in [(5, 4), (11, 8), (20, 15), (30, 25), (60, 55), (120, 110), (1000, 110)] {
+    for (forgets, interval) in [
+        (5, 4),
+        (11, 8),
+        (20, 15),
+        (30, 25),
+        (60, 55),
+        (120, 110),
+        (1000, 110),
+    ] {
         for loses in [u32::MAX, 3, 4] {
             let mut f = Fixture::new(forgets);
             f.loses = loses;
-            assert_eq!(f.interval(), 15, "the default interval must apply before a measurement");
+            assert_eq!(
+                f.interval(),
+                15,
+                "the default interval must apply before a measurement"
+            );
             f.run(600);
             assert_eq!(f.interval(), interval, "mapping lifetime: {forgets} s");
-            assert!(!f.is_open, "the spare socket is closed between measurements");
+            assert!(
+                !f.is_open,
+                "the spare socket is closed between measurements"
+            );
         }
     }
 }

@@ -8,7 +8,11 @@ use wire::Ports;
 /// succession, reveal a sequence better than the main socket, whose mappings are further apart in time.
 pub(super) fn allocation(main: &[u16], samples: &[u16]) -> Ports {
     let distinct = |seen: &[u16]| seen.iter().copied().collect::<BTreeSet<u16>>().len();
-    let series = if distinct(samples) >= usize::from(SAMPLES_FEW) { samples } else { main };
+    let series = if distinct(samples) >= usize::from(SAMPLES_FEW) {
+        samples
+    } else {
+        main
+    };
     if distinct(series) < usize::from(SAMPLES_FEW) {
         return Ports::Unknown;
     }
@@ -29,7 +33,12 @@ fn step(series: &[u16]) -> Option<i16> {
     let offset = |port: &u16| i32::from(port.wrapping_sub(first).cast_signed());
     let mut offsets = crate::distinct(series.iter().map(offset), usize::MAX);
     let order: i32 = (1..offsets.len())
-        .map(|later| offsets[..later].iter().map(|earlier| (offsets[later] - earlier).signum()).sum::<i32>())
+        .map(|later| {
+            offsets[..later]
+                .iter()
+                .map(|earlier| (offsets[later] - earlier).signum())
+                .sum::<i32>()
+        })
         .sum();
     let pairs = i32::try_from(offsets.len() * (offsets.len() - 1) / 2).ok()?;
     offsets.sort_unstable();
@@ -56,12 +65,20 @@ fn block(sorted: &[u16]) -> Ports {
     for size in [size / 2, size] {
         let begin = u32::from(first) / size * size;
         if u32::from(last) < begin + size {
-            let first = u16::try_from(begin).expect("the block starts at or below a valid port").max(1);
-            return Ports::Block { first, last: u16::try_from(begin + size - 1).unwrap_or(u16::MAX) };
+            let first = u16::try_from(begin)
+                .expect("the block starts at or below a valid port")
+                .max(1);
+            return Ports::Block {
+                first,
+                last: u16::try_from(begin + size - 1).unwrap_or(u16::MAX),
+            };
         }
     }
     let margin = u16::try_from(2 * estimate / (count + 1)).unwrap_or(u16::MAX);
-    Ports::Block { first: first.saturating_sub(margin).max(1), last: last.saturating_add(margin) }
+    Ports::Block {
+        first: first.saturating_sub(margin).max(1),
+        last: last.saturating_add(margin),
+    }
 }
 
 #[cfg(test)]
@@ -85,7 +102,11 @@ mod tests {
             (&[130, 132, 131, 133, 136, 137, 135, 134], 1),
             (&[100, 101, 101, 100, 102, 103], 1),
         ] {
-            assert_eq!(allocation(&[], seen), Ports::Sequential { step }, "{seen:?}");
+            assert_eq!(
+                allocation(&[], seen),
+                Ports::Sequential { step },
+                "{seen:?}"
+            );
         }
     }
 
@@ -94,14 +115,23 @@ mod tests {
         assert_eq!(allocation(&[], &[]), Ports::Unknown);
         assert_eq!(allocation(&[], &[5, 5, 5, 5, 5]), Ports::Unknown);
         assert_eq!(allocation(&[], &[5, 6, 7]), Ports::Unknown);
-        assert_eq!(allocation(&[], &drawn(1024, u16::MAX, 23, 1)), Ports::Unknown);
+        assert_eq!(
+            allocation(&[], &drawn(1024, u16::MAX, 23, 1)),
+            Ports::Unknown
+        );
     }
 
     #[test]
     fn blocks_are_found_with_their_bounds() {
-        for (first, last) in [(10_240, 10_751), (10_240, 12_287), (64_512, 65_535), (1024, 2047)] {
-            let found =
-                |seed: &u64| allocation(&[], &drawn(first, last, 48, *seed)) == Ports::Block { first, last };
+        for (first, last) in [
+            (10_240, 10_751),
+            (10_240, 12_287),
+            (64_512, 65_535),
+            (1024, 2047),
+        ] {
+            let found = |seed: &u64| {
+                allocation(&[], &drawn(first, last, 48, *seed)) == Ports::Block { first, last }
+            };
             let right = (0..200).filter(found).count();
             assert!(right > 180, "{first} to {last}: {right} of 200");
         }
@@ -111,7 +141,9 @@ mod tests {
     fn an_unaligned_block_is_covered() {
         let covers = |seed: &u64| {
             let found = allocation(&[], &drawn(10_000, 10_999, 48, *seed));
-            let Ports::Block { first, last } = found else { panic!("{found:?}") };
+            let Ports::Block { first, last } = found else {
+                panic!("{found:?}")
+            };
             first <= 10_025 && last >= 10_974 && last - first < 1150
         };
         let right = (0..200).filter(covers).count();
@@ -121,7 +153,10 @@ mod tests {
     #[test]
     fn the_full_port_range_is_classified_as_random() {
         for seed in 0..200 {
-            assert_eq!(allocation(&[], &drawn(1024, u16::MAX, 24, seed)), Ports::Random);
+            assert_eq!(
+                allocation(&[], &drawn(1024, u16::MAX, 24, seed)),
+                Ports::Random
+            );
         }
     }
 }

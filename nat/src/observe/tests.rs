@@ -14,23 +14,37 @@ fn address(text: &str) -> SocketAddr {
 
 /// A member and its address, each in a separate network.
 fn member(number: u8) -> (Observer, SocketAddr) {
-    (Observer::Member(NodeId([number; 32])), address(&format!("198.{number}.0.1:7")))
+    (
+        Observer::Member(NodeId([number; 32])),
+        address(&format!("198.{number}.0.1:7")),
+    )
 }
 
 impl Fixture {
     fn new() -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
-        Self { seen: Observations::default(), now }
+        Self {
+            seen: Observations::default(),
+            now,
+        }
     }
 
     fn observe(&mut self, (observer, asked): (Observer, SocketAddr), observed: &str) {
-        self.seen.insert(observer, asked, SocketId::MAIN, address(observed), self.now);
+        self.seen
+            .insert(observer, asked, SocketId::MAIN, address(observed), self.now);
         self.now += Duration::from_millis(1);
     }
 
     fn reflexive(&self) -> Vec<String> {
-        self.seen.reflexive(self.now).iter().map(ToString::to_string).collect()
+        self.seen
+            .reflexive(self.now)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     fn profile(&self) -> NatProfile {
@@ -43,7 +57,8 @@ impl Fixture {
             for observer in [1, 2] {
                 let (observer, asked) = member(observer);
                 let observed = SocketAddr::new(address(OURS).ip(), port());
-                self.seen.insert(observer, asked, SocketId(socket), observed, self.now);
+                self.seen
+                    .insert(observer, asked, SocketId(socket), observed, self.now);
                 self.now += Duration::from_millis(1);
             }
         }
@@ -56,18 +71,33 @@ fn an_address_is_ours_when_observers_in_two_networks_agree() {
     f.observe(member(1), OURS);
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.seen.tentative(f.now).len(), 1);
-    f.observe((Observer::Member(NodeId([2; 32])), address("198.1.9.9:7")), OURS);
-    assert_eq!(f.reflexive(), [""; 0], "observers in one network must count once");
+    f.observe(
+        (Observer::Member(NodeId([2; 32])), address("198.1.9.9:7")),
+        OURS,
+    );
+    assert_eq!(
+        f.reflexive(),
+        [""; 0],
+        "observers in one network must count once"
+    );
     f.observe((member(1).0, address("198.77.0.1:7")), OURS);
     f.observe((member(1).0, address("198.78.0.1:7")), OURS);
-    assert_eq!(votes(&f.seen.v4, f.now).count(), 2, "there must be one vote per observer and network");
+    assert_eq!(
+        votes(&f.seen.v4, f.now).count(),
+        2,
+        "there must be one vote per observer and network"
+    );
     assert_eq!(f.reflexive(), [OURS]);
     let mut f = Fixture::new();
     f.observe(member(3), "192.0.2.3:3");
     f.observe(member(4), "192.0.2.4:4");
     f.observe(member(1), OURS);
     f.observe(member(2), OURS);
-    assert_eq!(f.reflexive(), [""; 0], "two of four votes must not be a majority");
+    assert_eq!(
+        f.reflexive(),
+        [""; 0],
+        "two of four votes must not be a majority"
+    );
 }
 
 #[test]
@@ -85,31 +115,59 @@ fn an_address_stays_while_enough_disagreeing_observers_report_it() {
     }
     f.observe(neighbour, "203.0.113.1:5000");
     f.observe(member(1), "203.0.113.1:6000");
-    assert_eq!(f.reflexive(), [""; 0], "a single observer must not confirm an address");
+    assert_eq!(
+        f.reflexive(),
+        [""; 0],
+        "a single observer must not confirm an address"
+    );
 }
 
 #[test]
 fn the_address_does_not_flap_between_two_groups_of_observers() {
     let mut f = Fixture::new();
     let other = "203.0.113.1:5000";
-    let neighbour =
-        |number: u8| (Observer::Member(NodeId([10 + number; 32])), address(&format!("198.{number}.9.9:7")));
+    let neighbour = |number: u8| {
+        (
+            Observer::Member(NodeId([10 + number; 32])),
+            address(&format!("198.{number}.9.9:7")),
+        )
+    };
     // There are two observers in each of two networks: only the latest observation per network counts.
     for round in 0..3 {
-        [1, 2].map(member).into_iter().for_each(|observer| f.observe(observer, OURS));
+        [1, 2]
+            .map(member)
+            .into_iter()
+            .for_each(|observer| f.observe(observer, OURS));
         assert_eq!(f.reflexive(), [if round == 0 { OURS } else { other }]);
-        [1, 2].map(neighbour).into_iter().for_each(|observer| f.observe(observer, other));
-        assert_eq!(f.reflexive(), [other], "the address may change once, but must not change back");
+        [1, 2]
+            .map(neighbour)
+            .into_iter()
+            .for_each(|observer| f.observe(observer, other));
+        assert_eq!(
+            f.reflexive(),
+            [other],
+            "the address may change once, but must not change back"
+        );
     }
-    [1, 2].map(neighbour).into_iter().for_each(|observer| f.observe(observer, OURS));
-    assert_eq!(f.reflexive(), [OURS], "the address must return once no observer reports the other one");
+    [1, 2]
+        .map(neighbour)
+        .into_iter()
+        .for_each(|observer| f.observe(observer, OURS));
+    assert_eq!(
+        f.reflexive(),
+        [OURS],
+        "the address must return once no observer reports the other one"
+    );
 }
 
 #[test]
 fn no_single_member_sets_our_address_or_class() {
     let mut f = Fixture::new();
     for port in 1..=60 {
-        f.observe((member(9).0, address(&format!("198.{port}.0.1:7"))), "192.0.2.66:6666");
+        f.observe(
+            (member(9).0, address(&format!("198.{port}.0.1:7"))),
+            "192.0.2.66:6666",
+        );
     }
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.profile().mapping, Dependence::Unknown);
@@ -132,10 +190,17 @@ fn two_ports_of_a_single_member_reveal_the_mapping_behaviour() {
     let other = SocketAddr::new(main.ip(), main.port() + 1);
     let mut f = Fixture::new();
     f.observe((observer, main), OURS);
-    assert_eq!((f.profile().mapping, f.profile().translates), (Dependence::Unknown, true));
+    assert_eq!(
+        (f.profile().mapping, f.profile().translates),
+        (Dependence::Unknown, true)
+    );
     f.observe((observer, other), OURS);
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
-    assert_eq!(f.reflexive(), [""; 0], "an address with a single observer must not be advertised");
+    assert_eq!(
+        f.reflexive(),
+        [""; 0],
+        "an address with a single observer must not be advertised"
+    );
     let mut f = Fixture::new();
     f.observe((observer, main), OURS);
     f.observe((observer, other), "203.0.113.1:5000");
@@ -175,7 +240,12 @@ fn observations_are_bounded_and_expire() {
 #[test]
 fn ignores_invalid_observed_addresses() {
     let mut f = Fixture::new();
-    for nonsense in ["0.0.0.0:5", "203.0.113.1:0", "224.0.0.1:5", "[2001:db8::1]:5"] {
+    for nonsense in [
+        "0.0.0.0:5",
+        "203.0.113.1:0",
+        "224.0.0.1:5",
+        "[2001:db8::1]:5",
+    ] {
         f.observe(member(1), nonsense);
     }
     assert!(f.seen.tentative(f.now).is_empty());
@@ -205,10 +275,16 @@ fn classifies_the_mapping_behaviour() {
     );
     f.observe(member(3), OURS);
     let profile = f.profile();
-    assert_eq!((profile.mapping, profile.ports), (Dependence::EndpointIndependent, Ports::Preserved));
+    assert_eq!(
+        (profile.mapping, profile.ports),
+        (Dependence::EndpointIndependent, Ports::Preserved)
+    );
     assert!(profile.translates);
     let local = f.seen.profile(&[address(OURS)], f.now);
-    assert!(!local.translates, "an unchanged address must not count as translated");
+    assert!(
+        !local.translates,
+        "an unchanged address must not count as translated"
+    );
 
     let mut f = Fixture::new();
     (1..=3).for_each(|number| f.observe(member(number), "203.0.113.1:777"));
@@ -219,14 +295,20 @@ fn classifies_the_mapping_behaviour() {
         for port in [7, 8] {
             let (observer, mut asked) = member(number);
             asked.set_port(port);
-            f.observe((observer, asked), &format!("203.0.113.1:{}", 5000 + 77 * u16::from(number)));
+            f.observe(
+                (observer, asked),
+                &format!("203.0.113.1:{}", 5000 + 77 * u16::from(number)),
+            );
         }
     }
     assert_eq!(f.profile().mapping, Dependence::AddressDependent);
 
     let mut f = Fixture::new();
     for port in 7..10 {
-        f.observe((member(1).0, address(&format!("198.1.0.1:{port}"))), "203.0.113.1:5000");
+        f.observe(
+            (member(1).0, address(&format!("198.1.0.1:{port}"))),
+            "203.0.113.1:5000",
+        );
     }
     f.observe(member(2), "203.0.113.1:6000");
     assert_eq!(
@@ -237,7 +319,10 @@ fn classifies_the_mapping_behaviour() {
 
     let mut f = Fixture::new();
     (1..=4).for_each(|number| {
-        f.observe(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)))
+        f.observe(
+            member(number),
+            &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)),
+        )
     });
     assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
     assert_eq!(f.reflexive(), [""; 0]);
@@ -253,10 +338,16 @@ fn observers_on_our_lan_do_not_affect_the_nat_profile() {
     let mut f = Fixture::new();
     for host in 10..20 {
         let asked = address(&format!("192.168.1.{host}:7"));
-        f.observe((Observer::Member(NodeId([host; 32])), asked), "192.168.1.2:4000");
+        f.observe(
+            (Observer::Member(NodeId([host; 32])), asked),
+            "192.168.1.2:4000",
+        );
     }
     for number in 1..=3 {
-        f.observe(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)));
+        f.observe(
+            member(number),
+            &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)),
+        );
     }
     let profile = f.profile();
     assert!(profile.translates);
@@ -297,20 +388,49 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     };
     (1..=3).for_each(|number| f.observe(member(number), &format!("203.0.113.1:{}", sequence())));
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
-    assert_eq!(f.seen.wants_samples(f.now), None, "samples must be requested only once");
+    assert_eq!(
+        f.seen.wants_samples(f.now),
+        None,
+        "samples must be requested only once"
+    );
     f.samples(SAMPLES_FEW, &mut sequence);
     assert_eq!(f.profile().ports, Ports::Sequential { step: 1 });
     assert_eq!(f.seen.predicted(f.now), Some(port));
     assert_eq!(f.seen.wants_samples(f.now), None);
     f.now += SEQUENCE_FRESH;
-    (1..=3)
-        .for_each(|number| f.observe(member(number), &format!("203.0.113.1:{}", 20_000 + u16::from(number))));
-    assert_eq!(f.seen.predicted(f.now), Some(port), "a reused mapping must not change the prediction");
-    assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW), "stale samples must be refreshed");
-    let mut answers =
-        [port + 30, port + 32, port + 31, port + 33, port + 36, port + 37, port + 35, port + 34].into_iter();
+    (1..=3).for_each(|number| {
+        f.observe(
+            member(number),
+            &format!("203.0.113.1:{}", 20_000 + u16::from(number)),
+        )
+    });
+    assert_eq!(
+        f.seen.predicted(f.now),
+        Some(port),
+        "a reused mapping must not change the prediction"
+    );
+    assert_eq!(
+        f.seen.wants_samples(f.now),
+        Some(SAMPLES_FEW),
+        "stale samples must be refreshed"
+    );
+    let mut answers = [
+        port + 30,
+        port + 32,
+        port + 31,
+        port + 33,
+        port + 36,
+        port + 37,
+        port + 35,
+        port + 34,
+    ]
+    .into_iter();
     f.samples(SAMPLES_FEW, || answers.next().unwrap());
-    assert_eq!(f.seen.predicted(f.now), Some(port + 37), "the prediction must tolerate reordered answers");
+    assert_eq!(
+        f.seen.predicted(f.now),
+        Some(port + 37),
+        "the prediction must tolerate reordered answers"
+    );
 
     let mut f = Fixture::new();
     let mut shuffle = wire::SplitMix64::new(3);
@@ -320,6 +440,15 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     f.samples(SAMPLES_FEW, &mut block);
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_MANY));
     f.samples(SAMPLES_MANY, &mut block);
-    assert_eq!(f.profile().ports, Ports::Block { first: 10_240, last: 10_751 });
-    assert_eq!((f.seen.wants_samples(f.now), f.seen.predicted(f.now)), (None, None));
+    assert_eq!(
+        f.profile().ports,
+        Ports::Block {
+            first: 10_240,
+            last: 10_751
+        }
+    );
+    assert_eq!(
+        (f.seen.wants_samples(f.now), f.seen.predicted(f.now)),
+        (None, None)
+    );
 }

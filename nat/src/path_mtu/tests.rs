@@ -24,12 +24,18 @@ struct Lab {
 
 fn path(port: u16) -> Option<Measured> {
     let address = SocketAddr::from(([192, 0, 2, 1], port));
-    Some(Measured { remote: Remote::udp(address), overhead: OVERHEAD })
+    Some(Measured {
+        remote: Remote::udp(address),
+        overhead: OVERHEAD,
+    })
 }
 
 impl Lab {
     fn new(carries: u16) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         Self {
             mtu: PathMtu::new(MTU_MAX, 7),
@@ -47,11 +53,19 @@ impl Lab {
     }
 
     fn look(&mut self) {
-        self.traffic.sent += if self.sends { u64::from(MTU_ASSUMED) } else { 0 };
+        self.traffic.sent += if self.sends {
+            u64::from(MTU_ASSUMED)
+        } else {
+            0
+        };
         self.traffic.received += u64::from(self.hears);
         let round_trip = Some(Duration::from_millis(20));
-        let look =
-            PathSnapshot { path: self.path, traffic: self.traffic, round_trip, is_overdue: self.is_overdue };
+        let look = PathSnapshot {
+            path: self.path,
+            traffic: self.traffic,
+            round_trip,
+            is_overdue: self.is_overdue,
+        };
         while let Some(probe) = self.mtu.poll(&look, self.now) {
             self.probes.push(probe.length);
             if probe.length > self.interface {
@@ -79,12 +93,28 @@ impl Lab {
 }
 
 fn measured(length: u16) -> Mtu {
-    Mtu { length, is_measured: true, is_narrow: false }
+    Mtu {
+        length,
+        is_measured: true,
+        is_narrow: false,
+    }
 }
 
-const NARROW: Mtu = Mtu { length: MTU_MIN, is_measured: true, is_narrow: true };
-const SHORTEST: Mtu = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
-const ASSUMED: Mtu = Mtu { length: MTU_ASSUMED, is_measured: false, is_narrow: false };
+const NARROW: Mtu = Mtu {
+    length: MTU_MIN,
+    is_measured: true,
+    is_narrow: true,
+};
+const SHORTEST: Mtu = Mtu {
+    length: MTU_MIN,
+    is_measured: false,
+    is_narrow: true,
+};
+const ASSUMED: Mtu = Mtu {
+    length: MTU_ASSUMED,
+    is_measured: false,
+    is_narrow: false,
+};
 
 #[test]
 fn a_local_change_restores_a_temporarily_reduced_mtu() {
@@ -108,12 +138,26 @@ fn a_local_change_restores_a_temporarily_reduced_mtu() {
 
 #[test]
 fn finds_any_mtu_with_few_probes() {
-    for carries in (MTU_MIN..9000).step_by(13).chain([MTU_MIN, 8940, 16_000, MTU_MAX]) {
+    for carries in (MTU_MIN..9000)
+        .step_by(13)
+        .chain([MTU_MIN, 8940, 16_000, MTU_MAX])
+    {
         let mut lab = Lab::new(carries);
-        let Mtu { length, is_measured, is_narrow } = lab.found();
+        let Mtu {
+            length,
+            is_measured,
+            is_narrow,
+        } = lab.found();
         assert!(is_measured && !is_narrow, "{carries}");
-        assert!(length <= carries && carries - length < MTU_STEP, "{carries} {length}");
-        assert!(lab.probes.len() < 50, "{carries}: {} probes", lab.probes.len());
+        assert!(
+            length <= carries && carries - length < MTU_STEP,
+            "{carries} {length}"
+        );
+        assert!(
+            lab.probes.len() < 50,
+            "{carries}: {} probes",
+            lab.probes.len()
+        );
     }
 }
 
@@ -129,7 +173,11 @@ fn finds_common_mtus_exactly() {
         // A router on the way has a smaller MTU and drops longer probes silently.
         let mut lab = Lab::new(mtu - OVERHEAD);
         assert_eq!(lab.found(), measured(mtu - OVERHEAD));
-        let carried = lab.probes.iter().filter(|length| **length <= lab.carries).count();
+        let carried = lab
+            .probes
+            .iter()
+            .filter(|length| **length <= lab.carries)
+            .count();
         assert!(carried <= probes + 10, "{:?}", lab.probes);
     }
 }
@@ -163,14 +211,21 @@ fn does_not_probe_without_traffic_or_a_path() {
     lab.run(LOOK * 20);
     lab.probes.clear();
     lab.run(3600 * SECOND);
-    assert_eq!(lab.probes, [0; 0], "a measured path without traffic must not be probed");
+    assert_eq!(
+        lab.probes, [0; 0],
+        "a measured path without traffic must not be probed"
+    );
 }
 
 #[test]
 fn a_path_below_the_ipv6_minimum_uses_fragments() {
     let mut lab = Lab::new(MTU_MIN - 1);
     lab.run(SECOND);
-    assert_eq!(lab.mtu.mtu(), SHORTEST, "the MTU must drop as soon as the first probe size fails");
+    assert_eq!(
+        lab.mtu.mtu(),
+        SHORTEST,
+        "the MTU must drop as soon as the first probe size fails"
+    );
     assert_eq!(lab.found(), NARROW);
     lab.probes.clear();
     lab.run(300 * SECOND);
@@ -188,7 +243,10 @@ fn detects_a_larger_mtu_with_infrequent_probes() {
     lab.run(3600 * SECOND);
     let raising = lab.probes.iter().filter(|length| **length > 1440).count();
     assert!(raising <= 6 * MTU_PROBES_MAX as usize, "{raising}");
-    assert!(lab.probes.len() - raising <= 360, "there must be at most one confirmation per 10 s");
+    assert!(
+        lab.probes.len() - raising <= 360,
+        "there must be at most one confirmation per 10 s"
+    );
     lab.carries = 8940;
     lab.run(MTU_RAISE_INTERVAL + 20 * SECOND);
     assert_eq!(lab.mtu.mtu(), measured(8940));
@@ -202,10 +260,16 @@ fn a_black_hole_lowers_the_mtu() {
         (lab.carries, lab.hears) = (after, false);
         lab.run(4 * SECOND);
         let meanwhile = lab.mtu.mtu();
-        assert!(meanwhile == SHORTEST || meanwhile == NARROW, "{after}: {meanwhile:?}");
+        assert!(
+            meanwhile == SHORTEST || meanwhile == NARROW,
+            "{after}: {meanwhile:?}"
+        );
         lab.run(30 * SECOND);
         let found = lab.mtu.mtu();
-        assert!(found.length <= after && after - found.length < MTU_STEP || found == NARROW, "{found:?}");
+        assert!(
+            found.length <= after && after - found.length < MTU_STEP || found == NARROW,
+            "{found:?}"
+        );
         assert_eq!(found == NARROW, after < MTU_MIN);
     }
 }
@@ -228,7 +292,11 @@ fn a_black_hole_is_detected_while_the_sender_backs_off() {
             lab.now = deadline;
             lab.look();
         }
-        assert_eq!(lab.mtu.mtu(), SHORTEST, "searches upwards: {searches_upwards}");
+        assert_eq!(
+            lab.mtu.mtu(),
+            SHORTEST,
+            "searches upwards: {searches_upwards}"
+        );
     }
 }
 
@@ -264,7 +332,10 @@ fn silence_costs_one_probe_after_a_long_packet_and_none_after_a_short_one() {
         lab.run(MTU_CONFIRM_SILENT);
         lab.probes.clear();
         lab.traffic.sent += length;
-        assert_eq!((lab.found(), lab.probes.len(), lab.mtu.deadline()), (measured(1440), probes, None));
+        assert_eq!(
+            (lab.found(), lab.probes.len(), lab.mtu.deadline()),
+            (measured(1440), probes, None)
+        );
     }
 }
 
@@ -321,6 +392,10 @@ fn probes_and_results_never_exceed_the_ceiling() {
         lab.mtu = PathMtu::new(ceiling, 1);
         assert_eq!(lab.mtu.mtu().length, ceiling.min(MTU_ASSUMED));
         assert_eq!(lab.found(), measured(ceiling));
-        assert!(lab.probes.iter().all(|length| *length <= ceiling), "{:?}", lab.probes);
+        assert!(
+            lab.probes.iter().all(|length| *length <= ceiling),
+            "{:?}",
+            lab.probes
+        );
     }
 }

@@ -32,15 +32,20 @@ impl Paths {
     pub fn handle_datagram(&mut self, remote: Remote, now: Instant) {
         self.record_incoming_path(remote);
         // The peer's choice of another path says nothing against the primary one.
-        let is_better = self.primary().is_none_or(|primary| remote.rank() > primary.rank());
-        let is_expected = (self.is_expected(remote) || self.is_stall_fallback(remote)) && !self.is_overdue();
+        let is_better = self
+            .primary()
+            .is_none_or(|primary| remote.rank() > primary.rank());
+        let is_expected =
+            (self.is_expected(remote) || self.is_stall_fallback(remote)) && !self.is_overdue();
         let needs_no_challenge = !is_better && (is_expected || self.outranks_despite_loss(remote));
         if self.primary() == Some(remote) || needs_no_challenge {
             return;
         }
         // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes
         // will show which.
-        let differs = self.primary.is_some_and(|primary| primary.remote.rank() != remote.rank());
+        let differs = self
+            .primary
+            .is_some_and(|primary| primary.remote.rank() != remote.rank());
         if !differs && !self.is_overdue() && self.has_lost_challenge(remote, now) {
             return;
         }
@@ -50,27 +55,42 @@ impl Paths {
         {
             if now >= challenge.probed + CHALLENGE_RETRY {
                 challenge.probed = now;
-                self.queue.extend(self.primary().into_iter().chain([remote]));
+                self.queue
+                    .extend(self.primary().into_iter().chain([remote]));
             }
             return;
         }
-        self.challengers.retain(|(_, since)| now.saturating_duration_since(*since) < CHALLENGE_INTERVAL);
-        let is_recent = self.challengers.iter().any(|(challenger, _)| *challenger == remote);
+        self.challengers
+            .retain(|(_, since)| now.saturating_duration_since(*since) < CHALLENGE_INTERVAL);
+        let is_recent = self
+            .challengers
+            .iter()
+            .any(|(challenger, _)| *challenger == remote);
         if is_recent || self.challengers.len() >= CHALLENGERS_MAX {
             return;
         }
         self.challengers.push((remote, now));
-        self.challenge = Some(Challenge { remote, since: now, probed: now, outcome: ChallengeOutcome::Open });
-        self.queue.extend(self.primary().into_iter().chain([remote]));
+        self.challenge = Some(Challenge {
+            remote,
+            since: now,
+            probed: now,
+            outcome: ChallengeOutcome::Open,
+        });
+        self.queue
+            .extend(self.primary().into_iter().chain([remote]));
     }
 
     fn has_lost_challenge(&self, remote: Remote, now: Instant) -> bool {
-        let is_recent = |since: Instant| now.saturating_duration_since(since) < FAILED_CHALLENGER_PAUSE;
-        self.failed_challengers.iter().any(|(challenger, since)| *challenger == remote && is_recent(*since))
+        let is_recent =
+            |since: Instant| now.saturating_duration_since(since) < FAILED_CHALLENGER_PAUSE;
+        self.failed_challengers
+            .iter()
+            .any(|(challenger, since)| *challenger == remote && is_recent(*since))
     }
 
     fn record_lost_challenge(&mut self, remote: Remote, now: Instant) {
-        self.failed_challengers.retain(|(challenger, _)| *challenger != remote);
+        self.failed_challengers
+            .retain(|(challenger, _)| *challenger != remote);
         self.failed_challengers.truncate(CHALLENGERS_MAX - 1);
         self.failed_challengers.push_front((remote, now));
     }
@@ -83,8 +103,10 @@ impl Paths {
         round_trip: Duration,
         now: Instant,
     ) {
-        let Some(challenge) =
-            self.challenge.as_mut().filter(|challenge| challenge.outcome != ChallengeOutcome::Withstood)
+        let Some(challenge) = self
+            .challenge
+            .as_mut()
+            .filter(|challenge| challenge.outcome != ChallengeOutcome::Withstood)
         else {
             return;
         };
@@ -100,7 +122,9 @@ impl Paths {
     /// Ends a challenge that the challenger has won, and returns the new primary path.
     pub(super) fn finish_challenge(&mut self, now: Instant) -> Option<Remote> {
         let challenge = self.challenge?;
-        let ChallengeOutcome::Answered(round_trip) = challenge.outcome else { return None };
+        let ChallengeOutcome::Answered(round_trip) = challenge.outcome else {
+            return None;
+        };
         if now < self.challenge_end(&challenge) || self.primary() == Some(challenge.remote) {
             return None;
         }
@@ -110,7 +134,9 @@ impl Paths {
         if !self.is_overdue()
             && let Some(primary) = &mut self.primary
             && challenge.remote.rank() < primary.remote.rank()
-            && primary.round_trip.is_some_and(|usual| usual < CHALLENGE_TIME)
+            && primary
+                .round_trip
+                .is_some_and(|usual| usual < CHALLENGE_TIME)
         {
             primary.quality.note(false);
         }
@@ -119,16 +145,27 @@ impl Paths {
     }
 
     fn challenge_end(&self, challenge: &Challenge) -> Instant {
-        challenge.since + self.primary.map_or(CHALLENGE_TIME, |primary| primary.challenge_time())
+        challenge.since
+            + self
+                .primary
+                .map_or(CHALLENGE_TIME, |primary| primary.challenge_time())
     }
 
     /// The given deadline, or the end of a challenge if that is earlier.
-    pub(super) fn before_challenge_ends(&self, next: Instant, reason: WaitReason) -> (Instant, WaitReason) {
+    pub(super) fn before_challenge_ends(
+        &self,
+        next: Instant,
+        reason: WaitReason,
+    ) -> (Instant, WaitReason) {
         let is_open = |challenge: &Challenge| {
             matches!(challenge.outcome, ChallengeOutcome::Answered(_))
                 && self.primary() != Some(challenge.remote)
         };
-        match self.challenge.filter(is_open).map(|challenge| self.challenge_end(&challenge)) {
+        match self
+            .challenge
+            .filter(is_open)
+            .map(|challenge| self.challenge_end(&challenge))
+        {
             Some(end) if end < next => (end, WaitReason::Challenge),
             Some(_) | None => (next, reason),
         }

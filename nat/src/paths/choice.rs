@@ -14,8 +14,8 @@ use super::{Announcement, Paths, Traffic};
 use crate::limits::{
     CHOICE_HOLD, CHOICE_HOLD_MAX, CHOICE_IDLE_TIME, CHOICE_ROUND, DETOUR_MARGIN, DETOUR_PROBES_MIN,
     DETOUR_RATE_LIFE, DETOUR_SATURATED_ROUNDS, DETOUR_SEARCH_PAUSE, DETOUR_TRANSFER_BYTES,
-    INHERITED_LOSS_LIFE, LOSSES_BY_CHANCE, MISSED_ROUNDS_MAX, OTHER_PATHS_MAX, SLOW_ROUND_TRIP, STALL_GRACE,
-    STALL_INTERVAL,
+    INHERITED_LOSS_LIFE, LOSSES_BY_CHANCE, MISSED_ROUNDS_MAX, OTHER_PATHS_MAX, SLOW_ROUND_TRIP,
+    STALL_GRACE, STALL_INTERVAL,
 };
 use crate::{Remote, SocketId};
 use std::time::{Duration, Instant};
@@ -45,7 +45,8 @@ pub(super) struct Other {
 impl Other {
     /// Whether it leaves through a combined uplink of either machine.
     fn is_uplink(&self) -> bool {
-        self.offered.is_some() || matches!(self.remote, Remote::Udp { socket, .. } if socket.is_uplink())
+        self.offered.is_some()
+            || matches!(self.remote, Remote::Udp { socket, .. } if socket.is_uplink())
     }
 
     /// The source address of an offer may be forged.
@@ -98,24 +99,33 @@ pub(super) struct Choice {
 impl Choice {
     /// The state of a path, which is added if it is new. If there are too many, the oldest is forgotten, unless it is chosen.
     pub(super) fn other_or_insert(&mut self, remote: Remote) -> &mut Other {
-        let position = self.others.iter().position(|other| other.remote == remote).unwrap_or_else(|| {
-            if self.others.len() == OTHER_PATHS_MAX {
-                let is_chosen = self.chosen.is_some_and(|(chosen, _)| chosen == self.others[0].remote);
-                self.others.remove(usize::from(is_chosen));
-            }
-            self.others.push(Other {
-                remote,
-                quality: Quality::default(),
-                awaits_answer: false,
-                offered: None,
+        let position = self
+            .others
+            .iter()
+            .position(|other| other.remote == remote)
+            .unwrap_or_else(|| {
+                if self.others.len() == OTHER_PATHS_MAX {
+                    let is_chosen = self
+                        .chosen
+                        .is_some_and(|(chosen, _)| chosen == self.others[0].remote);
+                    self.others.remove(usize::from(is_chosen));
+                }
+                self.others.push(Other {
+                    remote,
+                    quality: Quality::default(),
+                    awaits_answer: false,
+                    offered: None,
+                });
+                self.others.len() - 1
             });
-            self.others.len() - 1
-        });
         &mut self.others[position]
     }
 
     pub(super) fn quality(&self, remote: Remote) -> Option<Quality> {
-        self.others.iter().find(|other| other.remote == remote).map(|other| other.quality)
+        self.others
+            .iter()
+            .find(|other| other.remote == remote)
+            .map(|other| other.quality)
     }
 
     pub(super) fn forget(&mut self, remote: Remote) {
@@ -133,16 +143,29 @@ impl Choice {
 
     /// Keeps the measurements of the former primary path, which may return, but forgets its rate. Returns the measurements
     /// that the new one starts with.
-    pub(super) fn hand_over_quality(&mut self, former: Primary, remote: Remote, now: Instant) -> Quality {
-        let known = self.others.iter().find(|other| other.remote == remote).copied();
+    pub(super) fn hand_over_quality(
+        &mut self,
+        former: Primary,
+        remote: Remote,
+        now: Instant,
+    ) -> Quality {
+        let known = self
+            .others
+            .iter()
+            .find(|other| other.remote == remote)
+            .copied();
         self.other_or_insert(former.remote).quality = former.quality;
         (self.primary_rate, self.saturation) = (None, Saturation::default());
         if former.remote.is_direct() {
             self.former_direct = Some((former, now));
         }
         let mut quality = known.map(|other| other.quality).unwrap_or_default();
-        let recent = self.former_direct.filter(|(_, replaced)| now < *replaced + INHERITED_LOSS_LIFE);
-        let Some((direct, _)) = recent else { return quality };
+        let recent = self
+            .former_direct
+            .filter(|(_, replaced)| now < *replaced + INHERITED_LOSS_LIFE);
+        let Some((direct, _)) = recent else {
+            return quality;
+        };
         // Another address of the peer is usually on the same link, and only seems better because it was not probed lately.
         // Uplinks and other kinds of path keep their own measurements.
         let is_independent =
@@ -161,8 +184,13 @@ impl Choice {
 
     /// Changes the detour. Each change in a row holds twice as long, so that paths do not flap.
     fn change(&mut self, chosen: Option<(Remote, Diversion)>, now: Instant) {
-        let recent = self.hold.filter(|(since, hold)| now < *since + *hold + CHOICE_HOLD_MAX);
-        self.hold = Some((now, recent.map_or(CHOICE_HOLD, |(_, hold)| (hold * 2).min(CHOICE_HOLD_MAX))));
+        let recent = self
+            .hold
+            .filter(|(since, hold)| now < *since + *hold + CHOICE_HOLD_MAX);
+        self.hold = Some((
+            now,
+            recent.map_or(CHOICE_HOLD, |(_, hold)| (hold * 2).min(CHOICE_HOLD_MAX)),
+        ));
         (self.chosen, self.saturation) = (chosen, Saturation::default());
     }
 
@@ -173,10 +201,15 @@ impl Choice {
 
     /// The time for [`DETOUR_TRANSFER_BYTES`] if detours limit the rate, or else zero.
     fn detour_transfer_time(&self, now: Instant) -> Duration {
-        let rate = self.detour_rate.filter(|(_, until)| now < *until).map(|(rate, _)| rate.max(1));
+        let rate = self
+            .detour_rate
+            .filter(|(_, until)| now < *until)
+            .map(|(rate, _)| rate.max(1));
         // If the primary path is no faster, the limit is a link that both use.
         let rate = rate.filter(|rate| self.primary_rate.is_none_or(|own| own > rate + rate / 4));
-        rate.map_or(Duration::ZERO, |rate| Duration::from_micros(DETOUR_TRANSFER_BYTES * 1_000_000 / rate))
+        rate.map_or(Duration::ZERO, |rate| {
+            Duration::from_micros(DETOUR_TRANSFER_BYTES * 1_000_000 / rate)
+        })
     }
 }
 
@@ -207,22 +240,30 @@ impl Paths {
 
     /// The other paths that packets of either side may use: circuits, and addresses that have answered.
     pub fn alternatives(&self) -> impl Iterator<Item = Remote> {
-        self.choice.others.iter().filter(|other| other.is_verified()).map(|other| other.remote)
+        self.choice
+            .others
+            .iter()
+            .filter(|other| other.is_verified())
+            .map(|other| other.remote)
     }
 
     /// Whether shaping can improve on the path for packets: it has a delay or losses, or is not the primary path.
     #[must_use]
     pub fn is_slow_or_lossy(&self) -> bool {
         // A busy machine delays some answers, but rarely three in a row.
-        let is_poor = |quality: Quality| quality.is_lossy() || quality.round_trip(3) >= Some(SLOW_ROUND_TRIP);
+        let is_poor =
+            |quality: Quality| quality.is_lossy() || quality.round_trip(3) >= Some(SLOW_ROUND_TRIP);
         self.choice.chosen.is_some() || self.primary.is_some_and(|primary| is_poor(primary.quality))
     }
 
     /// Whether to look for a detour now. Returns the round trip that it must beat.
     pub fn take_detour_search(&mut self, now: Instant) -> Option<Duration> {
         let (round, _) = self.choice.round?;
-        let is_due = now < round + CHOICE_ROUND && self.choice.next_search.is_none_or(|at| now >= at);
-        let limit = self.detour_limit().filter(|_| is_due && self.choice.chosen.is_none())?;
+        let is_due =
+            now < round + CHOICE_ROUND && self.choice.next_search.is_none_or(|at| now >= at);
+        let limit = self
+            .detour_limit()
+            .filter(|_| is_due && self.choice.chosen.is_none())?;
         self.choice.next_search = Some(now + DETOUR_SEARCH_PAUSE);
         Some(limit)
     }
@@ -230,7 +271,9 @@ impl Paths {
     /// The cost below which a detour is worth a change: 70 % of the primary path's, after a margin.
     fn detour_limit(&self) -> Option<Duration> {
         let quality = self.primary.filter(|_| self.choice.is_enabled)?.quality;
-        let cost = quality.cost().filter(|_| quality.count() >= DETOUR_PROBES_MIN)?;
+        let cost = quality
+            .cost()
+            .filter(|_| quality.count() >= DETOUR_PROBES_MIN)?;
         Some(cost.checked_sub(DETOUR_MARGIN)? * 7 / 10)
     }
 
@@ -242,38 +285,55 @@ impl Paths {
     /// The path for packets no longer answers, or the peer says so of its own. Probes it and all alternatives.
     /// Does nothing on a lossy path, where a few missing answers are normal.
     pub fn handle_stall(&mut self, is_from_peer: bool, now: Instant) {
-        let Some(current) = self.data_path() else { return };
-        let is_recent = self.choice.stall.is_some_and(|stall| now < stall.since + STALL_INTERVAL);
+        let Some(current) = self.data_path() else {
+            return;
+        };
+        let is_recent = self
+            .choice
+            .stall
+            .is_some_and(|stall| now < stall.since + STALL_INTERVAL);
         if !self.choice.is_enabled
             || is_recent
-            || self.quality(current).is_some_and(|quality| quality.is_lossy())
+            || self
+                .quality(current)
+                .is_some_and(|quality| quality.is_lossy())
         {
             return;
         }
-        self.choice.stall = Some(Stall { since: now, is_over: false, fallback: None });
+        self.choice.stall = Some(Stall {
+            since: now,
+            is_over: false,
+            fallback: None,
+        });
         let primary = self.primary();
         // On a relayed path, unsolicited probes to the peer's NAT could spoil a later hole punch. On a detour, the primary
         // path still works, and another address may be on a metered link.
         let probes_addresses = primary.is_some_and(|primary| primary.is_direct())
             && self.diversion().is_none_or(|why| why == Diversion::Stall);
         let is_wanted = |remote: &Remote| {
-            *remote != current && (probes_addresses || remote.address().is_none() || primary == Some(*remote))
+            *remote != current
+                && (probes_addresses || remote.address().is_none() || primary == Some(*remote))
         };
         let mut others = self.targets();
-        others.retain(|remote| is_wanted(remote) && !self.alternatives().any(|known| known == *remote));
+        others.retain(|remote| {
+            is_wanted(remote) && !self.alternatives().any(|known| known == *remote)
+        });
         self.limit_unverified(&mut others, 1, false, now);
         others.extend(self.alternatives().filter(is_wanted));
         if others.is_empty() {
             return;
         }
         // The peer's message about the stall may have come from one of them, and opened a challenge.
-        self.challenge
-            .take_if(|challenge| challenge.remote.is_direct() && others.contains(&challenge.remote));
+        self.challenge.take_if(|challenge| {
+            challenge.remote.is_direct() && others.contains(&challenge.remote)
+        });
         if !is_from_peer {
-            self.announcements.extend(others.iter().map(|remote| (Announcement::Stalled, *remote)));
+            self.announcements
+                .extend(others.iter().map(|remote| (Announcement::Stalled, *remote)));
         }
         // Two probes, so that the loss of one does not move the packets.
-        self.queue.extend([current, current].into_iter().chain(others));
+        self.queue
+            .extend([current, current].into_iter().chain(others));
     }
 
     /// Whether the peer uses this path only because of a stall, in which we have probed it. The packets fall back to it, but
@@ -289,13 +349,20 @@ impl Paths {
     /// The measurements of the primary path or of another one.
     pub(super) fn quality(&self, remote: Remote) -> Option<Quality> {
         let primary = self.primary.filter(|primary| primary.remote == remote);
-        primary.map(|primary| primary.quality).or_else(|| self.choice.quality(remote))
+        primary
+            .map(|primary| primary.quality)
+            .or_else(|| self.choice.quality(remote))
     }
 
     /// Whether the peer may have chosen this path although the primary one works: a detour, or a combined uplink.
     #[must_use]
     pub fn is_expected(&self, remote: Remote) -> bool {
-        let Some(other) = self.choice.others.iter().find(|other| other.remote == remote) else {
+        let Some(other) = self
+            .choice
+            .others
+            .iter()
+            .find(|other| other.remote == remote)
+        else {
             return false;
         };
         // A peer that uses a circuit without a gain has lost the primary path, which a challenge finds out quickly.
@@ -306,8 +373,8 @@ impl Paths {
                     .cost()
                     .is_some_and(|cost| Some(cost + DETOUR_MARGIN) < primary.quality.cost())
         };
-        let is_detour =
-            !remote.is_direct() && (self.diversion().is_some() || self.primary.is_some_and(is_better));
+        let is_detour = !remote.is_direct()
+            && (self.diversion().is_some() || self.primary.is_some_and(is_better));
         (is_detour || other.is_uplink()) && other.is_verified() && self.needs_alternatives()
     }
 
@@ -323,19 +390,28 @@ impl Paths {
         }
         let is_primary = self.primary() == Some(remote);
         let current = self.data_path();
-        let usual = current.and_then(|current| self.quality(current)?.round_trip(1)).unwrap_or_default();
+        let usual = current
+            .and_then(|current| self.quality(current)?.round_trip(1))
+            .unwrap_or_default();
         let mut is_wanted = matches!(remote, Remote::Udp { socket, .. } if socket.is_uplink());
-        if let Some(stall) = self.choice.stall.as_mut().filter(|stall| sent >= stall.since && !stall.is_over)
+        if let Some(stall) = self
+            .choice
+            .stall
+            .as_mut()
+            .filter(|stall| sent >= stall.since && !stall.is_over)
         {
             is_wanted |= !is_primary;
             stall.is_over = current == Some(remote);
-            let first =
-                stall.fallback.unwrap_or((remote, now.max(stall.since + usual * 5 / 4) + STALL_GRACE));
+            let first = stall
+                .fallback
+                .unwrap_or((remote, now.max(stall.since + usual * 5 / 4) + STALL_GRACE));
             stall.fallback = (!stall.is_over).then_some(first);
         }
         if is_wanted || self.choice.quality(remote).is_some() {
             let other = self.choice.other_or_insert(remote);
-            other.quality.note_round_trip(now.saturating_duration_since(sent));
+            other
+                .quality
+                .note_round_trip(now.saturating_duration_since(sent));
             if std::mem::take(&mut other.awaits_answer) || !other.quality.has_answered() {
                 other.quality.note(true);
             }
@@ -355,9 +431,12 @@ impl Paths {
             if let Some((left, _)) = self.choice.chosen {
                 self.choice.other_or_insert(left).quality.note(false);
             }
-            self.choice.chosen = (self.primary() != Some(fallback)).then_some((fallback, Diversion::Stall));
+            self.choice.chosen =
+                (self.primary() != Some(fallback)).then_some((fallback, Diversion::Stall));
         }
-        let Some(primary) = self.primary().filter(|_| self.choice.is_enabled) else { return };
+        let Some(primary) = self.primary().filter(|_| self.choice.is_enabled) else {
+            return;
+        };
         match self.choice.round {
             Some((start, _)) if now < start + CHOICE_ROUND => return,
             Some((start, before)) if before == traffic => {
@@ -367,7 +446,10 @@ impl Paths {
                 {
                     (self.choice.chosen, self.choice.hold) = (None, None);
                     self.choice.saturation = Saturation::default();
-                    self.choice.others.iter_mut().for_each(|other| other.quality = Quality::default());
+                    self.choice
+                        .others
+                        .iter_mut()
+                        .for_each(|other| other.quality = Quality::default());
                 }
                 return;
             }
@@ -375,11 +457,18 @@ impl Paths {
             Some(_) | None => self.choice.round = Some((now, traffic)),
         }
         self.choice.rounds = self.choice.rounds.wrapping_add(1);
-        for other in self.choice.others.iter_mut().filter(|other| other.awaits_answer) {
+        for other in self
+            .choice
+            .others
+            .iter_mut()
+            .filter(|other| other.awaits_answer)
+        {
             other.awaits_answer = false;
             other.quality.note(false);
         }
-        self.circuit.into_iter().for_each(|circuit| self.note_detour(circuit));
+        self.circuit
+            .into_iter()
+            .for_each(|circuit| self.note_detour(circuit));
         self.note_rate(now);
         self.choose_detour(primary, now);
         self.probe_detours(primary, now);
@@ -387,13 +476,19 @@ impl Paths {
     }
 
     fn note_rate(&mut self, now: Instant) {
-        let Some(rate) = self.saturated_rate.take().filter(|_| self.diversion() != Some(Diversion::Stall))
+        let Some(rate) = self
+            .saturated_rate
+            .take()
+            .filter(|_| self.diversion() != Some(Diversion::Stall))
         else {
             return;
         };
         let Saturation { rounds, peak_rate } = self.choice.saturation;
         let peak_rate = peak_rate.max(rate);
-        self.choice.saturation = Saturation { rounds: rounds.saturating_add(1), peak_rate };
+        self.choice.saturation = Saturation {
+            rounds: rounds.saturating_add(1),
+            peak_rate,
+        };
         match self.choice.chosen {
             _ if rounds < DETOUR_SATURATED_ROUNDS => {}
             Some(_) => self.choice.detour_rate = Some((peak_rate, now + DETOUR_RATE_LIFE)),
@@ -402,9 +497,15 @@ impl Paths {
     }
 
     fn choose_detour(&mut self, primary: Remote, now: Instant) {
-        let has_hold_expired = self.choice.hold.is_none_or(|(since, hold)| now >= since + hold);
+        let has_hold_expired = self
+            .choice
+            .hold
+            .is_none_or(|(since, hold)| now >= since + hold);
         let Some((chosen, why)) = self.choice.chosen else {
-            if let Some(detour) = self.better_detour(primary, now).filter(|_| has_hold_expired) {
+            if let Some(detour) = self
+                .better_detour(primary, now)
+                .filter(|_| has_hold_expired)
+            {
                 self.choice.change(Some(detour), now);
             }
             return;
@@ -413,7 +514,9 @@ impl Paths {
         let primary_quality = self.quality(primary).unwrap_or_default();
         let transfer = self.choice.detour_transfer_time(now);
         let is_no_worse_ignoring = |losses| {
-            let costs = primary_quality.cost_ignoring(losses).zip(quality.cost_ignoring(losses));
+            let costs = primary_quality
+                .cost_ignoring(losses)
+                .zip(quality.cost_ignoring(losses));
             costs.is_some_and(|(primary, detour)| primary <= detour + transfer)
         };
         // A lossy path sometimes has a good minute, so every loss counts before packets return to it.
@@ -435,10 +538,16 @@ impl Paths {
 
     /// The best proven circuit, if it is much better than the primary path, and the reason.
     fn better_detour(&self, primary: Remote, now: Instant) -> Option<(Remote, Diversion)> {
-        let is_proven =
-            |other: &&Other| other.quality.count() >= DETOUR_PROBES_MIN && other.quality.has_answered();
-        let with_cost = |other: &Other| Some((self.choice.detour_cost(&other.quality, now)?, other.remote));
-        let (cost, remote) = self.detours(primary).filter(is_proven).filter_map(with_cost).min()?;
+        let is_proven = |other: &&Other| {
+            other.quality.count() >= DETOUR_PROBES_MIN && other.quality.has_answered()
+        };
+        let with_cost =
+            |other: &Other| Some((self.choice.detour_cost(&other.quality, now)?, other.remote));
+        let (cost, remote) = self
+            .detours(primary)
+            .filter(is_proven)
+            .filter_map(with_cost)
+            .min()?;
         let quality = self.quality(primary)?;
         let why = match quality.loss_per_mille().filter(|_| quality.is_lossy()) {
             Some(loss) => Diversion::Loss(loss),
@@ -448,7 +557,10 @@ impl Paths {
     }
 
     fn detours(&self, primary: Remote) -> impl Iterator<Item = &Other> {
-        self.choice.others.iter().filter(move |other| !other.remote.is_direct() && other.remote != primary)
+        self.choice
+            .others
+            .iter()
+            .filter(move |other| !other.remote.is_direct() && other.remote != primary)
     }
 
     /// Probes the path in use, and the circuits that might be better than the primary path.
@@ -456,10 +568,20 @@ impl Paths {
         let limit = self.detour_limit();
         let is_promising = |other: &&Other| {
             let is_new = other.quality.count() < DETOUR_PROBES_MIN && limit.is_some();
-            is_new || self.choice.detour_cost(&other.quality, now).is_some_and(|cost| Some(cost) < limit)
+            is_new
+                || self
+                    .choice
+                    .detour_cost(&other.quality, now)
+                    .is_some_and(|cost| Some(cost) < limit)
         };
-        let promising = self.detours(primary).filter(is_promising).map(|other| other.remote);
-        for remote in promising.chain(self.choice.chosen.map(|(chosen, _)| chosen)).collect::<Vec<_>>() {
+        let promising = self
+            .detours(primary)
+            .filter(is_promising)
+            .map(|other| other.remote);
+        for remote in promising
+            .chain(self.choice.chosen.map(|(chosen, _)| chosen))
+            .collect::<Vec<_>>()
+        {
             self.probe_in_round(remote);
         }
     }

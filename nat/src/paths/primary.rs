@@ -21,8 +21,14 @@ pub struct Traffic {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Liveness {
-    Alive { next: Instant },
-    Suspect { unanswered: u32, next: Instant, urgency: RetryUrgency },
+    Alive {
+        next: Instant,
+    },
+    Suspect {
+        unanswered: u32,
+        next: Instant,
+        urgency: RetryUrgency,
+    },
 }
 
 /// The urgency of a retry on a path that has not answered.
@@ -48,19 +54,25 @@ pub(super) struct Primary {
 impl Primary {
     /// How long an answer may take, based on the last round trip.
     fn timeout(&self) -> Duration {
-        let usual = self.round_trip.map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + PROBE_MARGIN);
+        let usual = self
+            .round_trip
+            .map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + PROBE_MARGIN);
         usual.clamp(PROBE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
 
     /// The same while nothing else arrives from the peer.
     pub(super) fn silence_timeout(&self) -> Duration {
-        let usual = self.round_trip.map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + SILENCE_MARGIN);
+        let usual = self
+            .round_trip
+            .map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + SILENCE_MARGIN);
         usual.clamp(SILENCE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
 
     /// How long the primary path may take to answer during a challenge.
     pub(super) fn challenge_time(&self) -> Duration {
-        let usual = self.round_trip.map_or(CHALLENGE_TIME, |usual| usual * 3 / 2 + CHALLENGE_MARGIN);
+        let usual = self
+            .round_trip
+            .map_or(CHALLENGE_TIME, |usual| usual * 3 / 2 + CHALLENGE_MARGIN);
         usual.min(CHALLENGE_TIME)
     }
 }
@@ -88,7 +100,11 @@ impl Paths {
             && !self.is_flowing
         {
             let next = now + primary.timeout();
-            primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
+            primary.liveness = Liveness::Suspect {
+                unanswered: 0,
+                next,
+                urgency: RetryUrgency::InUse,
+            };
             self.queue.push_back(primary.remote);
         }
     }
@@ -114,24 +130,33 @@ impl Paths {
         if let Some(remote) = self.finish_challenge(now) {
             return Output::Promoted(remote);
         }
-        let Some(mut primary) = self.primary else { return Output::Wait };
+        let Some(mut primary) = self.primary else {
+            return Output::Wait;
+        };
         let idle_due = primary.last_probe + self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
         match primary.liveness {
             Liveness::Alive { next } if now < next => {
                 if self.can_check_early(next, traffic, now) {
-                    primary.liveness =
-                        Liveness::Alive { next: idle_due.min(now + TRAFFIC_CHECK_IDLE).max(next) };
+                    primary.liveness = Liveness::Alive {
+                        next: idle_due.min(now + TRAFFIC_CHECK_IDLE).max(next),
+                    };
                     self.primary = Some(primary);
                 }
                 Output::Wait
             }
             Liveness::Alive { .. } => self.check_traffic(primary, idle_due, traffic, now),
             // The path was only slow, so it gets the normal timeout.
-            Liveness::Suspect { unanswered: 0, urgency: RetryUrgency::Silent, .. }
-                if traffic.received != self.traffic.received =>
-            {
+            Liveness::Suspect {
+                unanswered: 0,
+                urgency: RetryUrgency::Silent,
+                ..
+            } if traffic.received != self.traffic.received => {
                 let next = primary.last_probe + primary.timeout();
-                primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
+                primary.liveness = Liveness::Suspect {
+                    unanswered: 0,
+                    next,
+                    urgency: RetryUrgency::InUse,
+                };
                 self.primary = Some(primary);
                 self.poll_output(traffic, now)
             }
@@ -140,7 +165,11 @@ impl Paths {
                 self.handle_close();
                 Output::Lost
             }
-            Liveness::Suspect { unanswered, urgency, .. } => {
+            Liveness::Suspect {
+                unanswered,
+                urgency,
+                ..
+            } => {
                 let is_idle = urgency == RetryUrgency::Idle && traffic.sent == self.traffic.sent;
                 self.miss(unanswered, is_idle, now);
                 self.poll_output(traffic, now)
@@ -172,7 +201,11 @@ impl Paths {
             };
             self.has_flowed = false;
             primary.last_probe = now;
-            primary.liveness = Liveness::Suspect { unanswered: 0, next: now + timeout, urgency };
+            primary.liveness = Liveness::Suspect {
+                unanswered: 0,
+                next: now + timeout,
+                urgency,
+            };
             self.primary = Some(primary);
             return self.probe(primary.remote, now);
         }
@@ -181,20 +214,31 @@ impl Paths {
             (false, true) => active_due,
             (false, false) => now + TRAFFIC_CHECK_IDLE,
         };
-        self.primary = Some(Primary { liveness: Liveness::Alive { next: next.min(idle_due) }, ..primary });
+        self.primary = Some(Primary {
+            liveness: Liveness::Alive {
+                next: next.min(idle_due),
+            },
+            ..primary
+        });
         Output::Wait
     }
 
     /// An answer from the primary path is overdue: probes it again, along with the alternatives.
     fn miss(&mut self, unanswered: u32, is_idle: bool, now: Instant) {
-        let Some(primary) = &mut self.primary else { return };
+        let Some(primary) = &mut self.primary else {
+            return;
+        };
         primary.quality.note(false);
         let (urgency, pause) = if is_idle {
             (RetryUrgency::Idle, PROBE_IDLE_PAUSE)
         } else {
             (RetryUrgency::InUse, primary.silence_timeout() / 2)
         };
-        primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next: now + pause, urgency };
+        primary.liveness = Liveness::Suspect {
+            unanswered: unanswered + 1,
+            next: now + pause,
+            urgency,
+        };
         self.suspicion = unanswered == 0;
         self.has_circuit_answered &= unanswered > 0;
         let is_direct = primary.remote.is_direct();

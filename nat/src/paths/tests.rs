@@ -21,9 +21,16 @@ fn address(host: u8) -> Remote {
 impl Fixture {
     fn new() -> Self {
         // The start of virtual time; any value will do.
-        #[expect(clippy::disallowed_methods, reason = "a test needs some instant to begin with")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a test needs some instant to begin with"
+        )]
         let now = Instant::now();
-        Self { paths: Paths::new(0), now, traffic: Traffic::default() }
+        Self {
+            paths: Paths::new(0),
+            now,
+            traffic: Traffic::default(),
+        }
     }
 
     fn connected() -> Self {
@@ -66,8 +73,10 @@ impl Fixture {
                         self.paths.handle_pong(token, remote, self.now);
                     }
                     Output::Probe(..) => {}
-                    output
-                    @ (Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost) => {
+                    output @ (Output::Announce(..)
+                    | Output::Promoted(_)
+                    | Output::Suspect
+                    | Output::Lost) => {
                         return Some((self.now - start, output));
                     }
                 }
@@ -78,7 +87,9 @@ impl Fixture {
 
     fn probe(&mut self) -> (u64, Remote) {
         let output = self.poll();
-        let Output::Probe(token, remote) = output else { panic!("{output:?}") };
+        let Output::Probe(token, remote) = output else {
+            panic!("{output:?}")
+        };
         (token, remote)
     }
 
@@ -105,7 +116,11 @@ fn a_handshake_sets_and_probes_the_primary_path() {
     f.now += Duration::from_millis(30);
     assert_eq!(f.paths.handle_pong(token, remote, f.now), Some(false));
     assert_eq!(f.paths.round_trip(), Some(Duration::from_millis(30)));
-    assert_eq!(f.paths.handle_pong(token, remote, f.now), None, "a pong must count only once");
+    assert_eq!(
+        f.paths.handle_pong(token, remote, f.now),
+        None,
+        "a pong must count only once"
+    );
 }
 
 #[test]
@@ -130,10 +145,15 @@ fn a_silent_path_is_lost_after_twelve_more_probes() {
                 probes += 1;
             }
             Output::Suspect => {
-                assert_eq!(probes, 1, "the path must be suspected once, after the first unanswered probe")
+                assert_eq!(
+                    probes, 1,
+                    "the path must be suspected once, after the first unanswered probe"
+                )
             }
             Output::Lost => break,
-            output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_)) => panic!("{output:?}"),
+            output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_)) => {
+                panic!("{output:?}")
+            }
         }
     }
     assert_eq!(probes, 1 + PROBE_TRIES);
@@ -168,18 +188,28 @@ fn a_peer_that_has_moved_is_followed_when_its_old_address_is_silent() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
     f.paths.handle_datagram(address(9), f.now);
-    assert_eq!(f.paths.primary(), Some(address(1)), "a datagram alone must not change the primary path");
+    assert_eq!(
+        f.paths.primary(),
+        Some(address(1)),
+        "a datagram alone must not change the primary path"
+    );
     assert_eq!(f.probe().1, address(1));
     let (token, remote) = f.probe();
     assert_eq!(remote, address(9));
-    assert!(matches!(f.poll(), Output::Wait), "many datagrams must cause only one challenge");
+    assert!(
+        matches!(f.poll(), Output::Wait),
+        "many datagrams must cause only one challenge"
+    );
     assert_eq!(
         f.paths.handle_pong(token, address(8), f.now),
         None,
         "a pong from another address must be ignored"
     );
     assert!(!f.paths.handle_pong(token, address(9), f.now).unwrap());
-    assert_eq!(f.advance(), (CHALLENGE_MARGIN, Output::Promoted(address(9))));
+    assert_eq!(
+        f.advance(),
+        (CHALLENGE_MARGIN, Output::Promoted(address(9)))
+    );
     assert_eq!(f.paths.primary(), Some(address(9)));
 }
 
@@ -209,13 +239,20 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     f.paths.handle_pong(second.0, second.1, f.now).unwrap();
     f.now += CHALLENGE_INTERVAL * 2;
     f.paths.handle_datagram(address(9), f.now);
-    assert!(matches!(f.poll(), Output::Wait), "no new challenge may start while both paths work");
+    assert!(
+        matches!(f.poll(), Output::Wait),
+        "no new challenge may start while both paths work"
+    );
     f.packets();
     while f.advance().1 != Output::Suspect {}
     f.paths.handle_datagram(address(9), f.now);
     let probed: Vec<_> = std::iter::from_fn(|| match f.poll() {
         Output::Probe(_, remote) => Some(remote),
-        Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost | Output::Wait => None,
+        Output::Announce(..)
+        | Output::Promoted(_)
+        | Output::Suspect
+        | Output::Lost
+        | Output::Wait => None,
     })
     .collect();
     assert!(
@@ -232,7 +269,11 @@ fn an_early_poll_postpones_the_next_wakeup() {
     let look = start + PROBE_ACTIVE_INTERVAL;
     assert_eq!(f.wait(), Some((look, waits)));
     f.now = look - TRAFFIC_CHECK_SLACK - Duration::from_millis(1);
-    assert_eq!(f.wait(), Some((look, waits)), "a much earlier poll must not move the deadline");
+    assert_eq!(
+        f.wait(),
+        Some((look, waits)),
+        "a much earlier poll must not move the deadline"
+    );
     f.now = look - TRAFFIC_CHECK_SLACK;
     assert_eq!(f.wait(), Some((f.now + TRAFFIC_CHECK_IDLE, waits)));
     f.now += TRAFFIC_CHECK_IDLE - TRAFFIC_CHECK_SLACK;
@@ -270,7 +311,11 @@ fn repeated_local_changes_do_not_extend_the_paths_deadline() {
     f.probe();
     f.now += SILENCE_TIMEOUT_MIN / 2;
     f.paths.handle_local_change(f.now);
-    assert_eq!(f.probe().1, address(1), "the second change must also cause a probe");
+    assert_eq!(
+        f.probe().1,
+        address(1),
+        "the second change must also cause a probe"
+    );
     while f.advance().1 != Output::Suspect {}
     assert_eq!(f.now - start, SILENCE_TIMEOUT_MIN);
 }
@@ -297,7 +342,10 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
             match f.advance().1 {
                 Output::Probe(token, remote) if remote == wanted => break token,
                 Output::Probe(..) | Output::Suspect => {}
-                output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_) | Output::Lost) => {
+                output @ (Output::Wait
+                | Output::Announce(..)
+                | Output::Promoted(_)
+                | Output::Lost) => {
                     panic!("{output:?}")
                 }
             }
@@ -307,7 +355,10 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
     answer(&mut f, circuit);
     assert_eq!(f.paths.primary(), Some(circuit));
     f.paths.handle_datagram(address(1), f.now);
-    assert!(answer(&mut f, address(1)), "the direct path must replace a working circuit");
+    assert!(
+        answer(&mut f, address(1)),
+        "the direct path must replace a working circuit"
+    );
     assert_eq!(f.paths.primary(), Some(address(1)));
     f.paths.handle_handshake(circuit, f.now);
     assert_eq!(
@@ -320,7 +371,10 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
     assert_eq!(f.paths.primary(), Some(address(1)));
     f.packets();
     let start = f.now;
-    assert!(answer(&mut f, circuit), "the circuit must replace a silent direct path");
+    assert!(
+        answer(&mut f, circuit),
+        "the circuit must replace a silent direct path"
+    );
     assert!(f.now - start <= Duration::from_secs(2));
     assert!(f.paths.handle_gone(circuit));
     assert_eq!((f.paths.primary(), f.paths.circuit()), (None, None));
@@ -330,10 +384,16 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
 fn a_path_in_use_that_falls_silent_is_suspected_after_half_a_second() {
     let mut f = Fixture::connected();
     for more_ms in 0..15 {
-        assert_eq!(f.send_traffic(Duration::from_millis(1500 + more_ms * 10), true), None);
+        assert_eq!(
+            f.send_traffic(Duration::from_millis(1500 + more_ms * 10), true),
+            None
+        );
         let (after, output) = f.send_traffic(Duration::from_secs(2), false).unwrap();
         assert_eq!(output, Output::Suspect);
-        assert!(after <= TRAFFIC_CHECK_ACTIVE * 2 + SILENCE_TIMEOUT_MIN, "{after:?}");
+        assert!(
+            after <= TRAFFIC_CHECK_ACTIVE * 2 + SILENCE_TIMEOUT_MIN,
+            "{after:?}"
+        );
         assert!(after > SILENCE_TIMEOUT_MIN);
         f.paths.handle_handshake(address(1), f.now);
     }
@@ -352,7 +412,10 @@ fn a_receive_only_peer_is_probed_often_and_never_suspected() {
         }
         assert!(!f.paths.is_overdue());
     }
-    assert!((20..=5000 / 150).contains(&probes), "{probes} probes in 5 s");
+    assert!(
+        (20..=5000 / 150).contains(&probes),
+        "{probes} probes in 5 s"
+    );
 }
 
 #[test]
@@ -370,7 +433,11 @@ fn a_passive_node_follows_its_peer_to_a_worse_path_when_the_better_one_is_silent
         }
     };
     hears(&mut f, &[circuit, address(1)]);
-    assert_eq!(f.paths.primary(), Some(address(1)), "the better path must stay primary while it answers");
+    assert_eq!(
+        f.paths.primary(),
+        Some(address(1)),
+        "the better path must stay primary while it answers"
+    );
     f.now += CHALLENGE_INTERVAL;
     let start = f.now;
     hears(&mut f, &[circuit]);
@@ -385,9 +452,15 @@ fn a_path_is_probed_once_more_after_traffic_stops() {
     let (after, output) = f.advance();
     assert!(matches!(output, Output::Probe(_, remote) if remote == address(1)));
     assert!(after <= PROBE_ACTIVE_INTERVAL, "{after:?}");
-    let Output::Probe(token, remote) = output else { unreachable!() };
+    let Output::Probe(token, remote) = output else {
+        unreachable!()
+    };
     f.paths.handle_pong(token, remote, f.now);
-    assert_eq!(f.advance().0, PROBE_IDLE_INTERVAL, "probing must then return to the idle interval");
+    assert_eq!(
+        f.advance().0,
+        PROBE_IDLE_INTERVAL,
+        "probing must then return to the idle interval"
+    );
 }
 
 #[test]
@@ -424,7 +497,10 @@ fn a_merely_slow_path_keeps_the_usual_timeout() {
     };
     f.traffic.received += 1;
     let (_, output) = f.advance();
-    assert_eq!((output, f.now - asked), (Output::Suspect, PROBE_TIMEOUT_MIN));
+    assert_eq!(
+        (output, f.now - asked),
+        (Output::Suspect, PROBE_TIMEOUT_MIN)
+    );
 }
 
 #[test]
@@ -439,7 +515,11 @@ fn lost_probes_are_counted() {
                 f.paths.handle_pong(token, remote, f.now);
             }
             Output::Probe(..) => seen += 1,
-            Output::Announce(..) | Output::Suspect | Output::Wait | Output::Promoted(_) | Output::Lost => {}
+            Output::Announce(..)
+            | Output::Suspect
+            | Output::Wait
+            | Output::Promoted(_)
+            | Output::Lost => {}
         }
     }
     assert_eq!(f.paths.loss_per_mille(), Some(500));

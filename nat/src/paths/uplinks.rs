@@ -14,11 +14,22 @@ impl Paths {
     /// The paths to spread packets over: ours, or else the peer's. Empty unless at least two work.
     #[must_use]
     pub fn combined(&self, now: Instant) -> Vec<Remote> {
-        let Some(primary) = self.combinable() else { return vec![] };
-        let own: Vec<Remote> =
-            self.choice.uplinks.iter().filter_map(|socket| self.path_from(*socket, primary)).collect();
-        let offered =
-            || self.offered(now).filter(works).map(|other| other.remote).take(UPLINKS_MAX).collect();
+        let Some(primary) = self.combinable() else {
+            return vec![];
+        };
+        let own: Vec<Remote> = self
+            .choice
+            .uplinks
+            .iter()
+            .filter_map(|socket| self.path_from(*socket, primary))
+            .collect();
+        let offered = || {
+            self.offered(now)
+                .filter(works)
+                .map(|other| other.remote)
+                .take(UPLINKS_MAX)
+                .collect()
+        };
         let paths = if own.len() >= 2 { own } else { offered() };
         if paths.len() >= 2 { paths } else { vec![] }
     }
@@ -32,7 +43,9 @@ impl Paths {
 
     /// Probes and offers a path from each uplink, or looks for one. Probes the paths that the peer offers.
     pub(super) fn probe_uplinks(&mut self, now: Instant) {
-        let Some(primary) = self.combinable() else { return };
+        let Some(primary) = self.combinable() else {
+            return;
+        };
         for other in self.offered(now).copied().collect::<Vec<_>>() {
             let may_probe = |address: SocketAddr| {
                 other.is_verified() || self.unverified.take(address.ip(), 1, false, now)
@@ -41,24 +54,41 @@ impl Paths {
                 self.probe_in_round(other.remote);
             }
         }
-        for socket in
-            self.choice.uplinks.clone().into_iter().filter(|socket| socket.is_uplink_to(primary.ip()))
+        for socket in self
+            .choice
+            .uplinks
+            .clone()
+            .into_iter()
+            .filter(|socket| socket.is_uplink_to(primary.ip()))
         {
             if let Some(remote) = self.path_from(socket, primary) {
-                self.announcements.push_back((Announcement::Combine, remote));
+                self.announcements
+                    .push_back((Announcement::Combine, remote));
                 self.probe_in_round(remote);
                 // The peer's other address may be on a metered link, so the usual one is tried again.
-                self.queue
-                    .extend(Some(Remote::Udp { socket, address: primary }).filter(|usual| *usual != remote));
+                self.queue.extend(
+                    Some(Remote::Udp {
+                        socket,
+                        address: primary,
+                    })
+                    .filter(|usual| *usual != remote),
+                );
                 continue;
             }
             // The peer's other addresses may be on metered links, so they are only for an uplink that reaches no other.
-            let mut targets = vec![Remote::Udp { socket, address: primary }];
+            let mut targets = vec![Remote::Udp {
+                socket,
+                address: primary,
+            }];
             if self.choice.rounds.is_multiple_of(UPLINK_SEARCH_EVERY) {
-                let others =
-                    self.candidates.targets().into_iter().map(|candidate| candidate.socket_address());
-                let others =
-                    others.filter(|address| *address != primary && address.is_ipv4() == primary.is_ipv4());
+                let others = self
+                    .candidates
+                    .targets()
+                    .into_iter()
+                    .map(|candidate| candidate.socket_address());
+                let others = others.filter(|address| {
+                    *address != primary && address.is_ipv4() == primary.is_ipv4()
+                });
                 targets.extend(others.map(|address| Remote::Udp { socket, address }));
                 self.limit_unverified(&mut targets, 1, false, now);
             }
@@ -73,20 +103,32 @@ impl Paths {
 
     /// The address of the primary path, if further uplinks could improve on it.
     fn combinable(&self) -> Option<SocketAddr> {
-        self.primary()?.address().filter(|_| self.diversion().is_none() && self.needs_alternatives())
+        self.primary()?
+            .address()
+            .filter(|_| self.diversion().is_none() && self.needs_alternatives())
     }
 
     /// The working path from an uplink, if possible to the address of the primary path.
     fn path_from(&self, uplink: SocketId, primary: SocketAddr) -> Option<Remote> {
-        let is_from = |remote: &Remote| matches!(remote, Remote::Udp { socket, .. } if *socket == uplink);
-        let working = self.choice.others.iter().filter(works).map(|other| other.remote).filter(is_from);
+        let is_from =
+            |remote: &Remote| matches!(remote, Remote::Udp { socket, .. } if *socket == uplink);
+        let working = self
+            .choice
+            .others
+            .iter()
+            .filter(works)
+            .map(|other| other.remote)
+            .filter(is_from);
         working
             .filter(|_| uplink.is_uplink_to(primary.ip()))
             .min_by_key(|remote| remote.address() != Some(primary))
     }
 
     fn offered(&self, now: Instant) -> impl Iterator<Item = &Other> {
-        self.choice.others.iter().filter(move |other| other.offered.is_some_and(|at| now < at + OFFER_LIFE))
+        self.choice
+            .others
+            .iter()
+            .filter(move |other| other.offered.is_some_and(|at| now < at + OFFER_LIFE))
     }
 }
 

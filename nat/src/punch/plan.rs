@@ -4,9 +4,9 @@ use super::PunchParams;
 use super::side::{Side, targets, targets_beside};
 use super::strategy::{Role, Strategy, is_refused};
 use crate::limits::{
-    BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, CATCH_UP, OPENER_GAP, OPENER_LEAD, OPENER_TTL,
-    PACES, ROUNDS_PER_PACE, SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES, SEQUENCE_PORTS,
-    SEQUENCE_ROUNDS, SEQUENCE_SOCKETS, SPRAY_GAP,
+    BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, CATCH_UP, OPENER_GAP, OPENER_LEAD,
+    OPENER_TTL, PACES, ROUNDS_PER_PACE, SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES,
+    SEQUENCE_PORTS, SEQUENCE_ROUNDS, SEQUENCE_SOCKETS, SPRAY_GAP,
 };
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -25,8 +25,14 @@ pub(crate) struct PunchPlan {
 impl PunchPlan {
     pub(crate) fn new(params: &PunchParams) -> Self {
         let lasts = PACES.iter().sum::<Duration>() * ROUNDS_PER_PACE;
-        let mut plan = Self { sockets: 0, sequences: Vec::new(), lasts };
-        let Some(aim) = params.theirs.aim() else { return plan };
+        let mut plan = Self {
+            sockets: 0,
+            sequences: Vec::new(),
+            lasts,
+        };
+        let Some(aim) = params.theirs.aim() else {
+            return plan;
+        };
         let mut probed = targets_beside(&params.ours, &params.theirs);
         match params.strategy {
             Strategy::Plain => probed = targets(&params.ours, &params.theirs),
@@ -43,11 +49,18 @@ impl PunchPlan {
             Strategy::Sequential(Role::Opens) => plan.await_sequence(params, aim),
             Strategy::Sequential(Role::Sprays) => plan.try_sequence(params, aim),
             Strategy::BothSequential => plan.aim_ahead(params, aim),
-            Strategy::Birthday { role: Role::Opens, ports } => plan.open_many(params, aim, ports),
-            Strategy::Birthday { role: Role::Sprays, ports } => plan.try_many(params, aim, ports),
+            Strategy::Birthday {
+                role: Role::Opens,
+                ports,
+            } => plan.open_many(params, aim, ports),
+            Strategy::Birthday {
+                role: Role::Sprays,
+                ports,
+            } => plan.try_many(params, aim, ports),
             Strategy::BlockBirthday { probes } => plan.try_blocks(params, aim, probes),
         }
-        plan.sequences.push(ProbeSequence::rounds(probed, params.start));
+        plan.sequences
+            .push(ProbeSequence::rounds(probed, params.start));
         plan
     }
 
@@ -58,7 +71,8 @@ impl PunchPlan {
         self.push_openers(params, &schedule);
         let count = ROUNDS_PER_PACE * 2;
         let start = params.start + SEQUENCE_HOLD;
-        self.sequences.push(ProbeSequence::paced(schedule, PACES[1], count, Some(start)));
+        self.sequences
+            .push(ProbeSequence::paced(schedule, PACES[1], count, Some(start)));
     }
 
     /// The peer's NAT is sequential: tries its next ports in order, several times.
@@ -66,19 +80,31 @@ impl PunchPlan {
         let ports = following(&params.theirs, SEQUENCE_PORTS);
         let count = u32::from(SEQUENCE_PORTS) * SEQUENCE_PASSES;
         let schedule = Schedule::Ports(aim.ip(), ports);
-        self.sequences.push(ProbeSequence::paced(schedule, SEQUENCE_GAP, count, Some(params.start)));
+        self.sequences.push(ProbeSequence::paced(
+            schedule,
+            SEQUENCE_GAP,
+            count,
+            Some(params.start),
+        ));
     }
 
     /// Both NATs are sequential. Our sockets get ports around the one at which the peer aims, and vice versa.
     fn aim_ahead(&mut self, params: &PunchParams, aim: SocketAddr) {
         self.sockets = SEQUENCE_SOCKETS;
         let (step, last) = params.theirs.sequence();
-        let port = last.wrapping_add_signed(step.wrapping_mul(SEQUENCE_AIM)).max(1);
+        let port = last
+            .wrapping_add_signed(step.wrapping_mul(SEQUENCE_AIM))
+            .max(1);
         let target = SocketAddr::new(aim.ip(), port);
         let schedule = Schedule::Sockets(params.first_socket, SEQUENCE_SOCKETS, target);
         self.push_openers(params, &schedule);
         let count = u32::from(SEQUENCE_SOCKETS) * SEQUENCE_ROUNDS;
-        self.sequences.push(ProbeSequence::paced(schedule, SEQUENCE_GAP, count, Some(params.start)));
+        self.sequences.push(ProbeSequence::paced(
+            schedule,
+            SEQUENCE_GAP,
+            count,
+            Some(params.start),
+        ));
     }
 
     /// Our ports are unpredictable: opens many mappings towards the peer. The packets expire before they reach the
@@ -89,7 +115,11 @@ impl PunchPlan {
         let schedule = Schedule::Sockets(params.first_socket, BIRTHDAY_SOCKETS, aim);
         if ports > BIRTHDAY_PORTS {
             self.sequences.push(ProbeSequence::openers(&schedule, None));
-            self.sequences.push(ProbeSequence::once(schedule, OPENER_GAP, Some(params.start)));
+            self.sequences.push(ProbeSequence::once(
+                schedule,
+                OPENER_GAP,
+                Some(params.start),
+            ));
         } else {
             self.push_openers(params, &schedule);
         }
@@ -98,9 +128,11 @@ impl PunchPlan {
 
     /// The peer's ports are unpredictable: tries many of them.
     fn try_many(&mut self, params: &PunchParams, aim: SocketAddr, ports: u16) {
-        let tried = SplitMix64::new(params.seed).some_of(params.theirs.block().collect(), usize::from(ports));
+        let tried = SplitMix64::new(params.seed)
+            .some_of(params.theirs.block().collect(), usize::from(ports));
         let schedule = Schedule::Ports(aim.ip(), tried);
-        self.sequences.push(ProbeSequence::once(schedule, SPRAY_GAP, Some(params.start)));
+        self.sequences
+            .push(ProbeSequence::once(schedule, SPRAY_GAP, Some(params.start)));
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(ports));
     }
 
@@ -108,16 +140,26 @@ impl PunchPlan {
     /// own block for each.
     fn try_blocks(&mut self, params: &PunchParams, aim: SocketAddr, probes: u16) {
         let is_sequential = matches!(params.theirs.profile.ports, Ports::Sequential { .. });
-        let theirs =
-            if is_sequential { following(&params.theirs, probes) } else { params.theirs.block().collect() };
+        let theirs = if is_sequential {
+            following(&params.theirs, probes)
+        } else {
+            params.theirs.block().collect()
+        };
         let size = theirs.len();
         let ports = SplitMix64::new(params.seed).some_of(theirs, size);
-        let sockets = usize::from(probes).div_ceil(size).min(usize::from(BLOCK_SOCKETS_MAX));
+        let sockets = usize::from(probes)
+            .div_ceil(size)
+            .min(usize::from(BLOCK_SOCKETS_MAX));
         self.sockets = u16::try_from(sockets).expect("the count is at most BLOCK_SOCKETS_MAX");
         let count = usize::from(probes).min(sockets * size);
         let count = u32::try_from(count).expect("the count is at most `probes`, a u16");
         let schedule = Schedule::Block(params.first_socket, aim.ip(), ports);
-        self.sequences.push(ProbeSequence::paced(schedule, SPRAY_GAP, count, Some(params.start)));
+        self.sequences.push(ProbeSequence::paced(
+            schedule,
+            SPRAY_GAP,
+            count,
+            Some(params.start),
+        ));
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(probes));
     }
 
@@ -173,12 +215,14 @@ impl Schedule {
             Self::Each(targets) => (SocketId::MAIN, targets[place as usize]),
             Self::Ports(ip, ports) => (SocketId::MAIN, SocketAddr::new(*ip, ports[place as usize])),
             Self::Sockets(first, _, target) => {
-                let place = u16::try_from(place).expect("the index is less than the number of sockets");
+                let place =
+                    u16::try_from(place).expect("the index is less than the number of sockets");
                 (later(*first, place), *target)
             }
-            Self::Block(first, ip, ports) => {
-                (later(*first, round), SocketAddr::new(*ip, ports[place as usize]))
-            }
+            Self::Block(first, ip, ports) => (
+                later(*first, round),
+                SocketAddr::new(*ip, ports[place as usize]),
+            ),
         }
     }
 }
@@ -207,13 +251,27 @@ impl ProbeSequence {
         let rounds = ROUNDS_PER_PACE * u32::try_from(PACES.len()).expect("PACES has three entries");
         let schedule = Schedule::Each(targets);
         let count = schedule.length() * rounds;
-        Self { schedule, gap: None, ttl: None, due: Some(start), sent: 0, count }
+        Self {
+            schedule,
+            gap: None,
+            ttl: None,
+            due: Some(start),
+            sent: 0,
+            count,
+        }
     }
 
     /// Sends `count` probes at this interval, from `start` or else from the next poll.
     fn paced(schedule: Schedule, gap: Duration, count: u32, start: Option<Instant>) -> Self {
         let count = if schedule.length() == 0 { 0 } else { count };
-        Self { schedule, gap: Some(gap), ttl: None, due: start, sent: 0, count }
+        Self {
+            schedule,
+            gap: Some(gap),
+            ttl: None,
+            due: start,
+            sent: 0,
+            count,
+        }
     }
 
     /// Runs through the schedule once.
@@ -224,7 +282,10 @@ impl ProbeSequence {
 
     /// Runs through the schedule once, with a TTL so low that the probes expire on the way.
     fn openers(schedule: &Schedule, start: Option<Instant>) -> Self {
-        Self { ttl: Some(OPENER_TTL), ..Self::once(schedule.clone(), OPENER_GAP, start) }
+        Self {
+            ttl: Some(OPENER_TTL),
+            ..Self::once(schedule.clone(), OPENER_GAP, start)
+        }
     }
 
     /// When the next probe is due; `None` if all have been sent.

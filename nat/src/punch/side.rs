@@ -26,7 +26,10 @@ impl Side {
     #[must_use]
     pub fn aim(&self) -> Option<SocketAddr> {
         let public = self.candidates.iter().find(|c| scope(c) == Scope::PublicV4);
-        self.public.or(public.copied()).or(self.candidates.first().copied()).map(|c| c.socket_address())
+        self.public
+            .or(public.copied())
+            .or(self.candidates.first().copied())
+            .map(|c| c.socket_address())
     }
 
     /// The range of ports that its NAT may assign.
@@ -41,13 +44,19 @@ impl Side {
 
     /// The step and the latest port of a sequential NAT.
     pub(crate) fn sequence(&self) -> (i16, u16) {
-        let step = if let Ports::Sequential { step } = self.profile.ports { step } else { 0 };
+        let step = if let Ports::Sequential { step } = self.profile.ports {
+            step
+        } else {
+            0
+        };
         let last = self.predicted.or(self.aim().map(|aim| aim.port()));
         (if step == 0 { 1 } else { step }, last.unwrap_or(PORT_MIN))
     }
 
     fn has_ipv6(&self) -> bool {
-        self.candidates.iter().any(|candidate| scope(candidate) == Scope::PublicV6)
+        self.candidates
+            .iter()
+            .any(|candidate| scope(candidate) == Scope::PublicV6)
     }
 }
 
@@ -72,15 +81,25 @@ pub(crate) fn targets(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
         Scope::PublicV4 => 2,
         Scope::Private => 3,
     };
-    let mut candidates = distinct(theirs.public.iter().chain(&theirs.candidates).copied(), usize::MAX);
+    let mut candidates = distinct(
+        theirs.public.iter().chain(&theirs.candidates).copied(),
+        usize::MAX,
+    );
     candidates.sort_by_key(rank);
-    candidates.iter().take(TARGETS_MAX).map(Candidate::socket_address).collect()
+    candidates
+        .iter()
+        .take(TARGETS_MAX)
+        .map(Candidate::socket_address)
+        .collect()
 }
 
 /// The targets that are left to plain probes while another strategy searches the ports of the peer's main address.
 pub(crate) fn targets_beside(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
     let aim = theirs.aim().map(|aim| aim.ip());
-    targets(ours, theirs).into_iter().filter(|target| Some(target.ip()) != aim).collect()
+    targets(ours, theirs)
+        .into_iter()
+        .filter(|target| Some(target.ip()) != aim)
+        .collect()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,35 +134,60 @@ mod tests {
     }
 
     fn order(ours: &Side, theirs: &Side) -> Vec<String> {
-        targets(ours, theirs).iter().map(ToString::to_string).collect()
+        targets(ours, theirs)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]
     fn behind_the_same_nat_the_lan_comes_first_and_the_hairpin_last() {
         let ours = side("203.0.113.1:1", &["192.168.1.2:7"]);
-        let theirs = side("203.0.113.1:2", &["[2001:db8::2]:7", "203.0.113.1:2", "192.168.1.3:7"]);
+        let theirs = side(
+            "203.0.113.1:2",
+            &["[2001:db8::2]:7", "203.0.113.1:2", "192.168.1.3:7"],
+        );
         assert!(same_nat(&ours, &theirs));
-        assert_eq!(order(&ours, &theirs), ["192.168.1.3:7", "[2001:db8::2]:7", "203.0.113.1:2"]);
+        assert_eq!(
+            order(&ours, &theirs),
+            ["192.168.1.3:7", "[2001:db8::2]:7", "203.0.113.1:2"]
+        );
     }
 
     #[test]
     fn behind_different_nats_ipv6_comes_first_and_the_lan_last() {
         let ours = side("203.0.113.9:1", &["192.168.1.2:7"]);
-        let theirs = side("203.0.113.1:2", &["100.64.0.1:7", "[2001:db8::2]:7", "[fd00::1]:7"]);
+        let theirs = side(
+            "203.0.113.1:2",
+            &["100.64.0.1:7", "[2001:db8::2]:7", "[fd00::1]:7"],
+        );
         assert!(!same_nat(&ours, &theirs));
         assert_eq!(
             order(&ours, &theirs),
-            ["[2001:db8::2]:7", "203.0.113.1:2", "100.64.0.1:7", "[fd00::1]:7"]
+            [
+                "[2001:db8::2]:7",
+                "203.0.113.1:2",
+                "100.64.0.1:7",
+                "[fd00::1]:7"
+            ]
         );
         assert_eq!(targets_beside(&ours, &theirs).len(), 3);
-        assert!(!has_lan_or_ipv6_path(&ours, &theirs), "IPv6 must not count if only the peer has it");
+        assert!(
+            !has_lan_or_ipv6_path(&ours, &theirs),
+            "IPv6 must not count if only the peer has it"
+        );
     }
 
     #[test]
     fn targets_are_bounded() {
-        let many: Vec<String> = (1..100).map(|host| format!("198.51.100.{host}:7")).collect();
+        let many: Vec<String> = (1..100)
+            .map(|host| format!("198.51.100.{host}:7"))
+            .collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        assert_eq!(targets(&Side::default(), &side("203.0.113.1:2", &many)).len(), TARGETS_MAX);
+        assert_eq!(
+            targets(&Side::default(), &side("203.0.113.1:2", &many)).len(),
+            TARGETS_MAX
+        );
     }
 
     #[test]

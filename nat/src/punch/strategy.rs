@@ -5,7 +5,8 @@
 
 use super::side::{Side, has_lan_or_ipv6_path};
 use crate::limits::{
-    BIRTHDAY_PORTS, BIRTHDAY_PORTS_WIDE, BLOCK_PRODUCT, BLOCK_PRODUCT_WEAK, PORT_MIN, SEQUENCE_SOCKETS,
+    BIRTHDAY_PORTS, BIRTHDAY_PORTS_WIDE, BLOCK_PRODUCT, BLOCK_PRODUCT_WEAK, PORT_MIN,
+    SEQUENCE_SOCKETS,
 };
 use std::fmt;
 use wire::{Dependence, NatProfile, Ports};
@@ -76,11 +77,19 @@ impl fmt::Display for Strategy {
             Self::Sequential(Role::Opens) => f.write_str("our port sequence"),
             Self::Sequential(Role::Sprays) => f.write_str("the peer's port sequence"),
             Self::BothSequential => write!(f, "both port sequences, {SEQUENCE_SOCKETS} sockets"),
-            Self::Birthday { role: Role::Opens, ports } => {
+            Self::Birthday {
+                role: Role::Opens,
+                ports,
+            } => {
                 write!(f, "birthday search by the peer, {ports} ports")
             }
-            Self::Birthday { role: Role::Sprays, ports } => write!(f, "birthday search, {ports} ports"),
-            Self::BlockBirthday { probes } => write!(f, "birthday search in blocks, {probes} probes"),
+            Self::Birthday {
+                role: Role::Sprays,
+                ports,
+            } => write!(f, "birthday search, {ports} ports"),
+            Self::BlockBirthday { probes } => {
+                write!(f, "birthday search in blocks, {probes} probes")
+            }
             Self::Hopeless(reason) => reason.fmt(f),
         }
     }
@@ -148,9 +157,13 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
         hard => hard,
     };
     match level {
-        EscalationLevel::Likely if has_lan_or_ipv6_path(ours, theirs) && !is_easy(likely) => Strategy::Plain,
+        EscalationLevel::Likely if has_lan_or_ipv6_path(ours, theirs) && !is_easy(likely) => {
+            Strategy::Plain
+        }
         EscalationLevel::Likely => likely,
-        EscalationLevel::Opened if has_lan_or_ipv6_path(ours, theirs) || is_easy(likely) => Strategy::LowTtl,
+        EscalationLevel::Opened if has_lan_or_ipv6_path(ours, theirs) || is_easy(likely) => {
+            Strategy::LowTtl
+        }
         EscalationLevel::Opened => likely,
         EscalationLevel::Guarded => guarded(),
         EscalationLevel::Wide => widen(guarded(), ours, theirs),
@@ -160,13 +173,19 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
 /// Whether the peer's NAT is expected to drop our first packets: our port is unpredictable, and the peer's NAT has not
 /// been seen to accept unknown ports.
 pub(crate) fn is_refused(ours: &NatProfile, theirs: &NatProfile) -> bool {
-    let is_open = matches!(theirs.filtering, Dependence::EndpointIndependent | Dependence::AddressDependent);
+    let is_open = matches!(
+        theirs.filtering,
+        Dependence::EndpointIndependent | Dependence::AddressDependent
+    );
     !has_stable_port(ours) && !is_open
 }
 
 /// Whether all remote endpoints see the same port.
 fn has_stable_port(profile: &NatProfile) -> bool {
-    matches!(profile.mapping, Dependence::Unknown | Dependence::EndpointIndependent)
+    matches!(
+        profile.mapping,
+        Dependence::Unknown | Dependence::EndpointIndependent
+    )
 }
 
 /// Whether the NAT accepts packets from any port of an address to which the node has sent.
@@ -176,12 +195,16 @@ fn admits_peer(profile: &NatProfile) -> bool {
 
 /// Whether the NAT accepts packets from unknown addresses.
 fn admits_unsolicited(profile: &NatProfile) -> bool {
-    matches!(profile.filtering, Dependence::Unknown | Dependence::EndpointIndependent)
+    matches!(
+        profile.filtering,
+        Dependence::Unknown | Dependence::EndpointIndependent
+    )
 }
 
 /// Whether the NAT uses one port per remote address and accepts all packets from that address.
 fn is_address_dependent(profile: &NatProfile) -> bool {
-    profile.mapping == Dependence::AddressDependent && profile.filtering == Dependence::AddressDependent
+    profile.mapping == Dependence::AddressDependent
+        && profile.filtering == Dependence::AddressDependent
 }
 
 /// Only one side's port is unpredictable, so the other side must find it.
@@ -190,7 +213,11 @@ fn find_one(hidden: &NatProfile, steady: &NatProfile, role: Role) -> Strategy {
         return Strategy::Plain;
     }
     let is_sequential = matches!(hidden.ports, Ports::Sequential { .. });
-    if is_sequential { Strategy::Sequential(role) } else { birthday(hidden, role, BIRTHDAY_PORTS) }
+    if is_sequential {
+        Strategy::Sequential(role)
+    } else {
+        birthday(hidden, role, BIRTHDAY_PORTS)
+    }
 }
 
 /// Both sides' ports are unpredictable.
@@ -207,14 +234,19 @@ fn find_both(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     }
     match (&ours.ports, &theirs.ports) {
         (Ports::Sequential { .. }, Ports::Sequential { .. }) => Strategy::BothSequential,
-        (Ports::Sequential { .. }, other) | (other, Ports::Sequential { .. }) => sequence_and_block(other),
+        (Ports::Sequential { .. }, other) | (other, Ports::Sequential { .. }) => {
+            sequence_and_block(other)
+        }
         (ours, theirs) => blocks(ours, theirs),
     }
 }
 
 fn birthday(hidden: &NatProfile, role: Role, ports: u16) -> Strategy {
     let all = u16::try_from(block_size(&hidden.ports)).unwrap_or(u16::MAX);
-    Strategy::Birthday { role, ports: ports.min(all) }
+    Strategy::Birthday {
+        role,
+        ports: ports.min(all),
+    }
 }
 
 /// With `ceil(2·sqrt(a·b))` probes from each side, 98 % of attempts succeed.
@@ -223,7 +255,9 @@ fn blocks(ours: &Ports, theirs: &Ports) -> Strategy {
     if product > BLOCK_PRODUCT_WEAK {
         return Strategy::Hopeless(Reason::BothRandom);
     }
-    Strategy::BlockBirthday { probes: block_probes(product) }
+    Strategy::BlockBirthday {
+        probes: block_probes(product),
+    }
 }
 
 /// Treats the next `n` ports of the sequential side as its block. With `n` probes from each side into `n` and `b`
@@ -233,18 +267,26 @@ fn sequence_and_block(block: &Ports) -> Strategy {
     if size > u64::from(block_probes(BLOCK_PRODUCT)) {
         return Strategy::Hopeless(Reason::SequentialAndRandom);
     }
-    Strategy::BlockBirthday { probes: block_probes(4 * size * size) }
+    Strategy::BlockBirthday {
+        probes: block_probes(4 * size * size),
+    }
 }
 
 fn block_probes(product: u64) -> u16 {
     let quadruple = 4 * product.min(BLOCK_PRODUCT);
     let root = quadruple.isqrt();
-    let root = if root * root < quadruple { root + 1 } else { root };
+    let root = if root * root < quadruple {
+        root + 1
+    } else {
+        root
+    };
     u16::try_from(root).expect("the square root of 32 million fits in a u16")
 }
 
 fn block_size(ports: &Ports) -> u64 {
-    let Ports::Block { first, last } = ports else { return u64::from(u16::MAX - PORT_MIN) + 1 };
+    let Ports::Block { first, last } = ports else {
+        return u64::from(u16::MAX - PORT_MIN) + 1;
+    };
     u64::from(last.saturating_sub(*first)) + 1
 }
 
@@ -258,7 +300,9 @@ fn harden(mut profile: NatProfile) -> NatProfile {
 }
 
 fn widen(strategy: Strategy, ours: &Side, theirs: &Side) -> Strategy {
-    let (Strategy::Sequential(role) | Strategy::Birthday { role, .. }) = strategy else { return strategy };
+    let (Strategy::Sequential(role) | Strategy::Birthday { role, .. }) = strategy else {
+        return strategy;
+    };
     let hidden = if role == Role::Opens { ours } else { theirs };
     birthday(&hidden.profile, role, BIRTHDAY_PORTS_WIDE)
 }

@@ -37,7 +37,9 @@ fn strategy(a: Kind, b: Kind) -> Strategy {
 
 /// How many attempts succeed, out of this number of seeds.
 fn successes(a: Kind, b: Kind, seeds: u64) -> u64 {
-    (0..seeds).filter(|seed| meet(a, b, *seed).is_connected()).count() as u64
+    (0..seeds)
+        .filter(|seed| meet(a, b, *seed).is_connected())
+        .count() as u64
 }
 
 #[test]
@@ -46,10 +48,18 @@ fn plain_low_ttl_and_sequential_strategies_always_succeed() {
         for b in ALL {
             let is_sure = matches!(
                 strategy(a, b),
-                Strategy::Plain | Strategy::LowTtl | Strategy::Sequential(_) | Strategy::BothSequential
+                Strategy::Plain
+                    | Strategy::LowTtl
+                    | Strategy::Sequential(_)
+                    | Strategy::BothSequential
             );
             if is_sure {
-                assert_eq!(successes(a, b, 20), 20, "{a:?} and {b:?} by {:?}", strategy(a, b));
+                assert_eq!(
+                    successes(a, b, 20),
+                    20,
+                    "{a:?} and {b:?} by {:?}",
+                    strategy(a, b)
+                );
             }
         }
     }
@@ -77,7 +87,10 @@ fn the_block_strategy_succeeds_at_the_predicted_rate() {
         (Kind::Random, Kind::Block(512), 17),
     ] {
         for (a, b) in [(a, b), (b, a)] {
-            assert!(matches!(strategy(a, b), Strategy::BlockBirthday { .. }), "{a:?} and {b:?}");
+            assert!(
+                matches!(strategy(a, b), Strategy::BlockBirthday { .. }),
+                "{a:?} and {b:?}"
+            );
             let met = successes(a, b, 40);
             assert!(met >= least, "{a:?} and {b:?}: {met} of 40");
         }
@@ -95,7 +108,10 @@ fn a_host_with_an_open_input_chain_needs_the_low_ttl() {
         (0..20).filter(meets).count()
     };
     assert_eq!(by(Strategy::LowTtl), 20);
-    assert!(by(Strategy::Plain) < 10, "plain probes must usually fail against this NAT");
+    assert!(
+        by(Strategy::Plain) < 10,
+        "plain probes must usually fail against this NAT"
+    );
 }
 
 #[test]
@@ -122,7 +138,10 @@ fn punching_tolerates_loss_and_clock_skew() {
 
 #[test]
 fn port_prediction_tolerates_other_traffic_through_the_nat() {
-    for (a, b) in [(Kind::Sequential, Kind::Sequential), (Kind::Sequential, Kind::Firewall)] {
+    for (a, b) in [
+        (Kind::Sequential, Kind::Sequential),
+        (Kind::Sequential, Kind::Firewall),
+    ] {
         let meets = |seed: &u64| {
             let mut world = World::new([a, b], *seed);
             world.others = 12;
@@ -154,11 +173,25 @@ fn every_attempt_ends_within_its_budget_and_closes_its_sockets() {
                 let outcome = world.run_by(strategies);
                 for (side, strategy) in outcome.sides.iter().zip(strategies) {
                     assert_eq!(side.won, None);
-                    assert!(side.open.is_empty(), "{a:?} and {b:?}: {strategy:?} must close all sockets");
+                    assert!(
+                        side.open.is_empty(),
+                        "{a:?} and {b:?}: {strategy:?} must close all sockets"
+                    );
                     let (probes, sockets, seconds) = bounds(strategy);
-                    assert!(side.probes <= probes, "{strategy:?}: {} probes", side.probes);
-                    assert!(side.opened <= sockets, "{strategy:?}: {} sockets", side.opened);
-                    assert!(side.lasted <= Duration::from_secs_f64(seconds) + LINGER, "{strategy:?}");
+                    assert!(
+                        side.probes <= probes,
+                        "{strategy:?}: {} probes",
+                        side.probes
+                    );
+                    assert!(
+                        side.opened <= sockets,
+                        "{strategy:?}: {} sockets",
+                        side.opened
+                    );
+                    assert!(
+                        side.lasted <= Duration::from_secs_f64(seconds) + LINGER,
+                        "{strategy:?}"
+                    );
                 }
             }
         }
@@ -173,8 +206,14 @@ fn bounds(strategy: Strategy) -> (u32, u16, f64) {
         Strategy::Sequential(Role::Opens) => (22, 1, 3.5),
         Strategy::Sequential(Role::Sprays) => (160, 0, 3.5),
         Strategy::BothSequential => (300, 25, 3.5),
-        Strategy::Birthday { role: Role::Opens, ports } => (512, 256, seconds(ports)),
-        Strategy::Birthday { role: Role::Sprays, ports } => {
+        Strategy::Birthday {
+            role: Role::Opens,
+            ports,
+        } => (512, 256, seconds(ports)),
+        Strategy::Birthday {
+            role: Role::Sprays,
+            ports,
+        } => {
             assert!(ports <= BIRTHDAY_PORTS_WIDE);
             (u32::from(ports), 0, seconds(ports))
         }
@@ -209,7 +248,10 @@ fn probes_go_to_the_peers_addresses_only() {
     for a in ALL {
         for b in ALL {
             for side in meet(a, b, 3).sides {
-                assert!(side.probed.iter().all(|ip| side.named.contains(ip)), "{a:?} and {b:?}");
+                assert!(
+                    side.probed.iter().all(|ip| side.named.contains(ip)),
+                    "{a:?} and {b:?}"
+                );
             }
         }
     }
@@ -229,7 +271,10 @@ fn sprayed_probes_are_paced() {
 #[test]
 fn no_probes_are_sent_between_two_random_nats() {
     let outcome = meet(Kind::Random, Kind::Random, 0);
-    assert_eq!(strategy(Kind::Random, Kind::Random), Strategy::Hopeless(Reason::BothRandom));
+    assert_eq!(
+        strategy(Kind::Random, Kind::Random),
+        Strategy::Hopeless(Reason::BothRandom)
+    );
     assert!(outcome.sides.iter().all(|side| side.probes == 0));
 }
 

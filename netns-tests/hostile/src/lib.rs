@@ -57,7 +57,14 @@ impl Hostile {
         let invite: Invite = invite.trim().parse().expect("the invite must be valid");
         let name = name.parse().expect("the name must be a DNS label");
         let identity = Identity::generate(entropy());
-        let joiner = Joiner::new(invite, identity.clone(), name, false, entropy(), Instant::now());
+        let joiner = Joiner::new(
+            invite,
+            identity.clone(),
+            name,
+            false,
+            entropy(),
+            Instant::now(),
+        );
         let (network, contacts, request) = enrol(joiner, &socket);
         let mut node = Node::new(params(&identity, &network, contacts), Instant::now());
         let tables = node.snapshot();
@@ -77,8 +84,13 @@ impl Hostile {
 
     /// Advertises addresses as its own. The node signs them in its member record, which every node receives.
     pub fn announce(&mut self, addresses: &[SocketAddr]) {
-        let candidates = addresses.iter().filter_map(|address| Candidate::new(*address)).collect();
-        self.node.peering_mut().handle_candidates(candidates, Instant::now());
+        let candidates = addresses
+            .iter()
+            .filter_map(|address| Candidate::new(*address))
+            .collect();
+        self.node
+            .peering_mut()
+            .handle_candidates(candidates, Instant::now());
         self.poll();
     }
 
@@ -91,7 +103,10 @@ impl Hostile {
         let record = content
             .sign(sequence, unix_s(), &self.identity.signing, None)
             .expect("the record must fit a datagram");
-        let message = Message::Record { bytes: record.bytes().to_vec().into(), age_s: None };
+        let message = Message::Record {
+            bytes: record.bytes().to_vec().into(),
+            age_s: None,
+        };
         for peer in self.peers() {
             self.send(peer.addresses[0], &message);
         }
@@ -116,10 +131,15 @@ impl Hostile {
     pub fn credentials_of(&mut self, name: &str) -> Chain {
         let end = Instant::now() + PATIENCE;
         loop {
-            let contents =
-                self.records.iter().rev().filter_map(|record| record.content(&self.network.id()).ok());
+            let contents = self
+                .records
+                .iter()
+                .rev()
+                .filter_map(|record| record.content(&self.network.id()).ok());
             let mut chains = contents.filter_map(|content| {
-                let Content::Member { chain, .. } = content else { return None };
+                let Content::Member { chain, .. } = content else {
+                    return None;
+                };
                 Some(chain)
             });
             if let Some(chain) = chains.find(|chain| chain.claims().name.as_str() == name) {
@@ -144,8 +164,18 @@ impl Hostile {
     /// If this takes longer than 30 s.
     pub fn connect(&mut self, count: usize) {
         let end = Instant::now() + PATIENCE;
-        while self.peers().iter().filter(|peer| peer.state == overlay::PeerState::Connected).count() < count {
-            assert!(Instant::now() < end, "no session with {count} nodes: {:?}", self.peers());
+        while self
+            .peers()
+            .iter()
+            .filter(|peer| peer.state == overlay::PeerState::Connected)
+            .count()
+            < count
+        {
+            assert!(
+                Instant::now() < end,
+                "no session with {count} nodes: {:?}",
+                self.peers()
+            );
             self.step(end);
         }
     }
@@ -178,11 +208,14 @@ impl Hostile {
     fn poll(&mut self) {
         loop {
             match self.node.poll_output(Instant::now()) {
-                Output::Transmit { remote, bytes, .. } | Output::TransmitWhole { remote, bytes, .. } => {
+                Output::Transmit { remote, bytes, .. }
+                | Output::TransmitWhole { remote, bytes, .. } => {
                     self.transmit(remote, &bytes);
                 }
                 Output::Publish(tables) => self.tables = tables,
-                Output::Persist { ticket, .. } => self.node.handle_persisted(ticket, true, Instant::now()),
+                Output::Persist { ticket, .. } => {
+                    self.node.handle_persisted(ticket, true, Instant::now())
+                }
                 Output::Wait(deadline, _) => {
                     self.deadline = deadline;
                     return;
@@ -210,14 +243,20 @@ impl Hostile {
     }
 
     fn transmit(&self, remote: Remote, bytes: &[u8]) -> bool {
-        remote.address().is_some_and(|address| self.socket.send_to(bytes, address).is_ok())
+        remote
+            .address()
+            .is_some_and(|address| self.socket.send_to(bytes, address).is_ok())
     }
 }
 
 /// The record in a control message, if there is one.
 fn record_in(input: &SlowInput) -> Option<Record> {
-    let SlowInput::Control { message, .. } = input else { return None };
-    let Ok(Message::Record { bytes, .. }) = cbor::decode(message) else { return None };
+    let SlowInput::Control { message, .. } = input else {
+        return None;
+    };
+    let Ok(Message::Record { bytes, .. }) = cbor::decode(message) else {
+        return None;
+    };
     Record::verify(&bytes).ok()
 }
 
@@ -228,12 +267,21 @@ fn record_in(input: &SlowInput) -> Option<Record> {
 pub fn begin_enrolment(invite: &str, socket: &UdpSocket) -> usize {
     let invite: Invite = invite.trim().parse().expect("the invite must be valid");
     let name = "nobody".parse().expect("the name must be a DNS label");
-    let mut joiner =
-        Joiner::new(invite, Identity::generate(entropy()), name, false, entropy(), Instant::now());
+    let mut joiner = Joiner::new(
+        invite,
+        Identity::generate(entropy()),
+        name,
+        false,
+        entropy(),
+        Instant::now(),
+    );
     loop {
         match joiner.poll_output(Instant::now()) {
             JoinOutput::Transmit { remote, bytes } => {
-                if remote.address().is_some_and(|address| socket.send_to(&bytes, address).is_ok()) {
+                if remote
+                    .address()
+                    .is_some_and(|address| socket.send_to(&bytes, address).is_ok())
+                {
                     return bytes.len();
                 }
             }
@@ -267,8 +315,12 @@ fn enrol(mut joiner: Joiner, socket: &UdpSocket) -> (Network, Vec<Contact>, Vec<
 
 /// Receives the next datagram; `None` at the deadline.
 fn receive(socket: &UdpSocket, deadline: Instant) -> Option<(Remote, Vec<u8>)> {
-    let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-    socket.set_read_timeout(Some(left)).expect("the timeout is not zero");
+    let left = deadline
+        .saturating_duration_since(Instant::now())
+        .max(Duration::from_millis(1));
+    socket
+        .set_read_timeout(Some(left))
+        .expect("the timeout is not zero");
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     let (length, from) = socket.recv_from(&mut buffer).ok()?;
     buffer.truncate(length);
@@ -303,14 +355,19 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
 
 fn entropy() -> [u8; 32] {
     let mut seed = [0; 32];
-    SystemRandom::new().fill(&mut seed).expect("the kernel has entropy");
+    SystemRandom::new()
+        .fill(&mut seed)
+        .expect("the kernel has entropy");
     seed
 }
 
 /// The wall clock in seconds since 1970.
 #[must_use]
 pub fn unix_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock must be after 1970").as_secs()
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("the clock must be after 1970")
+        .as_secs()
 }
 
 /// The private keys of the CA and of the admin's intermediate in PKCS #8, from the stolen state files of a founder.
@@ -322,6 +379,9 @@ pub fn certificate_keys(identity: &[u8], network: &[u8], zone: &str) -> [Vec<u8>
     let identity = Identity::decode(identity).expect("the file must be an identity");
     let network = Network::decode(network, &identity).expect("the file must be its membership");
     let root = network.root.expect("the machine must have the root key");
-    [Key::of_authority(&root, zone), Key::of_admin(&identity.signing, zone)]
-        .map(|key| key.to_pkcs8().to_vec())
+    [
+        Key::of_authority(&root, zone),
+        Key::of_admin(&identity.signing, zone),
+    ]
+    .map(|key| key.to_pkcs8().to_vec())
 }

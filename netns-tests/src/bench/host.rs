@@ -25,14 +25,29 @@ fn commit() -> String {
     // Changes to `docs` do not count, because the measurement itself writes there.
     let changed = said(
         "git",
-        &["-C", folder, "status", "--porcelain", "--untracked-files=no", "--", "..", ":!../docs"],
+        &[
+            "-C",
+            folder,
+            "status",
+            "--porcelain",
+            "--untracked-files=no",
+            "--",
+            "..",
+            ":!../docs",
+        ],
     );
-    if changed.is_empty() { hash } else { format!("{hash} with changes") }
+    if changed.is_empty() {
+        hash
+    } else {
+        format!("{hash} with changes")
+    }
 }
 
 fn said(program: &str, words: &[&str]) -> String {
     let output = Command::new(program).args(words).output();
-    output.map(|done| String::from_utf8_lossy(&done.stdout).trim().to_owned()).unwrap_or_default()
+    output
+        .map(|done| String::from_utf8_lossy(&done.stdout).trim().to_owned())
+        .unwrap_or_default()
 }
 
 fn read(path: &str) -> String {
@@ -41,8 +56,13 @@ fn read(path: &str) -> String {
 
 /// The model name of the first core (proc_cpuinfo(5)).
 fn model(cpuinfo: &str) -> String {
-    let value = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    value.map_or_else(|| "an unknown CPU".to_owned(), |(_, model)| model.trim().to_owned())
+    let value = cpuinfo
+        .lines()
+        .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    value.map_or_else(
+        || "an unknown CPU".to_owned(),
+        |(_, model)| model.trim().to_owned(),
+    )
 }
 
 #[cfg(test)]
@@ -51,8 +71,7 @@ mod tests {
 
     #[test]
     fn reads_the_model_of_the_cpu() {
-        let cpuinfo =
-            "processor\t: 0\nmodel\t\t: 106\nmodel name\t: Some CPU @ 2.90GHz\nmodel name\t: other\n";
+        let cpuinfo = "processor\t: 0\nmodel\t\t: 106\nmodel name\t: Some CPU @ 2.90GHz\nmodel name\t: other\n";
         assert_eq!(model(cpuinfo), "Some CPU @ 2.90GHz");
         assert_eq!(model(""), "an unknown CPU");
     }

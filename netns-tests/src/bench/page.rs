@@ -26,7 +26,9 @@ pub fn write_file(name: &str, content: &str) -> Result<(), String> {
 }
 
 fn beside_page(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../docs/internals")
+        .join(name)
 }
 
 fn marks(name: &str) -> [String; 2] {
@@ -37,7 +39,10 @@ fn replaced(page: &str, name: &str, text: &str) -> Option<String> {
     let [begin, end] = marks(name);
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
-    Some(format!("{before}{begin}\n{}\n{end}{after}", text.trim_end()))
+    Some(format!(
+        "{before}{begin}\n{}\n{end}{after}",
+        text.trim_end()
+    ))
 }
 
 #[cfg(test)]
@@ -46,8 +51,7 @@ mod tests {
 
     #[test]
     fn only_text_between_the_marks_is_replaced() {
-        let page =
-            "# Page\n<!-- a: begin -->\nold\n<!-- a: end -->\nrest\n<!-- b: begin -->\n<!-- b: end -->\n";
+        let page = "# Page\n<!-- a: begin -->\nold\n<!-- a: end -->\nrest\n<!-- b: begin -->\n<!-- b: end -->\n";
         let new = replaced(page, "a", "new\n").unwrap();
         assert_eq!(new, page.replace("old", "new"));
         assert_eq!(replaced(&new, "a", "new").unwrap(), new);
@@ -59,8 +63,8 @@ mod tests {
     fn the_page_has_the_marks() {
         let page = include_str!("../../../docs/internals/performance.md");
         for name in [
-            "bench", "flood", "guest", "hop", "idle", "links", "many", "policy", "start", "topics", "wires",
-            "work",
+            "bench", "flood", "guest", "hop", "idle", "links", "many", "policy", "start", "topics",
+            "wires", "work",
         ] {
             assert!(replaced(page, name, "").is_some(), "{name}");
         }

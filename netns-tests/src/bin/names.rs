@@ -43,7 +43,9 @@ fn main() -> ExitCode {
         all.push(last);
         each.extend(seconds);
     }
-    println!("\n| from `publish` until DNS answers, {nodes} nodes | names | p50, s | p99, s | most, s |");
+    println!(
+        "\n| from `publish` until DNS answers, {nodes} nodes | names | p50, s | p99, s | most, s |"
+    );
     println!("|---|---|---|---|---|");
     row("at all nodes", services, &all);
     row("at each node", services, &each);
@@ -56,7 +58,9 @@ fn read(arguments: &[String]) -> Option<(usize, usize)> {
     for pair in arguments.chunks(2) {
         match pair {
             [name, value] if name == "--nodes" => nodes = value.parse().ok().filter(|n| *n > 0)?,
-            [name, value] if name == "--services" => services = value.parse().ok().filter(|n| *n > 0)?,
+            [name, value] if name == "--services" => {
+                services = value.parse().ok().filter(|n| *n > 0)?
+            }
             _ => return None,
         }
     }
@@ -77,17 +81,24 @@ fn network(lab: &Lab, nodes: usize) -> (Vec<Machine>, Vec<UdpSocket>) {
         machines.push(machine);
     }
     for machine in &machines {
-        wait_until(&format!("{} knows all others", machine.name()), PATIENCE, || {
-            (machine.status()["peers"].as_array()?.len() == nodes - 1).then_some(())
-        });
+        wait_until(
+            &format!("{} knows all others", machine.name()),
+            PATIENCE,
+            || (machine.status()["peers"].as_array()?.len() == nodes - 1).then_some(()),
+        );
     }
     (machines, resolvers)
 }
 
 fn resolver(machine: &Machine, address: Ipv4Addr) -> UdpSocket {
-    let socket = machine.enter(|| UdpSocket::bind((address, 0)).expect("a mesh address can be bound"));
-    socket.connect(SocketAddr::from((address, 53))).expect("the node's own address must be reachable");
-    socket.set_read_timeout(Some(QUERY_INTERVAL)).expect("the timeout is not zero");
+    let socket =
+        machine.enter(|| UdpSocket::bind((address, 0)).expect("a mesh address can be bound"));
+    socket
+        .connect(SocketAddr::from((address, 53)))
+        .expect("the node's own address must be reachable");
+    socket
+        .set_read_timeout(Some(QUERY_INTERVAL))
+        .expect("the timeout is not zero");
     socket
 }
 
@@ -96,11 +107,16 @@ fn spread(publisher: &Machine, resolvers: &[UdpSocket], name: &str) -> Vec<f64> 
     let question = question(name);
     let begun = Instant::now();
     std::thread::scope(|scope| {
-        let asking: Vec<_> =
-            resolvers.iter().map(|resolver| scope.spawn(|| answered(resolver, &question))).collect();
+        let asking: Vec<_> = resolvers
+            .iter()
+            .map(|resolver| scope.spawn(|| answered(resolver, &question)))
+            .collect();
         publisher.json(&["publish", name, "--port", "80", "--health", "none"]);
-        let ends = asking.into_iter().map(|asks| asks.join().expect("the query thread must not panic"));
-        ends.map(|end| end.duration_since(begun).as_secs_f64()).collect()
+        let ends = asking
+            .into_iter()
+            .map(|asks| asks.join().expect("the query thread must not panic"));
+        ends.map(|end| end.duration_since(begun).as_secs_f64())
+            .collect()
     })
 }
 
@@ -110,8 +126,13 @@ fn answered(resolver: &UdpSocket, question: &[u8]) -> Instant {
     let mut reply = [0; 512];
     loop {
         let asked = Instant::now();
-        assert!(asked.duration_since(begun) < PATIENCE, "a node does not answer the name");
-        resolver.send(question).expect("DNS is served at a node's own address");
+        assert!(
+            asked.duration_since(begun) < PATIENCE,
+            "a node does not answer the name"
+        );
+        resolver
+            .send(question)
+            .expect("DNS is served at a node's own address");
         match resolver.recv(&mut reply) {
             // The header contains the number of answers and is followed by the question.
             Ok(size) if reply[12..size].starts_with(&question[12..]) && reply[6..8] != [0, 0] => {
@@ -128,7 +149,9 @@ fn answered(resolver: &UdpSocket, question: &[u8]) -> Instant {
 fn question(name: &str) -> Vec<u8> {
     let labels = [name, "home", "internal", ""];
     let length = |label: &str| u8::try_from(label.len()).expect("a label has at most 63 bytes");
-    let name = labels.into_iter().flat_map(|label| [&[length(label)], label.as_bytes()].concat());
+    let name = labels
+        .into_iter()
+        .flat_map(|label| [&[length(label)], label.as_bytes()].concat());
     HEADER.into_iter().chain(name).chain(A_IN).collect()
 }
 

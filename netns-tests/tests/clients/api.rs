@@ -19,8 +19,14 @@ const LEASE: Duration = Duration::from_secs(10);
 
 #[test]
 fn the_python_client_in_the_documentation_works_unchanged() {
-    let python = Python::API.interpreter().expect("the packages can be installed").display().to_string();
-    let code = PAGE.split_once("```python\n").and_then(|(_, rest)| rest.split_once("```"));
+    let python = Python::API
+        .interpreter()
+        .expect("the packages can be installed")
+        .display()
+        .to_string();
+    let code = PAGE
+        .split_once("```python\n")
+        .and_then(|(_, rest)| rest.split_once("```"));
     let (code, _) = code.expect("the page has a client");
     let lab = Lab::new();
     let a = lab.machine("a");
@@ -28,18 +34,32 @@ fn the_python_client_in_the_documentation_works_unchanged() {
     let folder = a.folder().join("client");
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("client.py"), code).unwrap();
-    let [client, folder] = [folder.join("client.py"), folder].map(|path| path.display().to_string());
+    let [client, folder] =
+        [folder.join("client.py"), folder].map(|path| path.display().to_string());
     let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    let _ = a.run(&["sh", "-c", GENERATE, checkout, &python, &folder]).ok();
+    let _ = a
+        .run(&["sh", "-c", GENERATE, checkout, &python, &folder])
+        .ok();
     // The client uses the socket of an installed daemon.
     let wrap = with_mount(&format!(
         "mount -t tmpfs none /run && mkdir /run/hopmesh && ln -s {}/control.sock /run/hopmesh/home.sock",
         a.state_dir().display()
     ));
-    let said = a.run(&[&wrap.each_ref().map(String::as_str)[..], &[&python, &client]].concat()).ok();
+    let said = a
+        .run(
+            &[
+                &wrap.each_ref().map(String::as_str)[..],
+                &[&python, &client],
+            ]
+            .concat(),
+        )
+        .ok();
     assert_eq!(said, "a notes/greeting hello\n");
     let held = &a.json(&["record", "list"])["records"];
-    assert_eq!((&held[0]["name"], &held[0]["value"]), (&"notes/greeting".into(), &"hello".into()));
+    assert_eq!(
+        (&held[0]["name"], &held[0]["value"]),
+        (&"notes/greeting".into(), &"hello".into())
+    );
 }
 
 /// The owners and values of the records with this name, as `record get` finds them; empty if there are none.
@@ -48,7 +68,9 @@ fn values(machine: &Machine, name: &str) -> Vec<(String, String)> {
     let found: Value = serde_json::from_str(&done.stdout).expect("JSON, whatever the end");
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let records = found["records"].as_array().into_iter().flatten();
-    let mut values: Vec<_> = records.map(|record| (text(&record["owner"]), text(&record["value"]))).collect();
+    let mut values: Vec<_> = records
+        .map(|record| (text(&record["owner"]), text(&record["value"])))
+        .collect();
     values.sort();
     values
 }
@@ -58,7 +80,9 @@ fn await_values(machine: &Machine, name: &str, expected: &[(&str, &str)]) {
     let what = format!("{} finds {expected:?} under {name}", machine.name());
     wait_until(&what, DEADLINE, || {
         let found = values(machine, name);
-        let found = found.iter().map(|(owner, value)| (owner.as_str(), value.as_str()));
+        let found = found
+            .iter()
+            .map(|(owner, value)| (owner.as_str(), value.as_str()));
         found.eq(expected.iter().copied()).then_some(())
     });
 }
@@ -77,7 +101,12 @@ fn wait_for_change(watch: &Process, seen: usize, change: &str, owner: &str, valu
             is_wanted(line).then_some(end)
         })
     });
-    found.unwrap_or_else(|| panic!("no {change} of {owner}, {value}, in\n{}", &watch.stdout()[seen..]))
+    found.unwrap_or_else(|| {
+        panic!(
+            "no {change} of {owner}, {value}, in\n{}",
+            &watch.stdout()[seen..]
+        )
+    })
 }
 
 #[test]
@@ -88,7 +117,9 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
     c.join(&a.invite(&[]));
     let watch = c.launch(&[], &["record", "watch", "notes"], None);
     let present = |text: &str| text.contains("\"present\"").then_some(());
-    watch.wait_stdout(DEADLINE, present).expect("the watch must report an empty list at once");
+    watch
+        .wait_stdout(DEADLINE, present)
+        .expect("the watch must report an empty list at once");
 
     let _ = a.json(&["record", "put", "notes/door", "open"]);
     assert_eq!(
@@ -99,8 +130,14 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
     let seen = wait_for_change(&watch, 0, "added", "a", "open");
     await_values(&b, "notes/door", &[("a", "open")]);
     let list = b.json(&["record", "list", "notes"]);
-    assert_eq!((&list["records"][0]["name"], &list["is_complete"]), (&"notes/door".into(), &true.into()));
-    assert_eq!(b.json(&["record", "list", "other"])["records"], serde_json::json!([]));
+    assert_eq!(
+        (&list["records"][0]["name"], &list["is_complete"]),
+        (&"notes/door".into(), &true.into())
+    );
+    assert_eq!(
+        b.json(&["record", "list", "other"])["records"],
+        serde_json::json!([])
+    );
 
     let lease = LEASE.as_secs().to_string();
     let _ = b.json(&["record", "put", "notes/door", "ajar", "--ttl", &lease]);
@@ -115,23 +152,40 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
     let _ = a.json(&["record", "put", "notes/door", "closed"]);
     let seen = wait_for_change(&watch, seen, "changed", "a", "closed");
 
-    b.refused(&["record", "delete", "notes/door"], &["this machine has no record notes/door"]);
+    b.refused(
+        &["record", "delete", "notes/door"],
+        &["this machine has no record notes/door"],
+    );
     let _ = a.json(&["record", "delete", "notes/door"]);
     wait_for_change(&watch, seen, "removed", "a", "closed");
     await_values(&b, "notes/door", &[]);
-    c.refused(&["record", "get", "notes/door"], &["no machine has a record notes/door"]);
+    c.refused(
+        &["record", "get", "notes/door"],
+        &["no machine has a record notes/door"],
+    );
 }
 
 #[test]
 fn a_binary_value_arrives_unchanged() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    let _ = a.launch(&[], &["record", "put", "notes/key"], Some(&[0, 255, b'\n'])).done(DEADLINE).ok();
+    let _ = a
+        .launch(&[], &["record", "put", "notes/key"], Some(&[0, 255, b'\n']))
+        .done(DEADLINE)
+        .ok();
     await_values(&b, "notes/key", &[("a", "")]);
-    assert_eq!(b.json(&["record", "get", "notes/key"])["records"][0]["value_base64"], "AP8K");
+    assert_eq!(
+        b.json(&["record", "get", "notes/key"])["records"][0]["value_base64"],
+        "AP8K"
+    );
     let [program, state_dir] = [hopmesh(), b.state_dir()].map(|path| path.display().to_string());
     let script = r#""$0" --state-dir "$1" record get notes/key | od -An -tx1"#;
-    assert_eq!(b.run(&["sh", "-c", script, &program, &state_dir]).ok().trim(), "00 ff 0a");
+    assert_eq!(
+        b.run(&["sh", "-c", script, &program, &state_dir])
+            .ok()
+            .trim(),
+        "00 ff 0a"
+    );
 }
 
 #[test]
@@ -149,21 +203,45 @@ fn programs_write_records_only_in_their_namespaces() {
     let program = |args: &[&str]| a.nobody_runs(&a.state_dir(), args);
     let put = ["record", "put", "hub/door", "open"];
 
-    for words in [&put[..], &["record", "list"], &["record", "get", "work/slot"], &["record", "watch"]] {
-        refused(program(words), &["user 65534 may not", "join the group hopmesh"]);
+    for words in [
+        &put[..],
+        &["record", "list"],
+        &["record", "get", "work/slot"],
+        &["record", "watch"],
+    ] {
+        refused(
+            program(words),
+            &["user 65534 may not", "join the group hopmesh"],
+        );
     }
     fs::write(&file, "user = \"nobody\"\nallow = [\"whois\"]\n").unwrap();
-    refused(program(&put), &["user 65534 may not", "\"records\"", "/etc/hopmesh/callers"]);
+    refused(
+        program(&put),
+        &["user 65534 may not", "\"records\"", "/etc/hopmesh/callers"],
+    );
 
-    fs::write(&file, "user = \"nobody\"\nallow = [\"records\"]\nnamespaces = [\"hub\"]\n").unwrap();
+    fs::write(
+        &file,
+        "user = \"nobody\"\nallow = [\"records\"]\nnamespaces = [\"hub\"]\n",
+    )
+    .unwrap();
     let _ = program(&put).ok();
     let list: Value = serde_json::from_str(&program(&["record", "list"]).ok()).unwrap();
     let names: Vec<_> = (0..2).map(|n| &list["records"][n]["name"]).collect();
     assert_eq!(names, ["hub/door", "work/slot"]);
-    for words in [&["record", "put", "work/slot", "free"][..], &["record", "delete", "work/slot"]] {
-        refused(program(words), &["namespace work", "`namespaces`", "/etc/hopmesh/callers"]);
+    for words in [
+        &["record", "put", "work/slot", "free"][..],
+        &["record", "delete", "work/slot"],
+    ] {
+        refused(
+            program(words),
+            &["namespace work", "`namespaces`", "/etc/hopmesh/callers"],
+        );
     }
     let _ = program(&["record", "delete", "hub/door"]).ok();
-    assert_eq!(values(&a, "work/slot"), [("a".to_owned(), "full".to_owned())]);
+    assert_eq!(
+        values(&a, "work/slot"),
+        [("a".to_owned(), "full".to_owned())]
+    );
     assert!(values(&a, "hub/door").is_empty());
 }

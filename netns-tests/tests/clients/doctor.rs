@@ -28,20 +28,37 @@ fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
 fn examined(machine: &Machine) -> (Value, Done) {
     let resolv_conf = machine.folder().join("resolv.conf");
     fs::write(&resolv_conf, "nameserver 127.0.0.1\n").expect("the test's folder must be writable");
-    let wrap = with_mount(&format!("mount --bind {} /etc/resolv.conf", resolv_conf.display()));
-    let done = machine.launch(&wrap.each_ref().map(String::as_str), &["doctor"], None).done(DEADLINE);
-    let said = serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
+    let wrap = with_mount(&format!(
+        "mount --bind {} /etc/resolv.conf",
+        resolv_conf.display()
+    ));
+    let done = machine
+        .launch(&wrap.each_ref().map(String::as_str), &["doctor"], None)
+        .done(DEADLINE);
+    let said =
+        serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
     (said, done)
 }
 
 /// All failed checks and warnings, except for the clock, which depends on the machine that runs the lab.
 fn faults(said: &Value) -> Vec<(String, String)> {
-    let checks = said["checks"].as_array().expect("`doctor --json` has `checks`");
+    let checks = said["checks"]
+        .as_array()
+        .expect("`doctor --json` has `checks`");
     let is_fault = |check: &&Value| {
         matches!(check["outcome"].as_str(), Some("failed" | "warning")) && check["check"] != "clock"
     };
-    let text = |value: &Value| value.as_str().expect("the field must be a string").to_owned();
-    checks.iter().filter(is_fault).map(|check| (text(&check["check"]), text(&check["reason"]))).collect()
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .expect("the field must be a string")
+            .to_owned()
+    };
+    checks
+        .iter()
+        .filter(is_fault)
+        .map(|check| (text(&check["check"]), text(&check["reason"])))
+        .collect()
 }
 
 /// Checks that `doctor` fails, and that `check` has failed for a reason that contains these words.
@@ -49,9 +66,13 @@ fn names(machine: &Machine, check: &str, words: &[&str]) {
     let (said, done) = examined(machine);
     assert_eq!(done.code, Some(1), "{said:#}");
     let faults = faults(&said);
-    let found =
-        faults.iter().find(|(name, reason)| name == check && words.iter().all(|word| reason.contains(word)));
-    assert!(found.is_some(), "expected {check} with {words:?} in {said:#}");
+    let found = faults
+        .iter()
+        .find(|(name, reason)| name == check && words.iter().all(|word| reason.contains(word)));
+    assert!(
+        found.is_some(),
+        "expected {check} with {words:?} in {said:#}"
+    );
 }
 
 /// Checks that `doctor` reports no fault.
@@ -72,7 +93,12 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     is_healthy(&b);
 
     let port = up.port.to_string();
-    let nft = |words: &str| drop(a.run(&[&["nft"][..], &words.split(' ').collect::<Vec<_>>()].concat()).ok());
+    let nft = |words: &str| {
+        drop(
+            a.run(&[&["nft"][..], &words.split(' ').collect::<Vec<_>>()].concat())
+                .ok(),
+        )
+    };
     nft("add table inet mine");
     nft("add chain inet mine in { type filter hook input priority 0 ; policy accept ; }");
     nft(&format!("add rule inet mine in udp dport {port} drop"));
@@ -80,9 +106,19 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     nft("delete table inet mine");
     is_healthy(&a);
 
-    let range = a.status()["network"]["ipv4_range"].as_str().expect("the field must be a string").to_owned();
-    let part = range.split('/').next().expect("`split` yields at least one part").to_owned() + "/24";
-    a.ip(&format!("link add lan0 type bridge\nlink set lan0 up\nroute add {part} dev lan0"));
+    let range = a.status()["network"]["ipv4_range"]
+        .as_str()
+        .expect("the field must be a string")
+        .to_owned();
+    let part = range
+        .split('/')
+        .next()
+        .expect("`split` yields at least one part")
+        .to_owned()
+        + "/24";
+    a.ip(&format!(
+        "link add lan0 type bridge\nlink set lan0 up\nroute add {part} dev lan0"
+    ));
     names(&a, "routes", &[&part, "lan0"]);
     a.ip("link del lan0");
     is_healthy(&a);
@@ -118,7 +154,9 @@ fn an_mtu_that_the_daemon_changes_during_the_checks_is_no_fault() {
         nft.display()
     ));
     let mut doctor = a.launch(&wrap.each_ref().map(String::as_str), &["doctor"], None);
-    wait_until("the doctor is paused", DEADLINE, || mark.exists().then_some(()));
+    wait_until("the doctor is paused", DEADLINE, || {
+        mark.exists().then_some(())
+    });
 
     let mtu = || a.status()["interface"]["mtu"].clone();
     let before = mtu();
@@ -128,9 +166,20 @@ fn an_mtu_that_the_daemon_changes_during_the_checks_is_no_fault() {
         (mtu() != before).then_some(())
     });
     doctor.signal(Signal::CONT);
-    let said: Value = doctor.done(DEADLINE).stdout.parse().expect("the output must be JSON");
-    let checks = said["checks"].as_array().expect("`doctor --json` has `checks`");
-    assert!(checks.iter().any(|check| check["check"] == "MTU" && check["outcome"] == "ok"), "{said:#}");
+    let said: Value = doctor
+        .done(DEADLINE)
+        .stdout
+        .parse()
+        .expect("the output must be JSON");
+    let checks = said["checks"]
+        .as_array()
+        .expect("`doctor --json` has `checks`");
+    assert!(
+        checks
+            .iter()
+            .any(|check| check["check"] == "MTU" && check["outcome"] == "ok"),
+        "{said:#}"
+    );
 }
 
 #[test]
@@ -142,17 +191,42 @@ fn a_bug_report_contains_no_key_and_no_invite() {
     let target = path.to_str().expect("the path must be UTF-8");
     let _said = a.hopmesh(&["bug-report", "--output", target]).ok();
     let report = fs::read_to_string(&path).expect("the file must be readable");
-    assert_eq!(fs::metadata(&path).expect("the file must be readable").permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(&path)
+            .expect("the file must be readable")
+            .permissions()
+            .mode()
+            & 0o777,
+        0o600
+    );
     a.refused(&["bug-report", "--output", target], &["already exists"]);
-    assert_eq!(fs::read_to_string(&path).expect("the file must be readable"), report);
+    assert_eq!(
+        fs::read_to_string(&path).expect("the file must be readable"),
+        report
+    );
 
-    for heading in
-        ["version", "doctor", "status and peers", "netcheck", "configuration", "addresses", "routes"]
-    {
-        assert!(report.contains(&format!("== {heading} ==")), "expected {heading} in {report}");
+    for heading in [
+        "version",
+        "doctor",
+        "status and peers",
+        "netcheck",
+        "configuration",
+        "addresses",
+        "routes",
+    ] {
+        assert!(
+            report.contains(&format!("== {heading} ==")),
+            "expected {heading} in {report}"
+        );
     }
-    assert!(report.contains(&up.v4.to_string()), "mesh addresses must not be masked");
-    assert!(!report.contains(&invite) && !report.contains("hopmesh1"), "{report}");
+    assert!(
+        report.contains(&up.v4.to_string()),
+        "mesh addresses must not be masked"
+    );
+    assert!(
+        !report.contains(&invite) && !report.contains("hopmesh1"),
+        "{report}"
+    );
     let lower = report.to_ascii_lowercase();
     for file in ["identity.state", "network.state", "invites.state"] {
         let bytes = fs::read(a.state_dir().join(file)).expect("a founder must have this file");
@@ -172,7 +246,9 @@ fn a_bug_report_contains_no_key_and_no_invite() {
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let group = |group: &[u8]| {
-        let all = group.iter().fold(0_usize, |all, byte| all << 8 | usize::from(*byte));
+        let all = group
+            .iter()
+            .fold(0_usize, |all, byte| all << 8 | usize::from(*byte));
         [18, 12, 6, 0].map(|shift| char::from(DIGITS[all >> shift & 63]))
     };
     bytes.chunks_exact(3).flat_map(group).collect()

@@ -7,11 +7,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The files that people read, or that contain messages.
-const EXTENSIONS: [&str; 9] = ["rs", "md", "toml", "proto", "js", "html", "service", "socket", "8"];
+const EXTENSIONS: [&str; 9] = [
+    "rs", "md", "toml", "proto", "js", "html", "service", "socket", "8",
+];
 /// Tests contain wrong commands on purpose, the changelog describes former ones, and the labels of the protocol's keys
 /// look like commands.
-const SKIPPED: [&str; 7] =
-    ["target", "tests", "tests.rs", "netns-tests", "generated", "CHANGELOG.md", "PROTOCOL.md"];
+const SKIPPED: [&str; 7] = [
+    "target",
+    "tests",
+    "tests.rs",
+    "netns-tests",
+    "generated",
+    "CHANGELOG.md",
+    "PROTOCOL.md",
+];
 /// The texts that precede a command line. Examples are indented.
 const OPENINGS: [&str; 8] = [
     "`hopmesh ",
@@ -65,14 +74,21 @@ fn wrong_commands_are_noticed() {
 
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = vec![];
-    for entry in folder.read_dir().expect("the repository is readable").flatten() {
+    for entry in folder
+        .read_dir()
+        .expect("the repository is readable")
+        .flatten()
+    {
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with('.') || SKIPPED.contains(&name.as_str()) {
             continue;
         }
         if entry.path().is_dir() {
             found.extend(files(&entry.path()));
-        } else if name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension)) {
+        } else if name
+            .rsplit_once('.')
+            .is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
+        {
             found.push(entry.path());
         }
     }
@@ -81,14 +97,30 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// The command lines in a file, without the program's name.
 fn command_lines(source: &str) -> Vec<String> {
-    let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let source = source
+        .split("#[cfg(test)]\nmod tests {")
+        .next()
+        .unwrap_or_default();
     // The mark of installed files must never change.
-    let lines: Vec<&str> = source.lines().filter(|line| !line.starts_with("const MARK")).collect();
-    let continued: String = lines.join("\n").split("\\\n").map(str::trim_start).collect();
+    let lines: Vec<&str> = source
+        .lines()
+        .filter(|line| !line.starts_with("const MARK"))
+        .collect();
+    let continued: String = lines
+        .join("\n")
+        .split("\\\n")
+        .map(str::trim_start)
+        .collect();
     let text = continued.replace("\\n", "\n");
-    let starts = OPENINGS.iter().flat_map(|opening| text.split(opening).skip(1));
-    let line =
-        |rest: &str| rest.split(|end| "`\n\"#|<>)&;".contains(end)).next().unwrap_or_default().to_owned();
+    let starts = OPENINGS
+        .iter()
+        .flat_map(|opening| text.split(opening).skip(1));
+    let line = |rest: &str| {
+        rest.split(|end| "`\n\"#|<>)&;".contains(end))
+            .next()
+            .unwrap_or_default()
+            .to_owned()
+    };
     starts.map(line).collect()
 }
 
@@ -96,7 +128,9 @@ impl Programs {
     fn check(&mut self, line: &str) -> Result<(), String> {
         let mut command: Vec<String> = vec![];
         let mut help = self.help(&command).expect("hopmesh has a help");
-        let words = line.split_whitespace().map(|word| word.trim_matches(['[', ']', ',']));
+        let words = line
+            .split_whitespace()
+            .map(|word| word.trim_matches(['[', ']', ',']));
         let mut words = words.take_while(|word| *word != "--");
         while let Some(word) = words.next() {
             if word.starts_with('-') && word != "-" {
@@ -106,7 +140,10 @@ impl Programs {
                     words.next();
                 }
             } else if command.is_empty() || help.contains("\nCommands:\n") {
-                if !word.bytes().all(|letter| letter.is_ascii_lowercase() || letter == b'-') || word == "help"
+                if !word
+                    .bytes()
+                    .all(|letter| letter.is_ascii_lowercase() || letter == b'-')
+                    || word == "help"
                 {
                     // A placeholder. Only `share` takes either a command or a name.
                     if command == ["share"] {
@@ -128,9 +165,15 @@ impl Programs {
         let ask = || {
             // Only the wide help of `hopmesh` itself describes its options.
             let wide = command.is_empty().then_some("--wide");
-            let done = Command::new(netns_tests::hopmesh()).args(command).args(wide).arg("--help").output();
+            let done = Command::new(netns_tests::hopmesh())
+                .args(command)
+                .args(wide)
+                .arg("--help")
+                .output();
             let done = done.expect("hopmesh is built");
-            done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
+            done.status
+                .success()
+                .then(|| String::from_utf8_lossy(&done.stdout).into_owned())
         };
         self.0.entry(command.to_vec()).or_insert_with(ask).clone()
     }
@@ -139,10 +182,18 @@ impl Programs {
 /// Whether an option takes a value, according to a line such as `-c, --count <N>  Number of pings`. `None` if the help
 /// does not define the option.
 fn option(help: &str, name: &str) -> Option<bool> {
-    let definitions = help.lines().map(str::trim_start).filter(|line| line.starts_with('-'));
+    let definitions = help
+        .lines()
+        .map(str::trim_start)
+        .filter(|line| line.starts_with('-'));
     let mut definitions = definitions.filter_map(|line| line.split("  ").next());
     // Short options may be combined, as in `-it`.
-    let name = if name.starts_with("--") { name } else { name.get(..2)? };
-    let definition = definitions.find(|definition| definition.split([' ', ',']).any(|word| word == name))?;
+    let name = if name.starts_with("--") {
+        name
+    } else {
+        name.get(..2)?
+    };
+    let definition =
+        definitions.find(|definition| definition.split([' ', ',']).any(|word| word == name))?;
     Some(definition.contains(" <"))
 }

@@ -39,10 +39,23 @@ fn top(machine: &Machine) -> Process {
     let state_dir = machine.state_dir();
     let [binary, state_dir] =
         [&binary, &state_dir].map(|path| path.to_str().expect("the path must be UTF-8"));
-    let words = ["python3", "-c", TERMINAL, binary, "--state-dir", state_dir, "top", "--interval-ms", "100"];
+    let words = [
+        "python3",
+        "-c",
+        TERMINAL,
+        binary,
+        "--state-dir",
+        state_dir,
+        "top",
+        "--interval-ms",
+        "100",
+    ];
     let process = machine.start(&words);
-    let drawn = |text: &str| (text.contains("\x1b[?1049h") && text.contains("direct")).then_some(());
-    process.wait_stdout(DEADLINE, drawn).unwrap_or_else(|| panic!("no picture in {:?}", process.stdout()));
+    let drawn =
+        |text: &str| (text.contains("\x1b[?1049h") && text.contains("direct")).then_some(());
+    process
+        .wait_stdout(DEADLINE, drawn)
+        .unwrap_or_else(|| panic!("no picture in {:?}", process.stdout()));
     process
 }
 
@@ -50,8 +63,14 @@ fn top(machine: &Machine) -> Process {
 fn assert_restored(process: Process) {
     let done = process.done(DEADLINE);
     assert_eq!(done.code, Some(0), "{done:?}");
-    let (_, after) = done.stdout.rsplit_once("\x1b[?1049l").unwrap_or_else(|| panic!("{done:?}"));
-    assert!(after.ends_with("as it was") && !after.ends_with("not as it was"), "{after:?}");
+    let (_, after) = done
+        .stdout
+        .rsplit_once("\x1b[?1049l")
+        .unwrap_or_else(|| panic!("{done:?}"));
+    assert!(
+        after.ends_with("as it was") && !after.ends_with("not as it was"),
+        "{after:?}"
+    );
 }
 
 #[test]
@@ -64,9 +83,14 @@ fn top_restores_the_terminal() {
     let mut by_signal = top(&a);
     by_signal.signal(Signal::USR2);
     // 30 columns have no room for numbers.
-    let small =
-        |text: &str| text.rsplit_once("PATH").is_some_and(|(_, after)| !after.contains("RTT")).then_some(());
-    by_signal.wait_stdout(DEADLINE, small).expect("the screen must be redrawn");
+    let small = |text: &str| {
+        text.rsplit_once("PATH")
+            .is_some_and(|(_, after)| !after.contains("RTT"))
+            .then_some(())
+    };
+    by_signal
+        .wait_stdout(DEADLINE, small)
+        .expect("the screen must be redrawn");
     by_signal.signal(Signal::TERM);
     assert_restored(by_signal);
     let state_dir = a.state_dir();
@@ -77,7 +101,10 @@ fn top_restores_the_terminal() {
         "top",
     ]);
     assert_eq!(no_terminal.code, Some(2));
-    assert!(no_terminal.stderr.contains("top needs a terminal"), "{no_terminal:?}");
+    assert!(
+        no_terminal.stderr.contains("top needs a terminal"),
+        "{no_terminal:?}"
+    );
 }
 
 #[test]
@@ -86,14 +113,22 @@ fn a_watched_status_survives_the_daemon_and_ends_with_control_c() {
     let (a, _up, _b, _) = lab.pair();
     let mut watch = a.launch(&[], &["status", "--watch", "--interval-ms", "100"], None);
     let connected = |text: &str| text.contains("\"connected\"").then_some(());
-    watch.wait_stdout(DEADLINE, connected).expect("the status comes at once");
+    watch
+        .wait_stdout(DEADLINE, connected)
+        .expect("the status comes at once");
     a.stop();
-    let gone = |text: &str| text.contains("is not running: waiting for it").then_some(text.len());
-    let length =
-        watch.wait_stdout(DEADLINE, gone).expect("the watch must report that the daemon has stopped");
+    let gone = |text: &str| {
+        text.contains("is not running: waiting for it")
+            .then_some(text.len())
+    };
+    let length = watch
+        .wait_stdout(DEADLINE, gone)
+        .expect("the watch must report that the daemon has stopped");
     let _up = a.up();
     let back = |text: &str| text[length..].contains("\"connected\"").then_some(());
-    watch.wait_stdout(DEADLINE, back).expect("the watch must resume");
+    watch
+        .wait_stdout(DEADLINE, back)
+        .expect("the watch must resume");
     watch.signal(Signal::INT);
     let done = watch.done(DEADLINE);
     assert_eq!((done.code, done.stderr.as_str()), (Some(0), ""));
@@ -109,8 +144,15 @@ fn the_web_page_needs_its_token_and_is_local() {
         .expect("the command must print its address");
     let said: Value = serde_json::from_str(&line).expect("one line of JSON");
     let url = said["url"].as_str().expect("the reply must have a URL");
-    let (site, _) = url.split_once("/?token=").expect("the URL must have a token");
-    let jar = a.folder().join("cookies").to_str().expect("the path must be UTF-8").to_owned();
+    let (site, _) = url
+        .split_once("/?token=")
+        .expect("the URL must have a token");
+    let jar = a
+        .folder()
+        .join("cookies")
+        .to_str()
+        .expect("the path must be UTF-8")
+        .to_owned();
     let page = a.run(&["curl", "-sSLf", "-c", &jar, url]).ok();
     assert!(page.contains("<title>Hopmesh</title>"), "{page}");
     let state = format!("{site}/view/status");
@@ -119,16 +161,25 @@ fn the_web_page_needs_its_token_and_is_local() {
             serde_json::from_str(&a.run(&["curl", "-sSf", "-b", &jar, &state]).ok()).expect("JSON");
         (seen["peers"][0]["path"]["kind"] == "direct").then_some(seen)
     });
-    assert_eq!((&seen["node"]["name"], &seen["peers"][0]["name"]), (&"a".into(), &"b".into()));
-    for refused in [vec![url], vec!["-b", &jar, "-H", "Host: evil.example", &state], vec![&state]] {
+    assert_eq!(
+        (&seen["node"]["name"], &seen["peers"][0]["name"]),
+        (&"a".into(), &"b".into())
+    );
+    for refused in [
+        vec![url],
+        vec!["-b", &jar, "-H", "Host: evil.example", &state],
+        vec![&state],
+    ] {
         let done = a.run(&[&["curl", "-sSf"], &refused[..]].concat());
         assert_eq!(done.code, Some(22), "{refused:?}: {done:?}");
     }
     let port = site.rsplit_once(':').expect("the URL must have a port").1;
     for address in a.underlay() {
-        let elsewhere = std::net::SocketAddr::new(address, port.parse().expect("the port must be a number"));
+        let elsewhere =
+            std::net::SocketAddr::new(address, port.parse().expect("the port must be a number"));
         assert_eq!(
-            b.run(&["curl", "-sS", &format!("http://{elsewhere}/")]).code,
+            b.run(&["curl", "-sS", &format!("http://{elsewhere}/")])
+                .code,
             Some(7),
             "the page must not be reachable from another machine"
         );

@@ -18,29 +18,55 @@ impl<'m> Terminal<'m> {
         let socket = format!("{folder}/{name}.tmux");
         let server = machine.start(&["tmux", "-u", "-D", "-f", "/dev/null", "-S", &socket]);
         wait_until("tmux listens", DEADLINE, || fs::metadata(&socket).ok());
-        let terminal = Self { machine, socket, _server: server };
+        let terminal = Self {
+            machine,
+            socket,
+            _server: server,
+        };
         let programs = hopmesh().with_file_name("");
-        let command =
-            format!("unset NO_COLOR; export HOME={folder} PATH={}:$PATH; {command}", programs.display());
-        terminal.tmux(&["new-session", "-d", "-x", "80", "-y", "24", "sh", "-c", &command]);
+        let command = format!(
+            "unset NO_COLOR; export HOME={folder} PATH={}:$PATH; {command}",
+            programs.display()
+        );
+        terminal.tmux(&[
+            "new-session",
+            "-d",
+            "-x",
+            "80",
+            "-y",
+            "24",
+            "sh",
+            "-c",
+            &command,
+        ]);
         terminal
     }
 
     fn tmux(&self, arguments: &[&str]) -> String {
-        self.machine.run(&[&["tmux", "-u", "-S", &self.socket], arguments].concat()).ok()
+        self.machine
+            .run(&[&["tmux", "-u", "-S", &self.socket], arguments].concat())
+            .ok()
     }
 
     /// Waits for a text, and returns the screen. Wrapped lines are joined.
     fn await_text(&self, text: &str) -> String {
         let screen = || self.tmux(&["capture-pane", "-p", "-J"]);
-        let found = wait_for(DEADLINE, || Some(screen()).filter(|screen| screen.contains(text)));
+        let found = wait_for(DEADLINE, || {
+            Some(screen()).filter(|screen| screen.contains(text))
+        });
         found.unwrap_or_else(|| panic!("no {text:?} on\n{}", screen()))
     }
 
     /// Types the arguments of `hopmesh` and a tab, and waits for the line to become `expected`. The text that is typed
     /// after the tab distinguishes a completion from fish's suggestion, and shows that the shell has finished.
     fn complete(&self, arguments: &str, expected: &str) -> String {
-        self.tmux(&["send-keys", "C-u", &format!("hopmesh {arguments}"), "Tab", "ZZ"]);
+        self.tmux(&[
+            "send-keys",
+            "C-u",
+            &format!("hopmesh {arguments}"),
+            "Tab",
+            "ZZ",
+        ]);
         self.await_text(&format!("{expected}ZZ"))
     }
 }
@@ -55,18 +81,33 @@ fn each_shell_completes_commands_machines_and_services() {
     let _ = a.json(&["publish", "photos", "--port", "80"]);
     // A node that has just started listens to its peers before it claims a name.
     wait_until("the service is listed", DEADLINE, || {
-        a.json(&["services"]).to_string().contains("photos").then_some(())
+        a.json(&["services"])
+            .to_string()
+            .contains("photos")
+            .then_some(())
     });
     let folder = a.folder().display();
     std::os::unix::fs::symlink(a.state_dir(), a.folder().join("s")).unwrap();
     fs::write(a.folder().join("rules.toml"), "").unwrap();
     for (shell, start, load) in [
         ("bash", "bash --norc", "source <(hopmesh completions bash)"),
-        ("zsh", "zsh -f", "bindkey -e; autoload compinit; compinit -u -D; source <(hopmesh completions zsh)"),
-        ("fish", "fish --no-config", "set fish_autosuggestion_enabled 0; hopmesh completions fish | source"),
+        (
+            "zsh",
+            "zsh -f",
+            "bindkey -e; autoload compinit; compinit -u -D; source <(hopmesh completions zsh)",
+        ),
+        (
+            "fish",
+            "fish --no-config",
+            "set fish_autosuggestion_enabled 0; hopmesh completions fish | source",
+        ),
     ] {
         let terminal = Terminal::run(&a, shell, &format!("cd {folder}; exec {start}"));
-        terminal.tmux(&["send-keys", &format!("{load}; printf '%s\\n' is loaded | xargs"), "Enter"]);
+        terminal.tmux(&[
+            "send-keys",
+            &format!("{load}; printf '%s\\n' is loaded | xargs"),
+            "Enter",
+        ]);
         terminal.await_text("is loaded\n");
         terminal.complete("netc", "netcheck ");
         terminal.complete("--state-dir s ping la", "ping laptop ");
@@ -78,7 +119,10 @@ fn each_shell_completes_commands_machines_and_services() {
         terminal.complete("wire connect office --foregr", "office --foreground ");
         terminal.complete("open --state-dir rul", "--state-dir rules.toml ");
         let screen = terminal.complete("--state-dir none why la", "why la");
-        assert!(!screen.contains("daemon"), "{shell} must be silent without a node:\n{screen}");
+        assert!(
+            !screen.contains("daemon"),
+            "{shell} must be silent without a node:\n{screen}"
+        );
     }
 }
 
@@ -95,7 +139,18 @@ fn only_a_terminal_without_no_color_gets_colours() {
     ] {
         let terminal = Terminal::run(&a, name, &format!("{command}; read _"));
         let screen = terminal.await_text("direct");
-        assert!(screen.lines().all(|line| line.trim_end().chars().count() <= 80), "{screen}");
-        assert_eq!(terminal.tmux(&["capture-pane", "-p", "-e"]).contains("\x1b[32m"), has_colour, "{name}");
+        assert!(
+            screen
+                .lines()
+                .all(|line| line.trim_end().chars().count() <= 80),
+            "{screen}"
+        );
+        assert_eq!(
+            terminal
+                .tmux(&["capture-pane", "-p", "-e"])
+                .contains("\x1b[32m"),
+            has_colour,
+            "{name}"
+        );
     }
 }

@@ -44,8 +44,14 @@ fn any_user_may_look_until_the_owner_switches_that_off() {
     for words in looks {
         let _ = user_runs(&a, words).ok();
     }
-    refused(user_runs(&a, "ping b -c 1000 --interval-ms 0"), &["too many pings", "sudo"]);
-    assert_eq!(a.json(&["ping", "b", "-c", "30", "--interval-ms", "0"])["received"], 30);
+    refused(
+        user_runs(&a, "ping b -c 1000 --interval-ms 0"),
+        &["too many pings", "sudo"],
+    );
+    assert_eq!(
+        a.json(&["ping", "b", "-c", "30", "--interval-ms", "0"])["received"],
+        30
+    );
 
     a.configure("[viewers]\nenabled = false\n");
     a.json(&["reload"]);
@@ -61,9 +67,16 @@ fn viewers_that_hold_back_their_pings_do_not_lock_out_root() {
     let _ = user_runs(&a, "status").ok();
     b.unplug();
     let socket = a.state_dir().join("control.sock");
-    let _ = a.run(&["python3", "-c", HOARD_PINGS, &socket.to_string_lossy()]).ok();
+    let _ = a
+        .run(&["python3", "-c", HOARD_PINGS, &socket.to_string_lossy()])
+        .ok();
     let done = a.hopmesh(&["ping", "b", "-c", "1"]);
-    assert!(done.stdout.contains("\"received\""), "{}{}", done.stdout, done.stderr);
+    assert!(
+        done.stdout.contains("\"received\""),
+        "{}{}",
+        done.stdout,
+        done.stderr
+    );
 }
 
 #[test]
@@ -73,7 +86,10 @@ fn a_viewer_cannot_build_the_link_of_an_open_network() {
     let up = a.run_node(&["up", "--open"]);
     assert_eq!(a.status()["network"]["id"], up.network);
     let shown = user_runs(&a, "status").ok();
-    assert!(!shown.contains(&up.network) && !shown.contains("hopmesh1"), "{shown}");
+    assert!(
+        !shown.contains(&up.network) && !shown.contains("hopmesh1"),
+        "{shown}"
+    );
     for words in ["network link", "network status", "invite"] {
         refused(user_runs(&a, words), &["sudo"]);
     }

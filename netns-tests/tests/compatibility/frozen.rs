@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use hub_netns_tests::Hub;
-use netns_tests::{DEADLINE, Echo, Guest, Internet, Lab, Machine, OwnClock, hopmesh, peer, ping, wait_until};
+use netns_tests::{
+    DEADLINE, Echo, Guest, Internet, Lab, Machine, OwnClock, hopmesh, peer, ping, wait_until,
+};
 use nsm_netns_tests::Nsm;
 use serde_json::{Value, json};
 use share_netns_tests::https;
@@ -17,8 +19,10 @@ use crate::{add_on, await_denied, await_name, await_open, await_output, open, wo
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compatibility");
 /// In the order in which `freeze` created them, which gives them the same addresses.
-const MACHINES: [&str; 10] =
-    ["admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger", "host"];
+const MACHINES: [&str; 10] = [
+    "admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger",
+    "host",
+];
 /// The port of the service `git`, and one that the policy denies.
 const PORTS: [u16; 2] = [3000, 22];
 
@@ -34,7 +38,10 @@ impl Frozen {
     fn restore() -> Self {
         let facts = fs::read_to_string(format!("{SAMPLES}/3b3775b/facts.json")).unwrap();
         let facts: Value = facts.parse().unwrap();
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        let now_s = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap()
+            .as_secs();
         let offset_s = facts["unix_s"].as_i64().unwrap() + 60 - now_s as i64;
         let internet = Internet::new();
         let machines = MACHINES.map(|name| internet.public(name));
@@ -46,11 +53,18 @@ impl Frozen {
                 copy_state(&format!("3b3775b/{}", machine.name()), machine);
             }
         }
-        Self { machines, facts, _internet: internet }
+        Self {
+            machines,
+            facts,
+            _internet: internet,
+        }
     }
 
     fn machine(&self, name: &str) -> &Machine {
-        self.machines.iter().find(|machine| machine.name() == name).unwrap()
+        self.machines
+            .iter()
+            .find(|machine| machine.name() == name)
+            .unwrap()
     }
 
     /// Starts a node, and checks that it is the same member and has set no file aside.
@@ -59,7 +73,9 @@ impl Frozen {
         let up = machine.run_node(&["up"]);
         let node = json!({"id": up.id, "name": up.name, "network": up.network, "v4": up.v4.to_string(), "v6": up.v6.to_string()});
         assert_eq!(node, self.facts["nodes"][name]);
-        let files = machine.run(&["ls", machine.state_dir().to_str().unwrap()]).ok();
+        let files = machine
+            .run(&["ls", machine.state_dir().to_str().unwrap()])
+            .ok();
         assert!(!files.contains("corrupt"), "{files}");
         machine
     }
@@ -69,7 +85,11 @@ impl Frozen {
     }
 
     fn address(&self, name: &str) -> IpAddr {
-        self.facts["nodes"][name]["v4"].as_str().unwrap().parse().unwrap()
+        self.facts["nodes"][name]["v4"]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap()
     }
 }
 
@@ -77,15 +97,20 @@ impl Frozen {
 fn copy_state(sample: &str, machine: &Machine) {
     let script = r#"cp -r "$0" "$1" && chmod -R u+w,go= "$1""#;
     let (from, to) = (format!("{SAMPLES}/{sample}"), machine.state_dir());
-    let _ = machine.run(&["sh", "-c", script, &from, to.to_str().unwrap()]).ok();
+    let _ = machine
+        .run(&["sh", "-c", script, &from, to.to_str().unwrap()])
+        .ok();
 }
 
 #[test]
 fn a_network_of_the_oldest_version_keeps_its_members_rules_routes_and_guests() {
     let frozen = Frozen::restore();
     let laptop = check_lone_laptop(&frozen);
-    let office = "link add office type veth peer name printer\nlink set printer up\nlink set office up";
-    frozen.machine("gateway").ip(&format!("{office}\naddress add 192.168.9.1/24 dev office"));
+    let office =
+        "link add office type veth peer name printer\nlink set printer up\nlink set office up";
+    frozen
+        .machine("gateway")
+        .ip(&format!("{office}\naddress add 192.168.9.1/24 dev office"));
     let [admin, member, _gateway] = ["admin", "member", "gateway"].map(|name| frozen.start(name));
     let _servers = PORTS.map(|port| Echo::start(member, port));
     let git = frozen.address("member");
@@ -96,7 +121,10 @@ fn a_network_of_the_oldest_version_keeps_its_members_rules_routes_and_guests() {
     await_denied(admin, git, PORTS[0]);
     await_output(admin, "resolve git --label zone=home", &git.to_string());
     laptop.await_ping([192, 168, 9, 1].into(), DEADLINE);
-    laptop.await_ping(frozen.machine("friend").underlay4().unwrap().into(), DEADLINE);
+    laptop.await_ping(
+        frozen.machine("friend").underlay4().unwrap().into(),
+        DEADLINE,
+    );
 
     let phone = Guest::up(frozen.machine("phone"), frozen.text("guest"));
     await_open(phone.machine(), git, PORTS[0]);
@@ -109,7 +137,10 @@ fn a_network_of_the_oldest_version_keeps_its_members_rules_routes_and_guests() {
     await_open(newcomer, git, PORTS[0]);
 
     let line = frozen.text("recovery").as_bytes();
-    let _ = member.launch(&[], &["recovery", "use"], Some(line)).done(DEADLINE).ok();
+    let _ = member
+        .launch(&[], &["recovery", "use"], Some(line))
+        .done(DEADLINE)
+        .ok();
     await_output(member, "invite --role admin", "hopmesh1");
 }
 
@@ -117,10 +148,17 @@ fn a_network_of_the_oldest_version_keeps_its_members_rules_routes_and_guests() {
 fn check_lone_laptop(frozen: &Frozen) -> &Machine {
     let laptop = frozen.start("laptop");
     let outside = frozen.machine("friend").underlay4().unwrap();
-    assert_eq!(ping(laptop, outside.into(), 1).received, 0, "the kill switch is open");
+    assert_eq!(
+        ping(laptop, outside.into(), 1).received,
+        0,
+        "the kill switch is open"
+    );
     assert_eq!(peer(&laptop.everybody(), "revoked")["state"], "revoked");
     let policy = laptop.hopmesh(&["policy", "show"]).ok();
-    assert!(policy.contains(&frozen.facts["policy"].to_string()), "{policy}");
+    assert!(
+        policy.contains(&frozen.facts["policy"].to_string()),
+        "{policy}"
+    );
     await_output(laptop, "route list", "192.168.9.0/24");
     await_output(laptop, "guest list", "phone");
     await_output(laptop, "record get notes/door", "open");
@@ -152,9 +190,15 @@ fn the_add_ons_keep_the_state_of_the_oldest_version() {
 
 fn check_hub(frozen: &Frozen, member: &Machine) {
     let hub = Hub::start(member);
-    await_output(member, "topic subscribe --count 1 garden/temperature", "21.5");
+    await_output(
+        member,
+        "topic subscribe --count 1 garden/temperature",
+        "21.5",
+    );
     // It subscribes to another topic now, so the message comes from its stored session.
-    let waiting = member.run(&words("mosquitto_sub -C 1 -W 30 -c -i pump -q 1 -t garden/other"));
+    let waiting = member.run(&words(
+        "mosquitto_sub -C 1 -W 30 -c -i pump -q 1 -t garden/other",
+    ));
     assert_eq!(waiting.ok(), "on\n");
     assert_eq!(hub.token("server"), frozen.text("token"));
 }
@@ -164,13 +208,25 @@ fn check_nsm(frozen: &Frozen, member: &Machine) {
     let _offer = add_on(member, "wire offer lab --vl3 --foreground");
     // Without its lease, this client would get the first address.
     let db = member.container("db");
-    let _wire =
-        add_on(member, &format!("wire connect lab --foreground --label name=db --netns {}", db.namespace()));
+    let _wire = add_on(
+        member,
+        &format!(
+            "wire connect lab --foreground --label name=db --netns {}",
+            db.namespace()
+        ),
+    );
     let addresses = db.run(&["ip", "address"]).ok();
-    assert!(addresses.contains(&format!("inet {}", frozen.text("db_address"))), "{addresses}");
+    assert!(
+        addresses.contains(&format!("inet {}", frozen.text("db_address"))),
+        "{addresses}"
+    );
     for key in ["authority", "jwt", "manager"] {
         let old = fs::read(format!("{SAMPLES}/3b3775b/member/nsm/keys/{key}")).unwrap();
-        assert_eq!(fs::read(member.state_dir().join("nsm/keys").join(key)).unwrap(), old, "{key}");
+        assert_eq!(
+            fs::read(member.state_dir().join("nsm/keys").join(key)).unwrap(),
+            old,
+            "{key}"
+        );
     }
 }
 
@@ -179,10 +235,21 @@ fn check_work(frozen: &Frozen, member: &Machine) {
     let listed = await_output(member, "work list", "site");
     assert_eq!(listed["workloads"].as_array().unwrap().len(), 1, "{listed}");
     let site = &listed["workloads"][0];
-    assert!(site["author"] == "member" && site["replicas"] == 2, "{listed}");
+    assert!(
+        site["author"] == "member" && site["replicas"] == 2,
+        "{listed}"
+    );
     // Its port may have been taken, but not its secret.
-    let secret = frozen.text("kubeconfig").lines().find(|line| line.contains("server:")).unwrap();
-    await_output(member, "work kubeconfig", secret.rsplit('/').next().unwrap());
+    let secret = frozen
+        .text("kubeconfig")
+        .lines()
+        .find(|line| line.contains("server:"))
+        .unwrap();
+    await_output(
+        member,
+        "work kubeconfig",
+        secret.rsplit('/').next().unwrap(),
+    );
 
     // An agent with an offer needs systemd, so unit tests of `work` read the files of this one.
     let host = frozen.machine("host");
@@ -192,17 +259,23 @@ fn check_work(frozen: &Frozen, member: &Machine) {
 fn check_share(frozen: &Frozen, member: &Machine) {
     let (_agent, _echo) = (Share::start(member, &[], &[]), Echo::start(member, 8000));
     let (friend, other) = (frozen.machine("friend"), frozen.machine("phone"));
-    for (machine, link, reason) in
-        [(other, "share_link", "used up"), (friend, "stopped_link", "stopped sharing")]
-    {
+    for (machine, link, reason) in [
+        (other, "share_link", "used up"),
+        (friend, "stopped_link", "stopped sharing"),
+    ] {
         let done = open(machine, frozen.text(link)).done(DEADLINE);
-        assert!(done.code == Some(1) && done.stderr.contains(reason), "{done:?}");
+        assert!(
+            done.code == Some(1) && done.stderr.contains(reason),
+            "{done:?}"
+        );
     }
     Visitor::adopt(friend, open(friend, frozen.text("share_link"))).must_echo();
 
     let _server = member.start(&["/usr/bin/python3", "-c", https::SERVICE, "8080"]);
     let (gateway, url) = (member.underlay4().unwrap(), frozen.text("share_url"));
-    let curl = format!("curl -sL --insecure --noproxy * --connect-to ::{gateway}: -b /dev/null -d x {url}");
+    let curl = format!(
+        "curl -sL --insecure --noproxy * --connect-to ::{gateway}: -b /dev/null -d x {url}"
+    );
     wait_until("the link for browsers works", DEADLINE, || {
         friend.run(&words(&curl)).stdout.find("port 8080")
     });
@@ -212,7 +285,14 @@ fn check_share(frozen: &Frozen, member: &Machine) {
 fn state_from_before_the_oldest_version_is_refused_with_advice_that_works() {
     let machine = Lab::new().machine("a");
     copy_state("d5e9d80", &machine);
-    machine.refused(&["up"], &["network.state", "no longer supported", "hopmesh leave --force"]);
+    machine.refused(
+        &["up"],
+        &[
+            "network.state",
+            "no longer supported",
+            "hopmesh leave --force",
+        ],
+    );
     let _ = machine.hopmesh(&["leave", "--force"]).ok();
     machine.up();
 }

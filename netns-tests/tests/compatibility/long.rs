@@ -6,7 +6,8 @@ use std::net::IpAddr;
 
 use hub_netns_tests::Hub;
 use netns_tests::{
-    DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, hopmesh, oldest_hopmesh, peer, ping, wait_until,
+    DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, hopmesh, oldest_hopmesh, peer, ping,
+    wait_until,
 };
 use nsm_netns_tests::Nsm;
 use share_netns_tests::https::{Browser, DOMAIN, Member, address};
@@ -49,8 +50,17 @@ impl Node {
     /// Joins with an invite, or creates the network.
     fn start(machine: Machine, invite: Option<String>) -> Self {
         let up = invite.map_or_else(|| machine.up(), |invite| machine.join(&invite));
-        machine.json(&["publish", &format!("{}-web", up.name), "--port", &PORTS[0].to_string()]);
-        Self { _servers: PORTS.map(|port| Echo::start(&machine, port)), machine, up }
+        machine.json(&[
+            "publish",
+            &format!("{}-web", up.name),
+            "--port",
+            &PORTS[0].to_string(),
+        ]);
+        Self {
+            _servers: PORTS.map(|port| Echo::start(&machine, port)),
+            machine,
+            up,
+        }
     }
 
     fn address(&self) -> IpAddr {
@@ -72,7 +82,10 @@ fn old_nodes_join_a_new_founder() {
 fn mixed_network(first: Version, second: Version) {
     let lab = Lab::new();
     let a = Node::start(first.machine(&lab, "a"), None);
-    let b = Node::start(second.machine(&lab, "b"), Some(a.machine.invite(&["--role", "admin"])));
+    let b = Node::start(
+        second.machine(&lab, "b"),
+        Some(a.machine.invite(&["--role", "admin"])),
+    );
     let c = Node::start(first.machine(&lab, "c"), Some(b.machine.invite(&[])));
     let d = Node::start(second.machine(&lab, "d"), Some(a.machine.invite(&[])));
     let all = [&a, &b, &c, &d];
@@ -91,8 +104,8 @@ fn mixed_network(first: Version, second: Version) {
 fn an_old_network_is_upgraded_one_machine_at_a_time() {
     let lab = Lab::new();
     let a = Node::start(Old.machine(&lab, "a"), None);
-    let [b, c, revoked] =
-        ["b", "c", "revoked"].map(|name| Node::start(Old.machine(&lab, name), Some(a.machine.invite(&[]))));
+    let [b, c, revoked] = ["b", "c", "revoked"]
+        .map(|name| Node::start(Old.machine(&lab, name), Some(a.machine.invite(&[]))));
     let all = [&a, &b, &c];
     let mut ports = PORTS;
     set_and_check_policy(&a, &all, ports);
@@ -119,7 +132,10 @@ fn an_old_network_is_upgraded_one_machine_at_a_time() {
 fn each_version_joins_an_open_network_of_the_other() {
     for (first, second) in [(Old, New), (New, Old)] {
         let lab = Lab::new();
-        let (founder, stranger) = (first.machine(&lab, "founder"), second.machine(&lab, "stranger"));
+        let (founder, stranger) = (
+            first.machine(&lab, "founder"),
+            second.machine(&lab, "stranger"),
+        );
         let up = founder.run_node(&words("up --open --node-name founder"));
         let _servers = PORTS.map(|port| Echo::start(&founder, port));
         founder.json(&["publish", "chess", "--port", &PORTS[0].to_string()]);
@@ -141,22 +157,30 @@ fn the_add_ons_of_both_versions_work_together() {
     let _agents = [&old, &new].map(|machine| add_on(machine, "work agent"));
     for (from, to) in [(&old, &new), (&new, &old)] {
         let name = format!("from-{}", from.name());
-        let _ = from.hopmesh(&["topic", "publish", "--retain", &name, "hello"]).ok();
+        let _ = from
+            .hopmesh(&["topic", "publish", "--retain", &name, "hello"])
+            .ok();
         await_output(to, &format!("topic subscribe --count 1 {name}"), "hello");
 
         let session = format!("mosquitto_sub -c -i logger -q 2 -t log/{name}");
         let _ = to.run(&words(&format!("{session} -E"))).ok();
-        let publish =
-            format!("mosquitto_pub -q 2 -t log/{name} -m stored --will-topic gone --will-payload x");
+        let publish = format!(
+            "mosquitto_pub -q 2 -t log/{name} -m stored --will-topic gone --will-payload x"
+        );
         let _ = from.run(&words(&publish)).ok();
         assert_eq!(to.run(&words(&format!("{session} -C 1"))).ok(), "stored\n");
 
         from.json(&["work", "run", &name, "--", "/bin/true"]);
         await_output(to, "work list", &name);
 
-        let [server, client] = ["s", "c"].map(|role| from.container(&format!("{role}{}", from.name())));
-        let inside = |container: &Machine| format!("{name} --foreground --netns {}", container.namespace());
-        let _offer = add_on(from, &format!("wire offer {} --addresses 10.9.0.0/24", inside(&server)));
+        let [server, client] =
+            ["s", "c"].map(|role| from.container(&format!("{role}{}", from.name())));
+        let inside =
+            |container: &Machine| format!("{name} --foreground --netns {}", container.namespace());
+        let _offer = add_on(
+            from,
+            &format!("wire offer {} --addresses 10.9.0.0/24", inside(&server)),
+        );
         await_output(to, "nsm status", &name);
         let _wire = add_on(to, &format!("wire connect {}", inside(&client)));
         client.await_ping([10, 9, 0, 1].into(), DEADLINE);
@@ -178,8 +202,12 @@ fn visitors_owners_and_gateways_of_both_versions_work_together() {
     ];
     for [visitor, owner, gateway] in mixes {
         let internet = Internet::new();
-        let [home, easy, hard] = [NatKind::LinuxOpenInput, NatKind::LinuxOpenInput, NatKind::SymRandom]
-            .map(|kind| internet.home(kind));
+        let [home, easy, hard] = [
+            NatKind::LinuxOpenInput,
+            NatKind::LinuxOpenInput,
+            NatKind::SymRandom,
+        ]
+        .map(|kind| internet.home(kind));
         let gateway = gateway.install(internet.public("gateway"));
         let owner = owner.install(home.machine("owner"));
         gateway.up();
@@ -188,10 +216,15 @@ fn visitors_owners_and_gateways_of_both_versions_work_together() {
         await_output(&owner, "record get share/gateway", "gateway");
         let agent = Share::start(&owner, &[], &[]);
         let link = agent.create(&["echo", "--port", "8000"]);
-        let friends = [easy.machine("easy"), hard.machine("hard")].map(|machine| visitor.install(machine));
-        let visitors = friends.each_ref().map(|friend| Visitor::adopt(friend, open(friend, &link)));
+        let friends =
+            [easy.machine("easy"), hard.machine("hard")].map(|machine| visitor.install(machine));
+        let visitors = friends
+            .each_ref()
+            .map(|friend| Visitor::adopt(friend, open(friend, &link)));
         visitors[0].await_output("direct");
-        visitors.iter().for_each(|visitor| drop(visitor.must_echo()));
+        visitors
+            .iter()
+            .for_each(|visitor| drop(visitor.must_echo()));
     }
 }
 
@@ -205,11 +238,19 @@ fn links_for_browsers_work_between_both_versions() {
         gateway.up();
         owner.join(&gateway.invite(&[]));
         let [sharing, serving] = [&owner, &gateway].map(Member::start);
-        let _running =
-            (sharing.dns(address(&gateway)), sharing.serve("8080"), serving.install(DOMAIN, 0).ok());
+        let _running = (
+            sharing.dns(address(&gateway)),
+            sharing.serve("8080"),
+            serving.install(DOMAIN, 0).ok(),
+        );
         sharing.trust(&gateway);
         let url = sharing.url(&format!("web --port 8080 --https {DOMAIN}"));
-        Browser { machine: &owner, gateway: &gateway, jar: "ana" }.clicks(&url, "port 8080");
+        Browser {
+            machine: &owner,
+            gateway: &gateway,
+            jar: "ana",
+        }
+        .clicks(&url, "port 8080");
     }
 }
 
@@ -222,13 +263,21 @@ fn an_old_gateway_that_is_not_an_admin_gets_no_new_link() {
     owner.up();
     gateway.join(&owner.invite(&[]));
     let [sharing, serving] = [&owner, &gateway].map(Member::start);
-    let _running = (sharing.dns(address(&gateway)), serving.install(DOMAIN, 0).ok());
+    let _running = (
+        sharing.dns(address(&gateway)),
+        serving.install(DOMAIN, 0).ok(),
+    );
     sharing.trust(&gateway);
-    sharing.explains(&format!("web --port 8080 --https {DOMAIN}"), "too old to prove its certificate");
+    sharing.explains(
+        &format!("web --port 8080 --https {DOMAIN}"),
+        "too old to prove its certificate",
+    );
 }
 
 fn pairs<'n>(nodes: &[&'n Node]) -> Vec<(&'n Node, &'n Node)> {
-    let all = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
+    let all = nodes
+        .iter()
+        .flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
     all.filter(|(from, to)| from.up.id != to.up.id).collect()
 }
 
@@ -244,8 +293,13 @@ fn check_pings_and_names(nodes: &[&Node]) {
 }
 
 fn set_and_check_policy(admin: &Node, nodes: &[&Node], ports: [u16; 2]) {
-    let text = format!("default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'everyone tcp/{}'\n", ports[0]);
-    let command = admin.machine.launch(&[], &words("policy set --yes -"), Some(text.as_bytes()));
+    let text = format!(
+        "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'everyone tcp/{}'\n",
+        ports[0]
+    );
+    let command = admin
+        .machine
+        .launch(&[], &words("policy set --yes -"), Some(text.as_bytes()));
     let _ = command.done(DEADLINE).ok();
     check_policy(nodes, ports);
 }
@@ -264,9 +318,16 @@ fn revoke(admin: &Node, node: &Node, remaining: &[&Node]) {
 
 fn check_revoked(revoked: &Node, remaining: &[&Node]) {
     for Node { machine, up, .. } in remaining {
-        wait_until(&format!("{} knows of the revocation", up.name), DEADLINE, || {
-            (peer(&machine.everybody(), &revoked.up.name)["state"] == "revoked").then_some(())
-        });
-        assert_eq!(ping(machine, revoked.address(), 1).received, 0, "{} reaches a revoked node", up.name);
+        wait_until(
+            &format!("{} knows of the revocation", up.name),
+            DEADLINE,
+            || (peer(&machine.everybody(), &revoked.up.name)["state"] == "revoked").then_some(()),
+        );
+        assert_eq!(
+            ping(machine, revoked.address(), 1).received,
+            0,
+            "{} reaches a revoked node",
+            up.name
+        );
     }
 }

@@ -25,32 +25,46 @@ fn await_output(machine: &Machine, line: &str, text: &str) -> Value {
     let mut last = None;
     let found = wait_for(DEADLINE, || {
         let done = last.insert(machine.hopmesh(&words(line)));
-        (done.code == Some(0) && done.stdout.contains(text)).then(|| done.stdout.parse().unwrap_or_default())
+        (done.code == Some(0) && done.stdout.contains(text))
+            .then(|| done.stdout.parse().unwrap_or_default())
     });
     found.unwrap_or_else(|| panic!("no {text:?} on {}: {last:?}", machine.name()))
 }
 
 /// Waits until a machine can open a TCP connection.
 fn await_open(from: &Machine, to: IpAddr, port: u16) {
-    wait_until(&format!("{} reaches port {port} of {to}", from.name()), DEADLINE, || {
-        from.enter(|| TcpStream::connect_timeout(&(to, port).into(), ATTEMPT)).ok()
-    });
+    wait_until(
+        &format!("{} reaches port {port} of {to}", from.name()),
+        DEADLINE,
+        || {
+            from.enter(|| TcpStream::connect_timeout(&(to, port).into(), ATTEMPT))
+                .ok()
+        },
+    );
 }
 
 /// Waits until the policy rejects a TCP connection to an IPv4 address. A timeout or a closed port does not count.
 fn await_denied(from: &Machine, to: IpAddr, port: u16) {
-    wait_until(&format!("{} is denied port {port} of {to}", from.name()), DEADLINE, || {
-        let result = from.enter(|| TcpStream::connect_timeout(&(to, port).into(), ATTEMPT));
-        result.err().filter(|error| error.kind() == ErrorKind::HostUnreachable)
-    });
+    wait_until(
+        &format!("{} is denied port {port} of {to}", from.name()),
+        DEADLINE,
+        || {
+            let result = from.enter(|| TcpStream::connect_timeout(&(to, port).into(), ATTEMPT));
+            result
+                .err()
+                .filter(|error| error.kind() == ErrorKind::HostUnreachable)
+        },
+    );
 }
 
 /// Waits until the DNS server at `server` has exactly this IPv4 address for a name of the network.
 fn await_name(machine: &Machine, server: IpAddr, name: &str, address: IpAddr) {
     let line = format!("dig +short +time=1 +tries=1 @{server} {name}.home.internal A");
-    wait_until(&format!("{} resolves {name}", machine.name()), DEADLINE, || {
-        (machine.run(&words(&line)).stdout.trim() == address.to_string()).then_some(())
-    });
+    wait_until(
+        &format!("{} resolves {name}", machine.name()),
+        DEADLINE,
+        || (machine.run(&words(&line)).stdout.trim() == address.to_string()).then_some(()),
+    );
 }
 
 /// Starts `hopmesh open` as the visitor that the machine's state directory describes.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hub_netns_tests::Hub;
 use netns_tests::{
-    AddOn, DEADLINE, Echo, Guest, Internet, Lab, LinkConditions, Machine, NatKind, Plan, Process, hopmesh,
-    npm, wait_until,
+    AddOn, DEADLINE, Echo, Guest, Internet, Lab, LinkConditions, Machine, NatKind, Plan, Process,
+    hopmesh, npm, wait_until,
 };
 use nsm_netns_tests::Nsm;
 use serde_json::{Map, Value, json};
@@ -42,7 +42,11 @@ fn an_admin_does_the_main_tasks_with_the_keyboard_alone() {
 fn every_page_is_accessible_and_fits_both_screens() {
     let internet = Internet::new();
     let site = |kind, subnet, delay_ms| {
-        internet.home(Plan::new(kind).subnet(subnet).wire(LinkConditions::delay_ms(delay_ms)))
+        internet.home(
+            Plan::new(kind)
+                .subnet(subnet)
+                .wire(LinkConditions::delay_ms(delay_ms)),
+        )
     };
     let home = site(NatKind::PortRestricted, 1, 4);
     let office = site(NatKind::PortRestricted, 9, 7);
@@ -53,27 +57,60 @@ fn every_page_is_accessible_and_fits_both_screens() {
     gateway.configure("[stream]\nlisten = 443\n");
     gateway.up();
     desk.join(&gateway.invite(&["--role", "admin", "--tag", "it"]));
-    for (machine, tag) in [(&nas, "server"), (&printer, "server"), (&workshop, "office"), (&laptop, "staff")]
-    {
+    for (machine, tag) in [
+        (&nas, "server"),
+        (&printer, "server"),
+        (&workshop, "office"),
+        (&laptop, "staff"),
+    ] {
         let joined = machine.join(&gateway.invite(&["--tag", tag]));
         desk.await_ping(joined.v4.into(), DEADLINE);
     }
     printer.stop();
     let guest = gateway.json(&["guest", "add", "ana-phone"]);
     let _tunnel = Guest::up(&phone, guest["configuration"].as_str().unwrap());
-    let _servers = [Echo::start(&nas, 8096), Echo::start(&nas, 5432), Echo::start(&desk, 8080)];
-    let _add_ons = (Hub::start(&desk), Nsm::start(&desk), Share::start(&desk, &[], &[]));
+    let _servers = [
+        Echo::start(&nas, 8096),
+        Echo::start(&nas, 5432),
+        Echo::start(&desk, 8080),
+    ];
+    let _add_ons = (
+        Hub::start(&desk),
+        Nsm::start(&desk),
+        Share::start(&desk, &[], &[]),
+    );
     let _agent = AddOn::start(&desk, &[], &["work", "agent"]);
     let [server, client] = ["server", "client"].map(|name| desk.container(name));
-    let offer =
-        desk.launch(&[], &["wire", "offer", "database", "--foreground", "--netns", server.namespace()], None);
-    offer.wait_stdout(DEADLINE, |text| text.find('\n')).expect("the offer must start");
-    let _wire = desk.launch(
+    let offer = desk.launch(
         &[],
-        &["wire", "connect", "database", "--foreground", "--netns", client.namespace()],
+        &[
+            "wire",
+            "offer",
+            "database",
+            "--foreground",
+            "--netns",
+            server.namespace(),
+        ],
         None,
     );
-    let _ = start_script("pages", &[&desk, &nas, &gateway, &workshop, &laptop]).done(SCRIPT_DEADLINE).ok();
+    offer
+        .wait_stdout(DEADLINE, |text| text.find('\n'))
+        .expect("the offer must start");
+    let _wire = desk.launch(
+        &[],
+        &[
+            "wire",
+            "connect",
+            "database",
+            "--foreground",
+            "--netns",
+            client.namespace(),
+        ],
+        None,
+    );
+    let _ = start_script("pages", &[&desk, &nas, &gateway, &workshop, &laptop])
+        .done(SCRIPT_DEADLINE)
+        .ok();
 }
 
 #[test]
@@ -81,7 +118,9 @@ fn an_open_network_offers_only_the_actions_that_suit_it() {
     let lab = Lab::new();
     let [desk, visitor] = ["desk", "visitor"].map(|name| lab.machine(name));
     visitor.join(&desk.run_node(&["up", "--open"]).invite.unwrap());
-    let _ = start_script("open", &[&desk, &visitor]).done(SCRIPT_DEADLINE).ok();
+    let _ = start_script("open", &[&desk, &visitor])
+        .done(SCRIPT_DEADLINE)
+        .ok();
 }
 
 #[test]
@@ -94,13 +133,23 @@ fn status_names_the_members_that_run_a_newer_version() {
     for program in ["hopmesh", "hopmeshd"] {
         let copy = b.folder().join(program);
         fs::copy(hopmesh().with_file_name(program), &copy).unwrap();
-        let _ =
-            b.run(&["perl", "-pi", "-e", &format!(r"s/\Q{own}\E/{newer}/g"), copy.to_str().unwrap()]).ok();
+        let _ = b
+            .run(&[
+                "perl",
+                "-pi",
+                "-e",
+                &format!(r"s/\Q{own}\E/{newer}/g"),
+                copy.to_str().unwrap(),
+            ])
+            .ok();
     }
     b.install(&[], &b.folder().join("hopmesh"));
     a.up();
     b.join(&a.invite(&[]));
-    let (program, state_dir) = (hopmesh().display().to_string(), a.state_dir().display().to_string());
+    let (program, state_dir) = (
+        hopmesh().display().to_string(),
+        a.state_dir().display().to_string(),
+    );
     let status = || a.run(&[&program, "--state-dir", &state_dir, "status"]).ok();
     let row = format!("{own}; the newer {newer} runs on b");
     wait_until("the status has the row", DEADLINE, || status().find(&row));
@@ -119,10 +168,21 @@ fn the_committed_libraries_are_those_of_the_lock_file() {
         fs::copy(vendor.join(input), folder.join(input)).unwrap();
     }
     let build = "npm ci --no-audit && npm run build";
-    assert!(Command::new("sh").args(["-c", build]).current_dir(&folder).status().unwrap().success());
+    assert!(
+        Command::new("sh")
+            .args(["-c", build])
+            .current_dir(&folder)
+            .status()
+            .unwrap()
+            .success()
+    );
     for output in ["LICENSES.txt", "libraries.css", "libraries.js"] {
-        let is_same = fs::read(vendor.join(output)).unwrap() == fs::read(folder.join(output)).unwrap();
-        assert!(is_same, "{output} is out of date: run `{build}` in cli/src/web/vendor");
+        let is_same =
+            fs::read(vendor.join(output)).unwrap() == fs::read(folder.join(output)).unwrap();
+        assert!(
+            is_same,
+            "{output} is out of date: run `{build}` in cli/src/web/vendor"
+        );
     }
     fs::remove_dir_all(&folder).unwrap();
 }
@@ -130,7 +190,10 @@ fn the_committed_libraries_are_those_of_the_lock_file() {
 /// Starts a script on the first machine. `browser.mjs` reads its argument.
 fn start_script(name: &str, machines: &[&Machine]) -> Process {
     let describe = |it: &&Machine| {
-        (it.name().to_owned(), json!({ "namespace": it.namespace(), "stateDir": it.state_dir() }))
+        (
+            it.name().to_owned(),
+            json!({ "namespace": it.namespace(), "stateDir": it.state_dir() }),
+        )
     };
     let lab = json!({
         "npm": npm("console", include_str!("console.package.json")).expect("the packages must install"),
@@ -147,5 +210,10 @@ fn start_script(name: &str, machines: &[&Machine]) -> Process {
 fn await_message(script: &Process, subject: &str) -> String {
     let text = |line: &str| Some(line.parse::<Value>().ok()?[subject].as_str()?.to_owned());
     let found = script.wait_stdout(SCRIPT_DEADLINE, |output| output.lines().find_map(text));
-    found.unwrap_or_else(|| panic!("the script has failed before `{subject}`:\n{}", script.stderr()))
+    found.unwrap_or_else(|| {
+        panic!(
+            "the script has failed before `{subject}`:\n{}",
+            script.stderr()
+        )
+    })
 }

@@ -40,10 +40,16 @@ pub(super) fn parse(markdown: &str) -> Result<VecDeque<Step>, String> {
             if !is_excluded {
                 steps.extend(parse_block(&block)?);
             }
-        } else if line.starts_with("    ") || ["\t", "```", "~~~"].iter().any(|mark| line.contains(mark)) {
-            return Err(format!("code needs a fence of backticks in the first column: {line}"));
+        } else if line.starts_with("    ")
+            || ["\t", "```", "~~~"].iter().any(|mark| line.contains(mark))
+        {
+            return Err(format!(
+                "code needs a fence of backticks in the first column: {line}"
+            ));
         }
-        let reason = line.strip_prefix("<!-- not run:").and_then(|rest| rest.strip_suffix("-->"));
+        let reason = line
+            .strip_prefix("<!-- not run:")
+            .and_then(|rest| rest.strip_suffix("-->"));
         is_excluded = reason.is_some_and(|reason| !reason.trim().is_empty());
     }
     Ok(steps)
@@ -57,16 +63,22 @@ fn parse_block(lines: &[&str]) -> Result<Vec<Step>, String> {
             place = next.strip_suffix(':');
             continue;
         }
-        let place =
-            place.ok_or(format!("add `# On MACHINE:` or `<!-- not run: REASON -->` before: {line}"))?;
+        let place = place.ok_or(format!(
+            "add `# On MACHINE:` or `<!-- not run: REASON -->` before: {line}"
+        ))?;
         let (text, comment) = line.split_once(" # ").unwrap_or((line, ""));
         let (machine, command) = match place.split_once(", in ") {
-            Some((machine, file)) => {
-                (machine, format!("sudo mkdir -p $(dirname {file}); sudo tee -a {file} <<'END'\n{text}\nEND"))
-            }
+            Some((machine, file)) => (
+                machine,
+                format!("sudo mkdir -p $(dirname {file}); sudo tee -a {file} <<'END'\n{text}\nEND"),
+            ),
             None => (place, text.trim().to_owned()),
         };
-        steps.push(Step { machine: machine.to_owned(), command, comment: comment.to_owned() });
+        steps.push(Step {
+            machine: machine.to_owned(),
+            command,
+            comment: comment.to_owned(),
+        });
     }
     Ok(steps)
 }
@@ -85,5 +97,9 @@ fn code_without_a_machine_or_a_reason_is_an_error() {
     ] {
         assert!(parse(page).is_err(), "{page}");
     }
-    assert!(parse("<!-- not run: slow -->\n```sh\nls\n```").unwrap().is_empty());
+    assert!(
+        parse("<!-- not run: slow -->\n```sh\nls\n```")
+            .unwrap()
+            .is_empty()
+    );
 }

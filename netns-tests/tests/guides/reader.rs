@@ -25,17 +25,28 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Runs all commands of a page. `story` interrupts them to act or to check their effect, but cannot skip any.
     pub(super) fn follow(world: &'a World, path: &str, story: impl FnOnce(&mut Self)) {
-        let steps = page::parse(&page::read(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+        let steps =
+            page::parse(&page::read(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
         assert!(!steps.is_empty(), "{path} has no commands");
         println!("==== {path} ====");
-        let mut reader =
-            Self { world, steps, invite: String::new(), root_key: String::new(), running: vec![] };
+        let mut reader = Self {
+            world,
+            steps,
+            invite: String::new(),
+            root_key: String::new(),
+            running: vec![],
+        };
         story(&mut reader);
         while let Some(step) = reader.steps.pop_front() {
             reader.run(&step);
         }
         for (machine, process) in reader.running {
-            let pid = process.stdout().lines().next().expect("the first line is the process ID").to_owned();
+            let pid = process
+                .stdout()
+                .lines()
+                .next()
+                .expect("the first line is the process ID")
+                .to_owned();
             world.system(&machine).shell(&format!("kill -INT {pid}"));
             let _ended = process.done(PATIENCE);
         }
@@ -44,7 +55,10 @@ impl<'a> Reader<'a> {
     /// Runs the commands up to and including the next one that contains `words`, and returns the output of that one.
     pub(super) fn through(&mut self, words: &str) -> String {
         loop {
-            let step = self.steps.pop_front().unwrap_or_else(|| panic!("no further command has `{words}`"));
+            let step = self
+                .steps
+                .pop_front()
+                .unwrap_or_else(|| panic!("no further command has `{words}`"));
             let output = self.run(&step);
             if step.command.contains(words) {
                 return output;
@@ -59,13 +73,23 @@ impl<'a> Reader<'a> {
             self.check(step, quoted.trim_end_matches('"'))
         } else if step.command.ends_with('&') {
             let command = format!("exec &>> background.log; {}", step.command);
-            self.start(&Step { command, ..step.clone() }).done(PATIENCE).ok()
+            self.start(&Step {
+                command,
+                ..step.clone()
+            })
+            .done(PATIENCE)
+            .ok()
         } else if step.comment.contains("runs until Ctrl-C") {
             let command = format!("echo $$; exec env {}", step.command);
-            let process = self.start(&Step { command, ..step.clone() });
+            let process = self.start(&Step {
+                command,
+                ..step.clone()
+            });
+            let output = process.wait_stdout(PATIENCE, |text| {
+                text.contains("http://").then(|| text.to_owned())
+            });
             let output =
-                process.wait_stdout(PATIENCE, |text| text.contains("http://").then(|| text.to_owned()));
-            let output = output.unwrap_or_else(|| panic!("it printed no link: {}", process.stderr()));
+                output.unwrap_or_else(|| panic!("it printed no link: {}", process.stderr()));
             self.running.push((step.machine.clone(), process));
             output
         } else {
@@ -92,11 +116,23 @@ impl<'a> Reader<'a> {
     }
 
     fn start(&self, step: &Step) -> Process {
-        let pasted = [("paste the invite", &self.invite), ("paste the root key", &self.root_key)];
-        let pasted = pasted.iter().find(|(words, _)| step.comment.contains(words));
-        let input = pasted.map(|(_, text)| format!("exec <<< {text}")).unwrap_or_default();
+        let pasted = [
+            ("paste the invite", &self.invite),
+            ("paste the root key", &self.root_key),
+        ];
+        let pasted = pasted
+            .iter()
+            .find(|(words, _)| step.comment.contains(words));
+        let input = pasted
+            .map(|(_, text)| format!("exec <<< {text}"))
+            .unwrap_or_default();
         let script = format!("cd; INVITE={}; {input}\n{}", self.invite, step.command);
-        let words = ["runuser", "-u", "ada", "--", "bash", "-eo", "pipefail", "-c", &script];
-        self.world.system(&step.machine).spawn(&words).expect("the machine runs")
+        let words = [
+            "runuser", "-u", "ada", "--", "bash", "-eo", "pipefail", "-c", &script,
+        ];
+        self.world
+            .system(&step.machine)
+            .spawn(&words)
+            .expect("the machine runs")
     }
 }

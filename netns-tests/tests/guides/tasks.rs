@@ -36,11 +36,20 @@ fn the_commands_of_the_readme_work() {
     Reader::follow(&world, "README.md", |reader| {
         // The lab has no DHT, so the invite needs the mapped address.
         reader.through("hopmesh up");
-        world.await_output("nas", "hopmesh netcheck | grep candidates", &world.home.wan4().to_string());
+        world.await_output(
+            "nas",
+            "hopmesh netcheck | grep candidates",
+            &world.home.wan4().to_string(),
+        );
 
         let printed = reader.through("hopmesh web");
-        let link = printed.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
-        let console = world.system("nas").shell(&format!("curl -fL --cookie-jar /tmp/jar '{link}'"));
+        let link = printed
+            .split_whitespace()
+            .find(|word| word.starts_with("http://"))
+            .unwrap();
+        let console = world
+            .system("nas")
+            .shell(&format!("curl -fL --cookie-jar /tmp/jar '{link}'"));
         assert!(console.contains("<title>Hopmesh"), "{console}");
 
         world.scan(&reader.through("guest add"));
@@ -55,27 +64,46 @@ fn the_commands_of_the_readme_work() {
 fn the_commands_of_the_guides_work() {
     let world = World::new(Package::Installed);
     for (name, story) in GUIDES {
-        Reader::follow(&world, &format!("docs/guide/{name}"), |reader| story(&world, reader));
+        Reader::follow(&world, &format!("docs/guide/{name}"), |reader| {
+            story(&world, reader)
+        });
     }
 }
 
 #[test]
 fn every_task_in_the_book_is_followed() {
     let summary = page::read("docs/SUMMARY.md");
-    let tasks = summary.split("\n# ").find(|part| part.starts_with("Tasks")).unwrap();
-    let listed: BTreeSet<&str> =
-        tasks.split("(guide/").skip(1).filter_map(|rest| rest.split(')').next()).collect();
-    assert_eq!(listed, GUIDES.iter().map(|(name, _)| *name).chain([INSTALL]).collect());
+    let tasks = summary
+        .split("\n# ")
+        .find(|part| part.starts_with("Tasks"))
+        .unwrap();
+    let listed: BTreeSet<&str> = tasks
+        .split("(guide/")
+        .skip(1)
+        .filter_map(|rest| rest.split(')').next())
+        .collect();
+    assert_eq!(
+        listed,
+        GUIDES
+            .iter()
+            .map(|(name, _)| *name)
+            .chain([INSTALL])
+            .collect()
+    );
 }
 
 fn home_server(world: &World, _: &mut Reader<'_>) {
-    world.home.forward_port("udp", 41820, address(world.machine("nas")));
+    world
+        .home
+        .forward_port("udp", 41820, address(world.machine("nas")));
 }
 
 fn phone(world: &World, reader: &mut Reader<'_>) {
     world.scan(&reader.through("guest add"));
     reader.through("trust --export");
-    world.system("phone").put(&world.system("nas").path("home/ada/home.crt"), "home.crt");
+    world
+        .system("phone")
+        .put(&world.system("nas").path("home/ada/home.crt"), "home.crt");
     let fetch = "curl -m 2 --cacert /home.crt https://photos.home.internal";
     world.await_output("phone", fetch, "from 127.0.0.1;");
     let ping = format!("ping -c 1 -W 1 {}", world.system("nas").shell("hopmesh ip"));
@@ -87,7 +115,11 @@ fn phone(world: &World, reader: &mut Reader<'_>) {
 fn office_subnet(world: &World, reader: &mut Reader<'_>) {
     reader.through("curl");
     let router = address(world.machine("office"));
-    world.await_output("laptop", "curl -m 2 http://printer", &format!("from {router};"));
+    world.await_output(
+        "laptop",
+        "curl -m 2 http://printer",
+        &format!("from {router};"),
+    );
 }
 
 fn exit(world: &World, reader: &mut Reader<'_>) {
@@ -108,22 +140,36 @@ fn embedding(world: &World, _: &mut Reader<'_>) {
     let runner = world.system("runner");
     let folder = "home/ada/target/debug/examples";
     fs::create_dir_all(runner.path(folder)).expect("the system is writable");
-    runner.put(&hopmesh().with_file_name("examples/http_server"), &format!("{folder}/http_server"));
+    runner.put(
+        &hopmesh().with_file_name("examples/http_server"),
+        &format!("{folder}/http_server"),
+    );
 }
 
 fn troubleshooting(world: &World, reader: &mut Reader<'_>) {
     reader.through("bug-report");
-    let report = world.system("laptop").shell("cat /home/ada/hopmesh-home-report.txt");
-    assert!(report.contains("laptop") && !report.contains(&world.home.wan4().to_string()), "{report}");
+    let report = world
+        .system("laptop")
+        .shell("cat /home/ada/hopmesh-home-report.txt");
+    assert!(
+        report.contains("laptop") && !report.contains(&world.home.wan4().to_string()),
+        "{report}"
+    );
 }
 
 fn locked_down_network(world: &World, reader: &mut Reader<'_>) {
-    world.home.forward_port("tcp", 443, address(world.machine("nas")));
+    world
+        .home
+        .forward_port("tcp", 443, address(world.machine("nas")));
     reader.through("netcheck");
     world.machine("laptop").carry_to(&world.hotel);
     reader.through("ssh");
     world.machine("laptop").carry_to(&world.cafe);
-    world.await_output("laptop", "hopmesh ping nas -c 1", &format!("direct {}", world.home.wan4()));
+    world.await_output(
+        "laptop",
+        "hopmesh ping nas -c 1",
+        &format!("direct {}", world.home.wan4()),
+    );
 }
 
 fn upgrade_and_recovery(world: &World, reader: &mut Reader<'_>) {
@@ -136,13 +182,17 @@ fn upgrade_and_recovery(world: &World, reader: &mut Reader<'_>) {
 
     let node = || {
         let status = world.system("laptop").shell("hopmesh status --json");
-        serde_json::from_str::<serde_json::Value>(&status).expect("the status is JSON")["node"].take()
+        serde_json::from_str::<serde_json::Value>(&status).expect("the status is JSON")["node"]
+            .take()
     };
     let old = node();
     reader.through("rotate-key");
     reader.through("ssh");
     let new = node();
-    assert!(new["id"] != old["id"] && new["addresses"] == old["addresses"], "{old} became {new}");
+    assert!(
+        new["id"] != old["id"] && new["addresses"] == old["addresses"],
+        "{old} became {new}"
+    );
 
     nas.power_off();
     reader.through("revoke");

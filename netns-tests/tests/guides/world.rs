@@ -6,7 +6,9 @@ use std::fs;
 use std::net::Ipv4Addr;
 
 use netns_tests::package::build;
-use netns_tests::{Booted, DEADLINE, Internet, Machine, NatKind, Plan, Process, Router, wait_until};
+use netns_tests::{
+    Booted, DEADLINE, Internet, Machine, NatKind, Plan, Process, Router, wait_until,
+};
 
 use super::reader::PATIENCE;
 
@@ -49,8 +51,8 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(package: Package) -> Self {
         let internet = Internet::new();
-        let [home, office, cafe, mobile] =
-            [1, 9, 50, 60].map(|number| internet.home(Plan::new(NatKind::PortRestricted).subnet(number)));
+        let [home, office, cafe, mobile] = [1, 9, 50, 60]
+            .map(|number| internet.home(Plan::new(NatKind::PortRestricted).subnet(number)));
         let hotel = internet.home(Plan::new(NatKind::UdpBlocked).subnet(70));
         let nas = home.machine("nas");
         let inkjet = home.machine("inkjet");
@@ -64,7 +66,15 @@ impl World {
         }
         let folder = site.folder().display().to_string();
         let servers = vec![
-            site.start(&["unshare", "--mount", "sh", "-ec", PROXY, &folder, &home.wan4().to_string()]),
+            site.start(&[
+                "unshare",
+                "--mount",
+                "sh",
+                "-ec",
+                PROXY,
+                &folder,
+                &home.wan4().to_string(),
+            ]),
             serve(&site, "0.0.0.0", "80"),
             serve(&laser, "0.0.0.0", "80"),
             serve(&nas, "0.0.0.0", "80"),
@@ -77,12 +87,24 @@ impl World {
             mobile.machine("runner"),
         ];
         let machines = [nas, inkjet, laser, site, desk].into_iter().chain(others);
-        let machines = machines.map(|machine| (machine.name().to_owned(), (OnceCell::new(), machine)));
-        Self { _servers: servers, machines: machines.collect(), package, home, cafe, hotel }
+        let machines =
+            machines.map(|machine| (machine.name().to_owned(), (OnceCell::new(), machine)));
+        Self {
+            _servers: servers,
+            machines: machines.collect(),
+            package,
+            home,
+            cafe,
+            hotel,
+        }
     }
 
     pub(super) fn machine(&self, name: &str) -> &Machine {
-        &self.machines.get(name).unwrap_or_else(|| panic!("the lab has no machine {name}")).1
+        &self
+            .machines
+            .get(name)
+            .unwrap_or_else(|| panic!("the lab has no machine {name}"))
+            .1
     }
 
     pub(super) fn system(&self, name: &str) -> &Booted {
@@ -115,20 +137,33 @@ impl World {
     /// Gives the output of `guest add` to the phone's WireGuard.
     pub(super) fn scan(&self, configuration: &str) {
         let phone = self.system("phone");
-        fs::write(phone.path("etc/wireguard/home.conf"), configuration).expect("the system is writable");
+        fs::write(phone.path("etc/wireguard/home.conf"), configuration)
+            .expect("the system is writable");
         phone.shell("systemctl start wg-quick@home");
     }
 
     /// Waits until a line of shell prints `expected`.
     pub(super) fn await_output(&self, machine: &str, line: &str, expected: &str) {
-        wait_until(&format!("`{line}` prints `{expected}` on {machine}"), PATIENCE, || {
-            self.system(machine).run(&["sh", "-c", line]).stdout.contains(expected).then_some(())
-        });
+        wait_until(
+            &format!("`{line}` prints `{expected}` on {machine}"),
+            PATIENCE,
+            || {
+                self.system(machine)
+                    .run(&["sh", "-c", line])
+                    .stdout
+                    .contains(expected)
+                    .then_some(())
+            },
+        );
     }
 
     /// Waits until a website sees the laptop at the public address of `router`.
     pub(super) fn await_browsing_from(&self, router: &Router) {
-        self.await_output("laptop", "curl -m 2 http://example.org", &format!("from {};", router.wan4()));
+        self.await_output(
+            "laptop",
+            "curl -m 2 http://example.org",
+            &format!("from {};", router.wan4()),
+        );
     }
 }
 
@@ -138,6 +173,12 @@ pub(super) fn address(machine: &Machine) -> Ipv4Addr {
 
 fn serve(machine: &Machine, address: &str, port: &str) -> Process {
     let server = machine.start(&["python3", "-c", WEB_SERVER, address, port]);
-    assert!(server.wait_stdout(DEADLINE, |text| text.find("ready")).is_some(), "{}", server.stderr());
+    assert!(
+        server
+            .wait_stdout(DEADLINE, |text| text.find("ready"))
+            .is_some(),
+        "{}",
+        server.stderr()
+    );
     server
 }

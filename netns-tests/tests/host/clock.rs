@@ -10,7 +10,9 @@ const CONFIGURATION: &str = "[session]\nrekey_after_s = 2\n\n[dht]\nenabled = fa
 fn pair(lab: &Lab) -> (Machine, OwnClock, Up, Machine, Up) {
     let a = lab.machine("a");
     let b = lab.machine("b");
-    [&a, &b].into_iter().for_each(|machine| machine.configure(CONFIGURATION));
+    [&a, &b]
+        .into_iter()
+        .for_each(|machine| machine.configure(CONFIGURATION));
     let clock = OwnClock::new(&a);
     let up = starts(&a, &clock);
     let joined = b.join(&a.invite(&[]));
@@ -21,7 +23,9 @@ fn pair(lab: &Lab) -> (Machine, OwnClock, Up, Machine, Up) {
 
 /// Runs `hopmesh` with the machine's adjustable clock.
 fn hopmesh(machine: &Machine, clock: &OwnClock, args: &[&str]) -> Done {
-    machine.launch(&clock.wrap().each_ref().map(String::as_str), args, None).done(DEADLINE)
+    machine
+        .launch(&clock.wrap().each_ref().map(String::as_str), args, None)
+        .done(DEADLINE)
 }
 
 fn starts(machine: &Machine, clock: &OwnClock) -> Up {
@@ -36,8 +40,11 @@ fn problems(machine: &Machine) -> String {
 /// The result of `doctor` for the check `clock`.
 fn judged(machine: &Machine, clock: &OwnClock) -> Value {
     let done = hopmesh(machine, clock, &["doctor"]);
-    let said: Value = serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
-    let checks = said["checks"].as_array().expect("`doctor --json` has `checks`");
+    let said: Value =
+        serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
+    let checks = said["checks"]
+        .as_array()
+        .expect("`doctor --json` has `checks`");
     checks
         .iter()
         .find(|check| check["check"] == "clock")
@@ -50,7 +57,9 @@ fn rekeys(a: &Machine, times: u32) {
     let mut seen = 0;
     let mut age = f64::MAX;
     wait_until("keys have changed", DEADLINE, || {
-        let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("the peer must have a session");
+        let now = peer(&a.status(), "b")["last_handshake_s"]
+            .as_f64()
+            .expect("the peer must have a session");
         seen += u32::from(now < age && age < f64::MAX);
         age = now;
         (seen >= times).then_some(())
@@ -70,7 +79,13 @@ fn clock_changes_of_an_hour_lose_no_packet() {
     }
     for ping in running.map(stop_ping) {
         assert!(ping.sent > 100, "too few pings were sent: {}", ping.sent);
-        assert_eq!(ping.lost(), [0; 0], "{:?} {:?}", a.status()["drops"], b.status()["drops"]);
+        assert_eq!(
+            ping.lost(),
+            [0; 0],
+            "{:?} {:?}",
+            a.status()["drops"],
+            b.status()["drops"]
+        );
     }
     assert_eq!([problems(&a), problems(&b)], ["[]", "[]"]);
     assert_eq!(a.status()["node"]["id"], up.id);
@@ -83,15 +98,22 @@ fn a_clock_50_years_back_is_reported_and_ends_no_session() {
     let running = a.ping_on(joined.v4.into(), 20);
     clock.set("-50y");
     wait_until("a reports that its clock is wrong", DEADLINE, || {
-        problems(&a).contains("before the date of its own credentials").then_some(())
+        problems(&a)
+            .contains("before the date of its own credentials")
+            .then_some(())
     });
     let said = judged(&a, &clock);
     assert!(
-        said["outcome"] == "failed" && said["reason"].as_str().is_some_and(|text| text.contains("years")),
+        said["outcome"] == "failed"
+            && said["reason"]
+                .as_str()
+                .is_some_and(|text| text.contains("years")),
         "{said}"
     );
     wait_until("b reports whose clock is wrong", DEADLINE, || {
-        problems(&b).contains("50 years behind this machine").then_some(())
+        problems(&b)
+            .contains("50 years behind this machine")
+            .then_some(())
     });
     clock.set("+0");
     rekeys(&a, 3);
@@ -120,7 +142,8 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     let port = |port: u16| {
         wait_until("b finds web", DEADLINE, || {
             let found = b.hopmesh(&["resolve", "web"]);
-            (found.code == Some(0) && found.stdout.contains(&format!("\"port\":{port}"))).then_some(())
+            (found.code == Some(0) && found.stdout.contains(&format!("\"port\":{port}")))
+                .then_some(())
         });
     };
     port(80);
@@ -129,7 +152,9 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     let again = starts(&a, &clock);
     assert_eq!((&again.id, again.addresses()), (&up.id, up.addresses()));
     wait_until("a reports that its clock is wrong", DEADLINE, || {
-        problems(&a).contains("before the date of its own credentials").then_some(())
+        problems(&a)
+            .contains("before the date of its own credentials")
+            .then_some(())
     });
     b.await_ping(up.v4.into(), DEADLINE);
     // Signed while the clock is wrong, but still newer than the record that b knows.
@@ -154,10 +179,16 @@ fn a_policy_from_a_fast_clock_applies_and_can_be_replaced() {
         let file = a.folder().join("access.toml");
         std::fs::write(&file, format!("default = {default:?}\n"))
             .expect("the test's folder must be writable");
-        let signed = a.json(&["policy", "set", file.to_str().expect("the path must be UTF-8")]);
-        let current = |name| json!({ "name": name, "state": "current", "versions": [signed["version"]] });
+        let signed = a.json(&[
+            "policy",
+            "set",
+            file.to_str().expect("the path must be UTF-8"),
+        ]);
+        let current =
+            |name| json!({ "name": name, "state": "current", "versions": [signed["version"]] });
         wait_until("both machines apply the version", DEADLINE, || {
-            (a.json(&["policy", "status"])["machines"] == json!([current("a"), current("b")])).then_some(())
+            (a.json(&["policy", "status"])["machines"] == json!([current("a"), current("b")]))
+                .then_some(())
         });
     };
     // With two machines, b cannot know that its own clock is the right one.

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peak_rss_kib, peer, wait_until,
-    without_nftables,
+    DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peak_rss_kib, peer,
+    wait_until, without_nftables,
 };
 
 /// Within this time, the node must restore settings that another program has changed.
@@ -15,7 +15,9 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 /// A simulated public DNS server on another machine.
 fn name_server(machine: &Machine) -> Process {
     let server = machine.start(&["python3", "-u", "-c", RESOLVER]);
-    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
+    server
+        .wait_stdout(DEADLINE, |text| text.contains("ready").then_some(()))
+        .expect("the server must start");
     server
 }
 
@@ -45,12 +47,20 @@ fn programs_that_query_only_the_first_server_resolve_every_name() {
     let a = lab.machine("a");
     let isp = lab.machine("isp");
     let _server = name_server(&isp);
-    let etc = OwnEtc::new(&a, &format!("nameserver {}\n", isp.underlay4().expect("IPv4")));
+    let etc = OwnEtc::new(
+        &a,
+        &format!("nameserver {}\n", isp.underlay4().expect("IPv4")),
+    );
     a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
-    let own = a.status()["node"]["addresses"][0].as_str().expect("the node must have an address").to_owned();
-    for (name, address) in
-        [("example.org", "203.0.113.7"), ("intranet.internal", "203.0.113.7"), ("a.home.internal", &own)]
-    {
+    let own = a.status()["node"]["addresses"][0]
+        .as_str()
+        .expect("the node must have an address")
+        .to_owned();
+    for (name, address) in [
+        ("example.org", "203.0.113.7"),
+        ("intranet.internal", "203.0.113.7"),
+        ("a.home.internal", &own),
+    ] {
         let found = said(&a, &etc, &["dig", "+short", "+time=2", "+tries=1", name]);
         assert_eq!(found.trim(), address, "{name}");
     }
@@ -63,22 +73,46 @@ fn programs_that_query_only_the_first_server_resolve_every_name() {
 fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
     // Binds to the wildcard address, as most DNS servers do.
     const PLAIN: &str = "--domain-needed";
-    for (is_first, mode) in
-        [(true, "--bind-dynamic"), (false, "--bind-interfaces"), (false, PLAIN), (true, PLAIN)]
-    {
+    for (is_first, mode) in [
+        (true, "--bind-dynamic"),
+        (false, "--bind-interfaces"),
+        (false, PLAIN),
+        (true, PLAIN),
+    ] {
         let lab = Lab::new();
         let a = lab.machine("a");
         let b = lab.machine("b");
         let dnsmasq = || {
-            let rest =
-                ["--conf-file=/dev/null", "--no-hosts", "--no-resolv", "--address=/printer.lan/192.0.2.9"];
+            let rest = [
+                "--conf-file=/dev/null",
+                "--no-hosts",
+                "--no-resolv",
+                "--address=/printer.lan/192.0.2.9",
+            ];
             a.start(
-                &[&["dnsmasq", "--keep-in-foreground", "--user=root", "--pid-file=", mode], &rest[..]]
-                    .concat(),
+                &[
+                    &[
+                        "dnsmasq",
+                        "--keep-in-foreground",
+                        "--user=root",
+                        "--pid-file=",
+                        mode,
+                    ],
+                    &rest[..],
+                ]
+                .concat(),
             )
         };
         let answers = |from: &Machine, server: &str, name: &str, transport: &str| {
-            let words = ["dig", "+short", "+time=1", "+tries=1", transport, &format!("@{server}"), name];
+            let words = [
+                "dig",
+                "+short",
+                "+time=1",
+                "+tries=1",
+                transport,
+                &format!("@{server}"),
+                name,
+            ];
             from.run(&words).stdout.trim().to_owned()
         };
         let before = is_first.then(dnsmasq);
@@ -87,14 +121,29 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
         let underlay = a.underlay4().expect("IPv4").to_string();
         let after = (!is_first).then(dnsmasq);
         b.join(&a.invite(&[]));
-        let mut server = before.or(after).expect("the server was started before or after the node");
+        let mut server = before
+            .or(after)
+            .expect("the server was started before or after the node");
         for transport in ["+notcp", "+tcp"] {
-            wait_until(&format!("dnsmasq {mode} answers {transport}"), DEADLINE, || {
-                assert!(server.runs(), "{}", server.stderr());
-                (answers(&a, "127.0.0.1", "printer.lan", transport) == "192.0.2.9").then_some(())
-            });
-            assert_eq!(answers(&b, &underlay, "printer.lan", transport), "192.0.2.9", "{mode}");
-            assert_eq!(answers(&a, &own, "a.home.internal", transport), own, "{mode}");
+            wait_until(
+                &format!("dnsmasq {mode} answers {transport}"),
+                DEADLINE,
+                || {
+                    assert!(server.runs(), "{}", server.stderr());
+                    (answers(&a, "127.0.0.1", "printer.lan", transport) == "192.0.2.9")
+                        .then_some(())
+                },
+            );
+            assert_eq!(
+                answers(&b, &underlay, "printer.lan", transport),
+                "192.0.2.9",
+                "{mode}"
+            );
+            assert_eq!(
+                answers(&a, &own, "a.home.internal", transport),
+                own,
+                "{mode}"
+            );
         }
         if mode == PLAIN {
             assert_eq!(
@@ -112,8 +161,20 @@ fn the_dns_server_works_without_nftables() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.adopt(a.launch(&without_nftables(), &["up", "--node-name", "a"], None));
-    let own = a.status()["node"]["addresses"][0].as_str().expect("the node must have an address").to_owned();
-    let said = a.run(&["dig", "+short", "+time=1", "+tries=1", &format!("@{own}"), "a.home.internal"]).stdout;
+    let own = a.status()["node"]["addresses"][0]
+        .as_str()
+        .expect("the node must have an address")
+        .to_owned();
+    let said = a
+        .run(&[
+            "dig",
+            "+short",
+            "+time=1",
+            "+tries=1",
+            &format!("@{own}"),
+            "a.home.internal",
+        ])
+        .stdout;
     assert_eq!(said.trim(), own);
 }
 
@@ -134,8 +195,15 @@ fn names_resolve_as_soon_as_a_machine_is_up() {
     assert!(own.is_some(), "the machine's own name must resolve");
     let invite = a.invite(&[]);
     b.adopt(b.launch(&etc[1].wrap(), &["join", &invite, "--node-name", "b"], None));
-    assert_eq!(asked(&b, &etc[1], "a.home.internal"), own, "the founder's name must resolve");
-    assert!(asked(&b, &etc[1], "b.home.internal").is_some(), "the machine's own name must resolve");
+    assert_eq!(
+        asked(&b, &etc[1], "a.home.internal"),
+        own,
+        "the founder's name must resolve"
+    );
+    assert!(
+        asked(&b, &etc[1], "b.home.internal").is_some(),
+        "the machine's own name must resolve"
+    );
 }
 
 #[test]
@@ -154,9 +222,11 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
             std::fs::write(&beside, new).expect("the test's folder must be writable");
             std::fs::rename(&beside, &path).expect("the test's folder must be writable");
         }
-        wait_until(&format!("our server is first again after a write {way}"), REPAIR_TIMEOUT, || {
-            etc.resolv_conf().contains("hopmesh").then_some(())
-        });
+        wait_until(
+            &format!("our server is first again after a write {way}"),
+            REPAIR_TIMEOUT,
+            || etc.resolv_conf().contains("hopmesh").then_some(()),
+        );
         let text = etc.resolv_conf();
         assert!(
             text.ends_with("search example.org short-names.home.internal\nnameserver 192.0.2.54\n"),
@@ -164,7 +234,11 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
         );
     }
     a.stop();
-    assert_eq!(etc.resolv_conf(), new, "the other program's resolv.conf must be kept");
+    assert_eq!(
+        etc.resolv_conf(),
+        new,
+        "the other program's resolv.conf must be kept"
+    );
 }
 
 #[test]
@@ -175,13 +249,19 @@ fn a_mounted_resolv_conf_is_written_in_place() {
     let etc = OwnEtc::new(&a, BEFORE);
     let mounted = a.folder().join("mounted");
     std::fs::write(&mounted, BEFORE).expect("the test's folder must be writable");
-    let mount = format!("mount --bind {} /etc/resolv.conf && exec \"$@\"", mounted.display());
+    let mount = format!(
+        "mount --bind {} /etc/resolv.conf && exec \"$@\"",
+        mounted.display()
+    );
     let wrap = [&etc.wrap()[..], &["sh", "-c", &mount, "sh"]].concat();
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     let text = std::fs::read_to_string(&mounted).expect("the file must be readable");
     assert!(text.contains("hopmesh") && text.ends_with(BEFORE), "{text}");
     a.stop();
-    assert_eq!(std::fs::read_to_string(&mounted).expect("the file must be readable"), BEFORE);
+    assert_eq!(
+        std::fs::read_to_string(&mounted).expect("the file must be readable"),
+        BEFORE
+    );
 }
 
 #[test]
@@ -190,13 +270,21 @@ fn a_subnet_router_keeps_forwarding_when_another_program_turns_it_off() {
     let (a, _, b, _) = lab.pair();
     b.ip("link add office type bridge\naddr add 203.0.113.1/24 dev office\nlink set office up");
     b.json(&["route", "advertise", "203.0.113.0/24"]);
-    let is_offered = || a.json(&["route", "list"])["routes"].to_string().contains("203.0.113.0/24");
-    wait_until("the offer is known", DEADLINE, || is_offered().then_some(()));
+    let is_offered = || {
+        a.json(&["route", "list"])["routes"]
+            .to_string()
+            .contains("203.0.113.0/24")
+    };
+    wait_until("the offer is known", DEADLINE, || {
+        is_offered().then_some(())
+    });
     a.json(&["route", "approve", "b", "203.0.113.0/24"]);
     let forwards = || b.run(&["sysctl", "-n", "net.ipv4.ip_forward"]).ok().trim() == "1";
     wait_until("b forwards", DEADLINE, || forwards().then_some(()));
     let _ = b.run(&["sysctl", "-w", "net.ipv4.ip_forward=0"]).ok();
-    wait_until("b forwards again", REPAIR_TIMEOUT, || forwards().then_some(()));
+    wait_until("b forwards again", REPAIR_TIMEOUT, || {
+        forwards().then_some(())
+    });
 }
 
 #[test]
@@ -208,14 +296,17 @@ fn a_program_that_keeps_undoing_our_settings_is_reported() {
     let path = a.folder().join("etc/resolv.conf");
     let problem = wait_until("status names the conflict", DEADLINE, || {
         if etc.resolv_conf().contains("hopmesh") {
-            std::fs::write(&path, "nameserver 192.0.2.54\n").expect("the test's folder must be writable");
+            std::fs::write(&path, "nameserver 192.0.2.54\n")
+                .expect("the test's folder must be writable");
         }
         let problems = a.status()["problems"].to_string();
         problems.contains("keeps changing").then_some(problems)
     });
     assert!(problem.contains("DNS"), "{problem}");
     std::fs::write(&path, "nameserver 192.0.2.54\n").expect("the test's folder must be writable");
-    wait_until("the node has not given up", DEADLINE, || etc.resolv_conf().contains("hopmesh").then_some(()));
+    wait_until("the node has not given up", DEADLINE, || {
+        etc.resolv_conf().contains("hopmesh").then_some(())
+    });
 }
 
 #[test]
@@ -224,14 +315,23 @@ fn dns_omits_ipv6_addresses_that_a_machine_does_not_have() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     for scope in ["all", "default"] {
-        let _ = b.run(&["sysctl", "-w", &format!("net.ipv6.conf.{scope}.disable_ipv6=1")]).ok();
+        let _ = b
+            .run(&[
+                "sysctl",
+                "-w",
+                &format!("net.ipv6.conf.{scope}.disable_ipv6=1"),
+            ])
+            .ok();
     }
     let up = a.up();
     let joined = b.join(&a.invite(&[]));
     a.await_ping(joined.v4.into(), DEADLINE);
     let server = format!("@{}", up.v4);
     let asked = |name: &str, kind: &str| {
-        a.run(&["dig", "+short", "+time=1", "+tries=1", &server, name, kind]).stdout.trim().to_owned()
+        a.run(&["dig", "+short", "+time=1", "+tries=1", &server, name, kind])
+            .stdout
+            .trim()
+            .to_owned()
     };
     wait_until("b has a name", DEADLINE, || {
         (asked("b.home.internal", "A") == joined.v4.to_string()).then_some(())
@@ -240,7 +340,11 @@ fn dns_omits_ipv6_addresses_that_a_machine_does_not_have() {
         asked("b.home.internal", "AAAA").is_empty().then_some(())
     });
     assert_eq!(asked("a.home.internal", "AAAA"), up.v6.to_string());
-    assert!(b.status()["problems"].to_string().contains("IPv6 is switched off"));
+    assert!(
+        b.status()["problems"]
+            .to_string()
+            .contains("IPv6 is switched off")
+    );
 }
 
 #[test]
@@ -282,7 +386,9 @@ fn a_node_replies_from_the_address_that_received_the_request() {
     );
     let file = server.folder().join("fw.nft");
     std::fs::write(&file, rules).expect("the test's folder must be writable");
-    let _ = server.run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")]).ok();
+    let _ = server
+        .run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")])
+        .ok();
     server.configure(&format!(
         "[listen]\nport = 41820\n[addresses]\nadvertise = ['{second}:41820']\n[stream]\nenabled = false\n"
     ));
@@ -314,11 +420,15 @@ fn the_mtu_recovers_after_a_temporarily_narrow_cable() {
     for machine in [&a, &b] {
         machine.ip("link set eth0 mtu 1300");
     }
-    wait_until("the path is found to be narrow", DEADLINE, || mtu().filter(|now| *now < wide));
+    wait_until("the path is found to be narrow", DEADLINE, || {
+        mtu().filter(|now| *now < wide)
+    });
     for machine in [&a, &b] {
         machine.ip("link set eth0 mtu 1500");
     }
-    wait_until("the path is wide again", Duration::from_secs(10), || mtu().filter(|now| *now == wide));
+    wait_until("the path is wide again", Duration::from_secs(10), || {
+        mtu().filter(|now| *now == wide)
+    });
     drop(ping);
 }
 
@@ -330,8 +440,14 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
     let router = b.underlay4().expect("IPv4");
     let mut routes = String::new();
     for n in 0..ROUTES {
-        writeln!(routes, "route add {}.{}.{}.0/24 via {router}", 20 + (n >> 16), n >> 8 & 255, n & 255)
-            .expect("writing to a String does not fail");
+        writeln!(
+            routes,
+            "route add {}.{}.{}.0/24 via {router}",
+            20 + (n >> 16),
+            n >> 8 & 255,
+            n & 255
+        )
+        .expect("writing to a String does not fail");
     }
     let pid = a.pid();
     let memory_kib = peak_rss_kib(pid);
@@ -350,7 +466,13 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
         std::thread::sleep(Duration::from_millis(100));
     }
     let share = (cpu_seconds_exact(pid) - before) / began.elapsed().as_secs_f64();
-    assert!(share < 0.05, "foreign route changes must be cheap, but used {share} of a core");
+    assert!(
+        share < 0.05,
+        "foreign route changes must be cheap, but used {share} of a core"
+    );
     let grown_kib = peak_rss_kib(pid).saturating_sub(memory_kib);
-    assert!(grown_kib < 8000, "foreign routes must use little memory, but took {grown_kib} KiB");
+    assert!(
+        grown_kib < 8000,
+        "foreign routes must use little memory, but took {grown_kib} KiB"
+    );
 }

@@ -3,12 +3,16 @@
 
 use std::fs;
 
-use netns_tests::{DEADLINE, Done, Lab, Machine, OwnDisk, Up, peer, refused, stop_ping, wait_until};
+use netns_tests::{
+    DEADLINE, Done, Lab, Machine, OwnDisk, Up, peer, refused, stop_ping, wait_until,
+};
 use serde_json::{Value, json};
 
 /// Runs `hopmesh` in the mount namespace of the disk.
 fn hopmesh(machine: &Machine, disk: &OwnDisk, args: &[&str]) -> Done {
-    machine.launch(&disk.wrap().each_ref().map(String::as_str), args, None).done(DEADLINE)
+    machine
+        .launch(&disk.wrap().each_ref().map(String::as_str), args, None)
+        .done(DEADLINE)
 }
 
 fn said(machine: &Machine, disk: &OwnDisk, args: &[&str]) -> Value {
@@ -27,7 +31,10 @@ fn files(machine: &Machine, disk: &OwnDisk) -> String {
 }
 
 fn invite(machine: &Machine, disk: &OwnDisk) -> String {
-    said(machine, disk, &["invite"])["invite"].as_str().expect("the reply must have an invite").to_owned()
+    said(machine, disk, &["invite"])["invite"]
+        .as_str()
+        .expect("the reply must have an invite")
+        .to_owned()
 }
 
 /// A way to make writes fail, and the expected error message.
@@ -38,10 +45,16 @@ struct Fault {
     words: [&'static str; 2],
 }
 
-const FULL: Fault =
-    Fault { make: OwnDisk::fill, mend: OwnDisk::make_room, words: ["no space is left", "free some"] };
-const LOCKED: Fault =
-    Fault { make: OwnDisk::lock, mend: OwnDisk::unlock, words: ["read-only", "remount,rw"] };
+const FULL: Fault = Fault {
+    make: OwnDisk::fill,
+    mend: OwnDisk::make_room,
+    words: ["no space is left", "free some"],
+};
+const LOCKED: Fault = Fault {
+    make: OwnDisk::lock,
+    mend: OwnDisk::unlock,
+    words: ["read-only", "remount,rw"],
+};
 
 /// The disk of a founder fails while the node is running and at its next start.
 fn carries_on(fault: &Fault) {
@@ -64,14 +77,23 @@ fn carries_on(fault: &Fault) {
         refused(hopmesh(&a, &disk, args), &fault.words);
     }
     // The issuer cannot record that the invite has been used.
-    c.refused(&["join", &earlier, "--node-name", "c"], &["cannot enrol anyone now", "hopmesh status"]);
-    let problems = said(&a, &disk, &["status"])["problems"].to_string().to_lowercase();
+    c.refused(
+        &["join", &earlier, "--node-name", "c"],
+        &["cannot enrol anyone now", "hopmesh status"],
+    );
+    let problems = said(&a, &disk, &["status"])["problems"]
+        .to_string()
+        .to_lowercase();
     assert!(
         problems.contains("cannot save a state file")
             && fault.words.iter().all(|word| problems.contains(word)),
         "{problems}"
     );
-    assert_eq!(files(&a, &disk), before, "the existing files must be unchanged");
+    assert_eq!(
+        files(&a, &disk),
+        before,
+        "the existing files must be unchanged"
+    );
     (fault.mend)(&disk, &a);
     wait_until("everything is saved", DEADLINE, || {
         (said(&a, &disk, &["status"])["problems"] == json!([])).then_some(())
@@ -93,7 +115,11 @@ fn carries_on(fault: &Fault) {
     assert_eq!((&again.id, again.addresses()), (&up.id, up.addresses()));
     a.await_ping(joined.v4.into(), DEADLINE);
     refused(hopmesh(&a, &disk, &["invite"]), &fault.words);
-    assert_eq!(files(&a, &disk), before, "the existing files must be unchanged");
+    assert_eq!(
+        files(&a, &disk),
+        before,
+        "the existing files must be unchanged"
+    );
     let published_services = said(&a, &disk, &["services"]).to_string();
     assert!(
         published_services.contains("web"),
@@ -113,7 +139,15 @@ fn a_node_keeps_running_on_a_read_only_disk() {
 
 /// Runs a script in the state directory.
 fn shell(machine: &Machine, disk: &OwnDisk, script: &str) -> String {
-    disk.run(machine, &["sh", "-ec", &format!("cd {}; {script}", machine.state_dir().display())]).ok()
+    disk.run(
+        machine,
+        &[
+            "sh",
+            "-ec",
+            &format!("cd {}; {script}", machine.state_dir().display()),
+        ],
+    )
+    .ok()
 }
 
 fn restarts(machine: &Machine, disk: &OwnDisk) -> Up {
@@ -139,7 +173,11 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
     let b = lab.machine("b");
     let c = lab.machine("c");
     let disk = OwnDisk::new(&b);
-    shell(&b, &disk, "mkdir etc; echo nameserver 192.0.2.53 >etc/resolv.conf; mount --bind etc /etc");
+    shell(
+        &b,
+        &disk,
+        "mkdir etc; echo nameserver 192.0.2.53 >etc/resolv.conf; mount --bind etc /etc",
+    );
     b.configure_resolver("");
     a.up();
     a.json(&["exit", "offer"]);
@@ -148,7 +186,9 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
     c.await_ping(server.v4.into(), DEADLINE);
     c.kill();
     wait_until("b uses the exit", DEADLINE, || {
-        hopmesh(&b, &disk, &["exit", "use", "a"]).code.filter(|code| *code == 0)
+        hopmesh(&b, &disk, &["exit", "use", "a"])
+            .code
+            .filter(|code| *code == 0)
     });
     b.stop();
     shell(&b, &disk, make);
@@ -157,14 +197,23 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
         a.await_ping(server.v4.into(), DEADLINE);
     }
     let told = problems(&b, &disk);
-    assert!(told.contains("Not saved: ") && !told.contains("routes"), "{told}");
+    assert!(
+        told.contains("Not saved: ") && !told.contains("routes"),
+        "{told}"
+    );
 
-    let knows_revocation = || peer(&said(&b, &disk, &["peers", "--all"]), "c")["state"] == "revoked";
+    let knows_revocation =
+        || peer(&said(&b, &disk, &["peers", "--all"]), "c")["state"] == "revoked";
     a.json(&["revoke", "c"]);
-    wait_until("b has the revocation", DEADLINE, || knows_revocation().then_some(()));
+    wait_until("b has the revocation", DEADLINE, || {
+        knows_revocation().then_some(())
+    });
     a.stop();
     restart(&b, &disk);
-    assert!(knows_revocation(), "the revocation must survive the restart");
+    assert!(
+        knows_revocation(),
+        "the revocation must survive the restart"
+    );
 
     shell(&b, &disk, mend);
     wait_until("b has caught up", 3 * DEADLINE, || {
@@ -172,7 +221,10 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
         (!told.contains("Cannot save") && !told.contains("does not resolve")).then_some(())
     });
     let resolv_conf = shell(&b, &disk, "cat /etc/resolv.conf");
-    assert!(resolv_conf.contains("nameserver 127.") && resolv_conf.contains("192.0.2.53"), "{resolv_conf}");
+    assert!(
+        resolv_conf.contains("nameserver 127.") && resolv_conf.contains("192.0.2.53"),
+        "{resolv_conf}"
+    );
     reboots(&b, &disk);
     assert!(knows_revocation(), "the revocation must be saved");
 }
@@ -184,12 +236,20 @@ fn a_node_starts_on_a_full_disk_and_catches_up() {
 
 #[test]
 fn a_node_starts_without_free_inodes_and_catches_up() {
-    starts_anyway("rm lock; seq -f filler%g 64 | xargs touch || true", "rm filler*", reboots);
+    starts_anyway(
+        "rm lock; seq -f filler%g 64 | xargs touch || true",
+        "rm filler*",
+        reboots,
+    );
 }
 
 #[test]
 fn a_node_starts_on_a_read_only_disk_and_catches_up() {
-    starts_anyway("mount -o remount,ro $PWD", "mount -o remount,rw $PWD", restarts);
+    starts_anyway(
+        "mount -o remount,ro $PWD",
+        "mount -o remount,rw $PWD",
+        restarts,
+    );
 }
 
 #[test]
@@ -202,7 +262,9 @@ fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
     a.json(&["exit", "offer"]);
     starts(&b, &disk, &["join", &a.invite(&[])]);
     wait_until("b uses the exit", DEADLINE, || {
-        hopmesh(&b, &disk, &["exit", "use", "a"]).code.filter(|code| *code == 0)
+        hopmesh(&b, &disk, &["exit", "use", "a"])
+            .code
+            .filter(|code| *code == 0)
     });
     let is_open = || {
         let rules = shell(&b, &disk, "ip rule; nft list tables");
@@ -210,7 +272,10 @@ fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
     };
     disk.lock(&b);
     let refused = hopmesh(&b, &disk, &["leave"]);
-    assert!(refused.code == Some(1) && refused.stderr.contains("read-only"), "{refused:?}");
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("read-only"),
+        "{refused:?}"
+    );
     assert!(!is_open());
     said(&b, &disk, &["exit", "use", "none"]);
     assert!(is_open());
@@ -227,10 +292,16 @@ fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
     let disk = OwnDisk::new(&a);
     let old = starts(&a, &disk, &["up"]);
     wait_until("the node has written its files", DEADLINE, || {
-        shell(&a, &disk, "ls").contains("records.state").then_some(())
+        shell(&a, &disk, "ls")
+            .contains("records.state")
+            .then_some(())
     });
     // The disk has room for the file with the new keys, but not for the writes that activate them.
-    shell(&a, &disk, "! cat /dev/zero >filler; truncate -s -4096 filler");
+    shell(
+        &a,
+        &disk,
+        "! cat /dev/zero >filler; truncate -s -4096 filler",
+    );
     let _ = hopmesh(&a, &disk, &["rotate-key"]).ok();
     let new = reboots(&a, &disk);
     assert_ne!(new.id, old.id);
@@ -268,10 +339,20 @@ fn files_of_a_later_version_are_refused_and_not_changed() {
         // The version is the last of the first eight bytes.
         later[7] = b'2';
         fs::write(&path, &later).expect("the file must be writable");
-        let entries = || fs::read_dir(a.state_dir()).expect("the state directory must be readable").count();
+        let entries = || {
+            fs::read_dir(a.state_dir())
+                .expect("the state directory must be readable")
+                .count()
+        };
         let before = entries();
         a.refused(&["up"], &[name, "later version of hopmesh"]);
-        assert_eq!((fs::read(&path).expect("the file must be readable"), entries()), (later, before));
+        assert_eq!(
+            (
+                fs::read(&path).expect("the file must be readable"),
+                entries()
+            ),
+            (later, before)
+        );
         fs::write(&path, whole).expect("the file must be writable");
     }
     assert_eq!(a.up().id, up.id);

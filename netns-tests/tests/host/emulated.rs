@@ -34,7 +34,12 @@ mod long {
 
     impl Trial {
         fn check(&self, admin: &Running) {
-            let Confirmed { members, revoked, policy, .. } = &self.confirmed;
+            let Confirmed {
+                members,
+                revoked,
+                policy,
+                ..
+            } = &self.confirmed;
             let peers = admin.json("peers --all");
             for name in members {
                 assert_ne!(peer(&peers, name)["state"], "revoked", "{name}");
@@ -44,9 +49,14 @@ mod long {
             }
             if let Some(confirmed) = policy {
                 let shown = admin.json("policy show")["documents"].to_string();
-                let round =
-                    shown.split("# round ").nth(1).and_then(|rest| rest.split('.').next()?.parse().ok());
-                assert!(round >= Some(*confirmed), "the policy of round {confirmed} must survive: {shown}");
+                let round = shown
+                    .split("# round ")
+                    .nth(1)
+                    .and_then(|rest| rest.split('.').next()?.parse().ok());
+                assert!(
+                    round >= Some(*confirmed),
+                    "the policy of round {confirmed} must survive: {shown}"
+                );
             }
             let files = admin.shell("ls /disk/state");
             assert!(!files.contains("corrupt"), "{files}");
@@ -61,7 +71,11 @@ mod long {
         ) -> Option<T> {
             let has_ended = AtomicBool::new(false);
             let disk = self.computer.disk();
-            let last_write = || disk.metadata().and_then(|disk| disk.modified()).expect("the disk exists");
+            let last_write = || {
+                disk.metadata()
+                    .and_then(|disk| disk.modified())
+                    .expect("the disk exists")
+            };
             let outcome = std::thread::scope(|scope| {
                 scope.spawn(|| {
                     let mut seen = BTreeSet::from([last_write()]);
@@ -80,8 +94,15 @@ mod long {
         }
 
         fn enrol(&mut self, admin: &Running, name: String, writes: u32) {
-            let invite = self.confirmed.invite.take().unwrap_or_else(|| invite(admin));
-            if self.cut(admin, writes, |joiner| join(joiner, admin, &invite, &name)).is_some() {
+            let invite = self
+                .confirmed
+                .invite
+                .take()
+                .unwrap_or_else(|| invite(admin));
+            if self
+                .cut(admin, writes, |joiner| join(joiner, admin, &invite, &name))
+                .is_some()
+            {
                 self.confirmed.members.insert(name);
             }
         }
@@ -91,22 +112,35 @@ mod long {
                 join(&self.joiner, admin, &invite(admin), &spare_name).expect("the power is on");
                 spare_name
             });
-            if self.cut(admin, writes, |_| admin.try_json(&format!("revoke {name}"))).is_some() {
+            if self
+                .cut(admin, writes, |_| admin.try_json(&format!("revoke {name}")))
+                .is_some()
+            {
                 self.confirmed.revoked.insert(name);
             }
         }
 
         fn set_policy(&mut self, admin: &Running, round: u32, writes: u32) {
             self.confirmed.invite = Some(invite(admin));
-            admin.shell(&format!(r#"printf '# round {round}.\ndefault = "deny"\n' >/tmp/policy.toml"#));
-            if self.cut(admin, writes, |_| admin.try_json("policy set /tmp/policy.toml")).is_some() {
+            admin.shell(&format!(
+                r#"printf '# round {round}.\ndefault = "deny"\n' >/tmp/policy.toml"#
+            ));
+            if self
+                .cut(admin, writes, |_| {
+                    admin.try_json("policy set /tmp/policy.toml")
+                })
+                .is_some()
+            {
                 self.confirmed.policy = Some(round);
             }
         }
     }
 
     fn invite(admin: &Running) -> String {
-        admin.json("invite")["invite"].as_str().expect("`invite --json` has `invite`").to_owned()
+        admin.json("invite")["invite"]
+            .as_str()
+            .expect("`invite --json` has `invite`")
+            .to_owned()
     }
 
     /// Joins as a new machine, which then disappears. Returns `None` if the admin lost power before it answered.
@@ -128,7 +162,12 @@ mod long {
         let lab = Lab::new();
         let computer = Emulated::new(lab.machine("admin"));
         let joiner = lab.machine("joiner");
-        let mut trial = Trial { computer, joiner, confirmed: Confirmed::default(), interrupted: 0 };
+        let mut trial = Trial {
+            computer,
+            joiner,
+            confirmed: Confirmed::default(),
+            interrupted: 0,
+        };
         let admin = trial.computer.boot();
         let founded = admin.run_node("up --node-name admin");
         admin.shell("echo unsynced >/disk/control");
@@ -143,23 +182,37 @@ mod long {
             assert_eq!(admin.run_node("up").id, founded.id);
             trial.check(&admin);
             // Every other cut follows the confirmation, which finds a missing sync. The others interrupt the writes.
-            let writes = if round % 2 == 0 { u32::MAX } else { round / 6 % 8 + 1 };
+            let writes = if round % 2 == 0 {
+                u32::MAX
+            } else {
+                round / 6 % 8 + 1
+            };
             match round % 3 {
                 _ if round == cuts => break,
                 0 => trial.enrol(&admin, format!("m{round}"), writes),
                 1 => trial.revoke(&admin, format!("m{round}"), writes),
                 _ => trial.set_policy(&admin, round, writes),
             }
-            println!("cut {}: {} changes were interrupted so far", round + 1, trial.interrupted);
+            println!(
+                "cut {}: {} changes were interrupted so far",
+                round + 1,
+                trial.interrupted
+            );
         }
-        assert!(trial.interrupted > 0, "at least one cut must interrupt a change: {:?}", trial.confirmed);
+        assert!(
+            trial.interrupted > 0,
+            "at least one cut must interrupt a change: {:?}",
+            trial.confirmed
+        );
     }
 
     /// Waits until a ping from the computer is answered.
     fn await_ping(from: &Running, to: &Up) {
         for address in to.addresses() {
             let ping = format!("ping -c 1 -W 2 {address}");
-            wait_until(&ping, EMULATED_DEADLINE, || (from.try_shell(&ping)?.code == Some(0)).then_some(()));
+            wait_until(&ping, EMULATED_DEADLINE, || {
+                (from.try_shell(&ping)?.code == Some(0)).then_some(())
+            });
         }
     }
 
@@ -175,7 +228,10 @@ mod long {
         // The node ignores suspends of less than 30 seconds.
         laptop.shell("echo +45 >/sys/class/rtc/rtc0/wakealarm && echo mem >/sys/power/state");
         wait_until("the node notices the suspend", EMULATED_DEADLINE, || {
-            laptop.shell("sleep 1; cat /tmp/log").contains("the machine was suspended").then_some(())
+            laptop
+                .shell("sleep 1; cat /tmp/log")
+                .contains("the machine was suspended")
+                .then_some(())
         });
         await_ping(&laptop, &up);
         a.await_ping(joined.v4.into(), EMULATED_DEADLINE);
@@ -188,11 +244,19 @@ mod long {
         let computer = Emulated::new(lab.machine("phone"));
         let phone = computer.boot();
         let added = a.json(&["guest", "add", "phone"]);
-        let mut setup = vec!["modprobe wireguard".to_owned(), "ip link add wg0 type wireguard".to_owned()];
+        let mut setup = vec![
+            "modprobe wireguard".to_owned(),
+            "ip link add wg0 type wireguard".to_owned(),
+        ];
         let mut routes = vec![];
         let mut addresses = vec![];
         // Configure the tunnel by hand, because wg-quick needs bash.
-        for line in added["configuration"].as_str().unwrap().lines().filter(|line| !line.starts_with('#')) {
+        for line in added["configuration"]
+            .as_str()
+            .unwrap()
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+        {
             let (key, value) = line.split_once(" = ").unwrap_or_default();
             match key {
                 "Address" => addresses.extend(value.split(", ")),
@@ -201,12 +265,23 @@ mod long {
                 _ => setup.push(format!("echo '{line}' >>/tmp/wg0.conf")),
             }
             if key == "AllowedIPs" {
-                routes.extend(value.split(", ").map(|prefix| format!("ip route replace {prefix} dev wg0")));
+                routes.extend(
+                    value
+                        .split(", ")
+                        .map(|prefix| format!("ip route replace {prefix} dev wg0")),
+                );
             }
         }
-        setup.extend(addresses.iter().map(|address| format!("ip address add {address} dev wg0")));
+        setup.extend(
+            addresses
+                .iter()
+                .map(|address| format!("ip address add {address} dev wg0")),
+        );
         setup.push("wg setconf wg0 /tmp/wg0.conf && ip link set wg0 up".to_owned());
-        setup.iter().chain(&routes).for_each(|line| drop(phone.shell(line)));
+        setup
+            .iter()
+            .chain(&routes)
+            .for_each(|line| drop(phone.shell(line)));
         await_ping(&phone, &up);
         await_ping(&phone, &joined);
         phone.shell(&format!("ping -c 1 -W 60 -s 4000 {}", joined.v4));

@@ -9,15 +9,20 @@ use serde_json::Value;
 const OFFICE: &str = "192.168.9.0/24";
 
 fn await_solution(machine: &Machine, words: &str) {
-    wait_until(&format!("{} no longer reports {words:?}", machine.name()), DEADLINE, || {
-        (!machine.problems().concat().contains(words)).then_some(())
-    });
+    wait_until(
+        &format!("{} no longer reports {words:?}", machine.name()),
+        DEADLINE,
+        || (!machine.problems().concat().contains(words)).then_some(()),
+    );
 }
 
 /// Waits for the problem with these words, runs its command, and waits until it is gone. Returns the command.
 fn solve(machine: &Machine, words: &str, shell: &dyn Fn(&str) -> String) -> String {
     let problem = machine.await_problem(words);
-    let command = problem.split('`').nth(1).expect("the problem must contain a command");
+    let command = problem
+        .split('`')
+        .nth(1)
+        .expect("the problem must contain a command");
     shell(command);
     await_solution(machine, words);
     command.to_owned()
@@ -26,15 +31,24 @@ fn solve(machine: &Machine, words: &str, shell: &dyn Fn(&str) -> String) -> Stri
 fn doctor(machine: &Machine) -> Value {
     let report: Value =
         serde_json::from_str(&machine.hopmesh(&["doctor"]).stdout).expect("it must print JSON");
-    let checks = report["checks"].as_array().expect("the field must be a list");
-    checks.iter().find(|check| check["check"] == "firewall").expect("the check must exist").clone()
+    let checks = report["checks"]
+        .as_array()
+        .expect("the field must be a list");
+    checks
+        .iter()
+        .find(|check| check["check"] == "firewall")
+        .expect("the check must exist")
+        .clone()
 }
 
 /// Opens a TCP connection. Firewalls often treat pings differently.
 fn connects(from: &Machine, to: &Machine, address: IpAddr, patience: Duration) -> bool {
-    let listener = to.enter(|| TcpListener::bind((address, 0))).expect("the address must be the machine's");
+    let listener = to
+        .enter(|| TcpListener::bind((address, 0)))
+        .expect("the address must be the machine's");
     let target: SocketAddr = listener.local_addr().expect("the socket is bound");
-    from.enter(|| TcpStream::connect_timeout(&target, patience)).is_ok()
+    from.enter(|| TcpStream::connect_timeout(&target, patience))
+        .is_ok()
 }
 
 /// Founds a network on `server`, whose firewall is closed, and makes it a router. Returns the printed commands.
@@ -45,7 +59,11 @@ fn open_step_by_step(lab: &Lab, server: &Machine, shell: &dyn Fn(&str) -> String
     let printer_address = printer.underlay4().expect("the office has IPv4").into();
     office.plug(server);
     let up = server.up();
-    assert!(up.json["warnings"].to_string().contains("UDP port 41820"), "{}", up.json);
+    assert!(
+        up.json["warnings"].to_string().contains("UDP port 41820"),
+        "{}",
+        up.json
+    );
     assert_eq!(doctor(server)["outcome"], "failed");
     let port = solve(server, "UDP port 41820", shell);
     laptop.join(&server.invite(&[]));
@@ -53,22 +71,50 @@ fn open_step_by_step(lab: &Lab, server: &Machine, shell: &dyn Fn(&str) -> String
     server.json(&["route", "approve", server.name(), OFFICE]);
 
     laptop.await_problem("cannot forward packets to 192.168.9.0/24, because its firewall");
-    assert!(!connects(&laptop, &printer, printer_address, Duration::from_millis(300)));
+    assert!(!connects(
+        &laptop,
+        &printer,
+        printer_address,
+        Duration::from_millis(300)
+    ));
     // Check this before `connects` opens a listener on the server.
-    assert!(!server.problems().concat().contains("connections from members"), "no server listens");
-    let _server = server.enter(|| TcpListener::bind("0.0.0.0:2222")).expect("the port must be free");
-    assert!(!connects(&laptop, server, up.v4.into(), Duration::from_millis(300)));
+    assert!(
+        !server
+            .problems()
+            .concat()
+            .contains("connections from members"),
+        "no server listens"
+    );
+    let _server = server
+        .enter(|| TcpListener::bind("0.0.0.0:2222"))
+        .expect("the port must be free");
+    assert!(!connects(
+        &laptop,
+        server,
+        up.v4.into(),
+        Duration::from_millis(300)
+    ));
     let members = server.await_problem("connections from members");
     let forwarding = solve(server, "packets forwarded", shell);
     await_solution(&laptop, "cannot forward");
     assert!(connects(&laptop, &printer, printer_address, DEADLINE));
 
-    let members = members.split('`').nth(1).expect("the problem must contain a command");
+    let members = members
+        .split('`')
+        .nth(1)
+        .expect("the problem must contain a command");
     if members != forwarding {
         solve(server, "connections from members", shell);
     }
-    assert!(up.addresses().into_iter().all(|address| connects(&laptop, server, address, DEADLINE)));
-    assert_eq!(doctor(server)["reason"], "no rule is known to drop our packets");
+    assert!(
+        up.addresses()
+            .into_iter()
+            .all(|address| connects(&laptop, server, address, DEADLINE))
+    );
+    assert_eq!(
+        doctor(server)["reason"],
+        "no rule is known to drop our packets"
+    );
     [port, forwarding, members.to_owned()]
 }
 
@@ -101,7 +147,12 @@ fn the_printed_commands_open_firewalld() {
     let server = lab.machine("server");
     let firewalld = Firewall::firewalld(&server);
     let commands = open_step_by_step(&lab, &server, &|line| firewalld.shell(line));
-    assert!(commands.iter().all(|command| command.starts_with("firewall-cmd --permanent")), "{commands:?}");
+    assert!(
+        commands
+            .iter()
+            .all(|command| command.starts_with("firewall-cmd --permanent")),
+        "{commands:?}"
+    );
     // The service opens the same ports.
     let _open = server.invite(&[]);
     firewalld.shell("firewall-cmd --remove-port=41820/udp");
@@ -134,7 +185,13 @@ fn a_client_learns_that_its_exit_has_lost_its_route() {
     let lab = Lab::new();
     let (exit, _, user, _) = lab.pair();
     exit.json(&["exit", "offer"]);
-    let _ = exit.run(&["sh", "-c", "ip -6 route flush default; ip route del default"]).ok();
+    let _ = exit
+        .run(&[
+            "sh",
+            "-c",
+            "ip -6 route flush default; ip route del default",
+        ])
+        .ok();
     wait_until("the user can select the exit", DEADLINE, || {
         (user.hopmesh(&["exit", "use", exit.name()]).code == Some(0)).then_some(())
     });
@@ -175,7 +232,10 @@ mod long {
                 done"
             ));
             let [_, forwarding, _] = open_step_by_step(&lab, &server, &shell);
-            assert!(forwarding.contains("-I DOCKER-USER -o hm-home"), "{forwarding}");
+            assert!(
+                forwarding.contains("-I DOCKER-USER -o hm-home"),
+                "{forwarding}"
+            );
         }
     }
 
@@ -186,6 +246,9 @@ mod long {
         laptop.configure("[dht]\nenabled = false\n[lan]\nenabled = false\n");
         let _ufw = Firewall::ufw(&server);
         server.up();
-        laptop.refused(&["join", &server.invite(&[])], &["firewall", "UDP port 41820"]);
+        laptop.refused(
+            &["join", &server.invite(&[])],
+            &["firewall", "UDP port 41820"],
+        );
     }
 }

@@ -4,8 +4,8 @@ use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, OwnEtc, PathKind, Underlay, await_path, hashed_transfer, portable_hopmesh,
-    wait_until,
+    DEADLINE, Lab, Machine, OwnEtc, PathKind, Underlay, await_path, hashed_transfer,
+    portable_hopmesh, wait_until,
 };
 use serde_json::json;
 
@@ -22,9 +22,16 @@ fn portable(machine: Machine) -> Machine {
 
 /// Waits until the machine routes an address to this interface.
 fn await_route(machine: &Machine, address: IpAddr, interface: &str) {
-    wait_until(&format!("{address} is routed to {interface}"), DEADLINE, || {
-        machine.run(&["ip", "route", "get", &address.to_string()]).stdout.find(&format!("dev {interface} "))
-    });
+    wait_until(
+        &format!("{address} is routed to {interface}"),
+        DEADLINE,
+        || {
+            machine
+                .run(&["ip", "route", "get", &address.to_string()])
+                .stdout
+                .find(&format!("dev {interface} "))
+        },
+    );
 }
 
 /// Lets the founder route a subnet.
@@ -41,16 +48,24 @@ fn a_node_joins_resolves_names_and_is_cleaned_up_after_a_crash() {
     let etc = OwnEtc::new(&p, RESOLV_CONF);
     let before = p.host_snapshot();
     let up = a.up();
-    let joined = p.adopt(p.launch(&etc.wrap(), &["join", &a.invite(&[]), "--node-name", "p"], None));
+    let joined = p.adopt(p.launch(
+        &etc.wrap(),
+        &["join", &a.invite(&[]), "--node-name", "p"],
+        None,
+    ));
     for (theirs, own) in up.addresses().into_iter().zip(joined.addresses()) {
         p.await_ping(theirs, DEADLINE);
         hashed_transfer(&p, &a, theirs, 1_000_000);
         hashed_transfer(&a, &p, own, 1_000_000);
     }
-    assert!(!p.run(&["ip", "rule"]).ok().contains("fwmark"), "this must be the portable daemon");
+    assert!(
+        !p.run(&["ip", "rule"]).ok().contains("fwmark"),
+        "this must be the portable daemon"
+    );
     let resolves = || {
         wait_until("the name of a resolves", DEADLINE, || {
-            let lookup = p.run(&[&etc.wrap()[..], &["getent", "ahostsv4", "a.home.internal"]].concat());
+            let lookup =
+                p.run(&[&etc.wrap()[..], &["getent", "ahostsv4", "a.home.internal"]].concat());
             lookup.stdout.find(&up.v4.to_string())
         })
     };
@@ -61,8 +76,15 @@ fn a_node_joins_resolves_names_and_is_cleaned_up_after_a_crash() {
     p.await_ping(up.v4.into(), DEADLINE);
 
     p.kill();
-    assert_ne!(etc.resolv_conf(), RESOLV_CONF, "the killed node's change must still be there");
-    let _report = p.launch(&etc.wrap(), &["restore-host"], None).done(DEADLINE).ok();
+    assert_ne!(
+        etc.resolv_conf(),
+        RESOLV_CONF,
+        "the killed node's change must still be there"
+    );
+    let _report = p
+        .launch(&etc.wrap(), &["restore-host"], None)
+        .done(DEADLINE)
+        .ok();
     assert_eq!(etc.resolv_conf(), RESOLV_CONF);
     assert_eq!(p.host_snapshot(), before);
 
@@ -88,7 +110,9 @@ fn a_founder_routes_to_an_office_and_roams() {
     for prefix in [OFFICE, OFFICE6] {
         router.json(&["route", "advertise", prefix]);
         wait_until("the route is approved", DEADLINE, || {
-            p.hopmesh(&["route", "approve", "r", prefix]).code.filter(|code| *code == 0)
+            p.hopmesh(&["route", "approve", "r", prefix])
+                .code
+                .filter(|code| *code == 0)
         });
     }
     for address in printer.underlay() {
@@ -106,11 +130,19 @@ fn a_founder_routes_to_an_office_and_roams() {
     await_route(&p, [192, 168, 9, 5].into(), "hm-home");
 
     // No route is longer than one for a single address, so the node can only report that.
-    let is_reported = || p.status()["problems"].to_string().contains("route to 192.168.9.5/32");
+    let is_reported = || {
+        p.status()["problems"]
+            .to_string()
+            .contains("route to 192.168.9.5/32")
+    };
     p.ip(&format!("route add 192.168.9.5/32 via {}", p.router()));
-    wait_until("the route is reported", DEADLINE, || is_reported().then_some(()));
+    wait_until("the route is reported", DEADLINE, || {
+        is_reported().then_some(())
+    });
     p.ip("route del 192.168.9.5/32");
-    wait_until("the problem ends", DEADLINE, || (!is_reported()).then_some(()));
+    wait_until("the problem ends", DEADLINE, || {
+        (!is_reported()).then_some(())
+    });
 }
 
 #[test]
@@ -151,17 +183,24 @@ fn a_server_on_loopback_is_published_to_members_but_not_to_the_lan() {
 
     neighbour.ip(&format!("route add {own} via {}", p.underlay()[0]));
     neighbour.must_ping(own.into());
-    let intrusion = neighbour.enter(|| TcpStream::connect((own, 3000))).and_then(|mut stream| {
-        stream.set_read_timeout(Some(DEADLINE))?;
-        stream.read(&mut [0])
-    });
+    let intrusion = neighbour
+        .enter(|| TcpStream::connect((own, 3000)))
+        .and_then(|mut stream| {
+            stream.set_read_timeout(Some(DEADLINE))?;
+            stream.read(&mut [0])
+        });
     assert_eq!(intrusion.unwrap_err().kind(), ErrorKind::ConnectionReset);
     neighbour.udp().send_to(b"n", (own, 3000)).unwrap();
 
     let _client = a.enter(|| TcpStream::connect((own, 3000))).unwrap();
     tcp.set_nonblocking(true).unwrap();
-    wait_until("the member's connection arrives", DEADLINE, || tcp.accept().ok());
-    a.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap().send_to(b"a", (own, 3000)).unwrap();
+    wait_until("the member's connection arrives", DEADLINE, || {
+        tcp.accept().ok()
+    });
+    a.enter(|| UdpSocket::bind("0.0.0.0:0"))
+        .unwrap()
+        .send_to(b"a", (own, 3000))
+        .unwrap();
     let mut received = [0];
     udp.set_read_timeout(Some(DEADLINE)).unwrap();
     udp.recv(&mut received).unwrap();
@@ -178,7 +217,9 @@ fn missing_features_are_refused_and_leave_no_problem() {
     exit.json(&["exit", "offer"]);
     p.join(&exit.invite(&[]));
     wait_until("the exit is known", DEADLINE, || {
-        p.hopmesh(&["exit", "use", "e"]).stdout.find("no kill switch")
+        p.hopmesh(&["exit", "use", "e"])
+            .stdout
+            .find("no kill switch")
     });
     let commands: [(&[&str], &str); 3] = [
         (&["exit", "use", "e"], "no kill switch"),
@@ -189,7 +230,10 @@ fn missing_features_are_refused_and_leave_no_problem() {
         let refused = p.hopmesh(command);
         let text = format!("{}{}", refused.stdout, refused.stderr);
         assert_ne!(refused.code, Some(0), "{text}");
-        assert!(text.contains(reason) && text.contains("--userspace"), "{text}");
+        assert!(
+            text.contains(reason) && text.contains("--userspace"),
+            "{text}"
+        );
     }
     assert_eq!(p.status()["problems"], json!([]));
 }

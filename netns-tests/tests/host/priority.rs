@@ -9,7 +9,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The names of the node's threads with real-time priority.
 fn realtime_threads(machine: &Machine) -> Vec<String> {
-    let threads = machine.run(&["ps", "-L", "-o", "class=,comm=", "-p", &machine.pid().to_string()]).ok();
+    let threads = machine
+        .run(&[
+            "ps",
+            "-L",
+            "-o",
+            "class=,comm=",
+            "-p",
+            &machine.pid().to_string(),
+        ])
+        .ok();
     threads
         .lines()
         .filter_map(|line| line.trim().strip_prefix("RR "))
@@ -31,12 +40,24 @@ fn a_worker_has_real_time_priority_except_under_heavy_load() {
     assert!(realtime_threads(&b).is_empty());
 
     let _server = iperf_server(&b, target);
-    let stream = a.start(&["iperf3", "-c", &target.to_string(), "-t", "90", "-C", "cubic"]);
-    wait_until("the worker gives way", PATIENCE, || realtime_threads(&a).is_empty().then_some(()));
+    let stream = a.start(&[
+        "iperf3",
+        "-c",
+        &target.to_string(),
+        "-t",
+        "90",
+        "-C",
+        "cubic",
+    ]);
+    wait_until("the worker gives way", PATIENCE, || {
+        realtime_threads(&a).is_empty().then_some(())
+    });
     drop(stream);
 
     let pings = a.ping_on(target, 20);
-    wait_until("the worker has its priority again", PATIENCE, || realtime_threads(&a).pop());
+    wait_until("the worker has its priority again", PATIENCE, || {
+        realtime_threads(&a).pop()
+    });
     let _answers = stop_ping(pings);
 }
 
@@ -47,8 +68,16 @@ fn a_stranger_gets_little_real_time_priority() {
     let stranger = lab.machine("stranger");
     node.configure("[interface]\nworkers = 1\n[listen]\nport = 4000\n");
     node.up();
-    wait_until("the worker has its priority", DEADLINE, || realtime_threads(&node).pop());
+    wait_until("the worker has its priority", DEADLINE, || {
+        realtime_threads(&node).pop()
+    });
     let address = node.underlay4().expect("the lab has IPv4");
-    let _flood = stranger.start(&["bash", "-c", &format!("while :; do echo; done >/dev/udp/{address}/4000")]);
-    wait_until("the worker gives way", PATIENCE, || realtime_threads(&node).is_empty().then_some(()));
+    let _flood = stranger.start(&[
+        "bash",
+        "-c",
+        &format!("while :; do echo; done >/dev/udp/{address}/4000"),
+    ]);
+    wait_until("the worker gives way", PATIENCE, || {
+        realtime_threads(&node).is_empty().then_some(())
+    });
 }

@@ -20,8 +20,13 @@ fn reload(machine: &Machine) -> Value {
 
 fn services(machine: &Machine) -> Vec<String> {
     let services = machine.json(&["services"])["services"].clone();
-    let names = services.as_array().expect("the field must be a list").iter();
-    names.filter_map(|service| Some(service["name"].as_str()?.to_owned())).collect()
+    let names = services
+        .as_array()
+        .expect("the field must be a list")
+        .iter();
+    names
+        .filter_map(|service| Some(service["name"].as_str()?.to_owned()))
+        .collect()
 }
 
 #[test]
@@ -30,17 +35,29 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     let (a, up, b, joined) = lab.pair();
     let pid = a.pid();
     let pings = b.ping_on(up.v4.into(), 20);
-    assert_eq!(reload(&a), json!({ "applied": [], "at_start": [], "at_joining": [] }));
+    assert_eq!(
+        reload(&a),
+        json!({ "applied": [], "at_start": [], "at_joining": [] })
+    );
     assert_eq!(scraped(&a), None);
     a.configure(&format!(
         "[listen]\nport = 4242\n[node]\nname = 'other'\n[log]\nlevel = 'debug'\n[metrics]\nlisten = '127.0.0.1:{PORT}'\n\
          [[service]]\nname = 'web'\nport = 80\n"
     ));
     let told = reload(&a);
-    assert_eq!(told["applied"], json!(["log.level", "metrics.listen", "service"]));
-    assert_eq!((&told["at_start"], &told["at_joining"]), (&json!(["listen.port"]), &json!(["node.name"])));
+    assert_eq!(
+        told["applied"],
+        json!(["log.level", "metrics.listen", "service"])
+    );
+    assert_eq!(
+        (&told["at_start"], &told["at_joining"]),
+        (&json!(["listen.port"]), &json!(["node.name"]))
+    );
     let text = scraped(&a).expect("the metrics must be served after the reload");
-    assert!(text.contains("hopmesh_peer_sent_bytes_total{peer=\"b\"}"), "{text}");
+    assert!(
+        text.contains("hopmesh_peer_sent_bytes_total{peer=\"b\"}"),
+        "{text}"
+    );
     // The first message of each kind adds lines.
     wait_until("the command prints the same metrics", DEADLINE, || {
         let printed = a.json(&["metrics"])["text"].clone();
@@ -48,7 +65,9 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
         let served = scraped(&a).expect("the metrics must still be served");
         (printed.lines().count() == served.lines().count()).then_some(())
     });
-    wait_until("b knows the service", DEADLINE, || services(&b).contains(&"web".to_owned()).then_some(()));
+    wait_until("b knows the service", DEADLINE, || {
+        services(&b).contains(&"web".to_owned()).then_some(())
+    });
     let problems = a.status()["problems"].to_string();
     assert!(problems.contains("listen.port"), "{problems}");
 
@@ -57,14 +76,21 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     let refused = a.hopmesh(&["reload"]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
     let said = format!("{}{}", refused.stdout, refused.stderr);
-    assert!(said.contains("keeps its current configuration") && said.contains("line 2"), "{said}");
+    assert!(
+        said.contains("keeps its current configuration") && said.contains("line 2"),
+        "{said}"
+    );
     assert!(scraped(&a).is_some() && services(&a).contains(&"web".to_owned()));
 
     // Reload with the signal, back to an empty configuration.
     a.configure("");
     a.signal(Signal::HUP);
-    wait_until("the port is closed again", DEADLINE, || scraped(&a).is_none().then_some(()));
-    wait_until("the service is gone", DEADLINE, || (!services(&b).contains(&"web".to_owned())).then_some(()));
+    wait_until("the port is closed again", DEADLINE, || {
+        scraped(&a).is_none().then_some(())
+    });
+    wait_until("the service is gone", DEADLINE, || {
+        (!services(&b).contains(&"web".to_owned())).then_some(())
+    });
     assert!(!a.status()["problems"].to_string().contains("listen.port"));
 
     a.must_ping(joined.v4.into());

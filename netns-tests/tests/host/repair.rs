@@ -23,7 +23,8 @@ fn changed_chains_are_restored() {
     // A damaged choice of an exit closes the kill switch.
     std::fs::write(a.state_dir().join("exit.state"), "damaged").unwrap();
     a.up();
-    let look = "for t in hopmesh-home hopmesh-home-exit; do nft --stateless list table inet $t; done";
+    let look =
+        "for t in hopmesh-home hopmesh-home-exit; do nft --stateless list table inet $t; done";
     let changes = [
         "nft flush table inet hopmesh-home",
         "nft flush chain inet hopmesh-home astray",
@@ -32,18 +33,27 @@ fn changed_chains_are_restored() {
         "nft insert rule inet hopmesh-home-exit output accept",
     ];
     assert_restored(&a, look, &changes);
-    assert!(!a.status()["problems"].to_string().contains("keeps changing"));
+    assert!(
+        !a.status()["problems"]
+            .to_string()
+            .contains("keeps changing")
+    );
 }
 
 #[test]
 fn the_interface_and_the_sysctls_of_a_router_are_restored() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    let _ = a.run(&["sysctl", "-w", "net.ipv6.conf.eth0.accept_ra=1"]).ok();
+    let _ = a
+        .run(&["sysctl", "-w", "net.ipv6.conf.eth0.accept_ra=1"])
+        .ok();
     a.up();
     a.json(&["exit", "offer"]);
     wait_until("a forwards", DEADLINE, || {
-        (a.run(&["sysctl", "-n", "net.ipv6.conf.all.forwarding"]).ok() == "1\n").then_some(())
+        (a.run(&["sysctl", "-n", "net.ipv6.conf.all.forwarding"])
+            .ok()
+            == "1\n")
+            .then_some(())
     });
     let look = "cat /sys/class/net/hm-home/mtu; ip -o addr show hm-home scope global; \
         ip route show table all dev hm-home; \

@@ -17,7 +17,11 @@ fn under(machine: &Machine, mount: &str, words: &[&str]) -> Done {
 fn a_missing_tun_device_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    under(&a, "mount -t tmpfs none /dev/net", &["/dev/net/tun", "modprobe|load|exist|create"]);
+    under(
+        &a,
+        "mount -t tmpfs none /dev/net",
+        &["/dev/net/tun", "modprobe|load|exist|create"],
+    );
     a.up();
 }
 
@@ -28,7 +32,10 @@ fn missing_root_privileges_are_reported() {
     let state = a.folder().join("theirs");
     fs::create_dir(&state).unwrap();
     chown(&state, Some(65534), Some(65534)).unwrap();
-    refused(a.nobody_runs(&state, &["up"]), &["root|CAP_NET_ADMIN", "--userspace"]);
+    refused(
+        a.nobody_runs(&state, &["up"]),
+        &["root|CAP_NET_ADMIN", "--userspace"],
+    );
 }
 
 #[test]
@@ -41,9 +48,15 @@ fn another_program_adds_a_command() {
     let path = format!("PATH={}:/usr/bin:/bin", a.folder().display());
     let run = |args: &[&str]| a.launch(&["env", &path], args, None).done(DEADLINE);
     let said = run(&["notes", "add", "--now"]).ok();
-    assert!(said.starts_with("notes --state-dir ") && said.ends_with(" --json add --now\n"), "{said}");
+    assert!(
+        said.starts_with("notes --state-dir ") && said.ends_with(" --json add --now\n"),
+        "{said}"
+    );
     let help = run(&["help"]).ok();
-    assert!(help.lines().any(|line| line.starts_with("Other installed commands:") && line.contains("notes")));
+    assert!(
+        help.lines()
+            .any(|line| line.starts_with("Other installed commands:") && line.contains("notes"))
+    );
     refused(run(&["notse"]), &["notse"]);
     refused(run(&["stauts"]), &["status"]);
 }
@@ -57,12 +70,18 @@ fn an_existing_interface_with_our_name_is_not_changed() {
     a.ip("addr add 203.0.113.5/24 dev hm-home\nlink set hm-home up");
     let before = a.run(&["ip", "addr", "show", "dev", "hm-home"]).ok();
     a.refused(&["up"], &["hm-home", "use|exists|already"]);
-    assert_eq!(a.run(&["ip", "addr", "show", "dev", "hm-home"]).ok(), before);
+    assert_eq!(
+        a.run(&["ip", "addr", "show", "dev", "hm-home"]).ok(),
+        before
+    );
     a.ip("link del hm-home");
     let up = a.up();
     // Start a second node on the same host, with its own state but the same interface name.
     let second = a.folder().join("second");
-    refused(a.launch_at(&second, &["up"]).done(DEADLINE), &["hm-home|port"]);
+    refused(
+        a.launch_at(&second, &["up"]).done(DEADLINE),
+        &["hm-home|port"],
+    );
     assert_eq!(a.status()["node"]["id"], up.id);
 }
 
@@ -87,9 +106,14 @@ fn an_unwritable_state_directory_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let state = a.state_dir().display().to_string();
-    let mount = |options: &str| format!("mkdir -p {state} && mount -t tmpfs {options} none {state}");
+    let mount =
+        |options: &str| format!("mkdir -p {state} && mount -t tmpfs {options} none {state}");
     under(&a, &mount("-o ro"), &[&state, "read-only|write"]);
-    under(&a, &mount("-o size=4k,nr_inodes=2"), &[&state, "space|full|write"]);
+    under(
+        &a,
+        &mount("-o size=4k,nr_inodes=2"),
+        &[&state, "space|full|write"],
+    );
     a.wipe();
     fs::write(a.state_dir(), "a file, no directory").unwrap();
     a.refused(&["up"], &[&state, "director"]);
@@ -160,7 +184,10 @@ fn restore(path: &Path, bytes: &[u8]) {
 fn survives_damage(node: &Machine, id: &str) {
     for path in files(&node.state_dir()) {
         let whole = fs::read(&path).expect("the file must be readable");
-        let name = path.file_name().and_then(|name| name.to_str()).expect("the file name must be UTF-8");
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .expect("the file name must be UTF-8");
         for (kind, bad) in damaged(&whole).into_iter().enumerate() {
             let all: Vec<_> = files(&node.state_dir())
                 .into_iter()
@@ -168,8 +195,9 @@ fn survives_damage(node: &Machine, id: &str) {
                 .collect();
             fs::write(&path, &bad).expect("the file must be writable");
             let run = node.launch(&[], &["up"], None);
-            let up =
-                run.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then(|| text.to_owned()));
+            let up = run.wait_stdout(DEADLINE, |text| {
+                text.contains("\"addresses\"").then(|| text.to_owned())
+            });
             match up {
                 Some(text) => {
                     assert!(
@@ -180,7 +208,8 @@ fn survives_damage(node: &Machine, id: &str) {
                 }
                 None => drop(refused(run.done(DEADLINE), &[name])),
             }
-            all.into_iter().for_each(|(bytes, path)| restore(&path, &bytes));
+            all.into_iter()
+                .for_each(|(bytes, path)| restore(&path, &bytes));
         }
     }
 }
@@ -240,7 +269,10 @@ fn only_one_daemon_runs() {
     let a = lab.machine("a");
     let up = a.up();
     a.refused(&["up"], &["already|running"]);
-    a.refused(&["join", "--foreground", &a.invite(&[])], &["already|running"]);
+    a.refused(
+        &["join", "--foreground", &a.invite(&[])],
+        &["already|running"],
+    );
     assert_eq!(a.status()["node"]["id"], up.id);
 }
 
@@ -276,19 +308,26 @@ fn other_users_cannot_control_the_daemon() {
     let up = a.up();
     let commands: [&[&str]; 4] = [&["metrics"], &["invite"], &["down"], &["leave", "--force"]];
     for command in commands {
-        refused(a.nobody_runs(&a.state_dir(), command), &["permission|root|group|user"]);
+        refused(
+            a.nobody_runs(&a.state_dir(), command),
+            &["permission|root|group|user"],
+        );
     }
     // The socket itself admits every user, as it does in /run/hopmesh, and the daemon rejects them.
     open(&a.state_dir());
     for command in commands {
-        refused(a.nobody_runs(&a.state_dir(), command), &["user 65534 may not", "join the group hopmesh"]);
+        refused(
+            a.nobody_runs(&a.state_dir(), command),
+            &["user 65534 may not", "join the group hopmesh"],
+        );
     }
     assert_eq!(a.status()["node"]["id"], up.id);
 }
 
 /// Lets all users enter a folder.
 fn open(folder: &Path) {
-    fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).expect("the test created this folder");
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o755))
+        .expect("the test created this folder");
 }
 
 #[test]
@@ -309,29 +348,52 @@ fn a_program_may_do_what_its_package_declares() {
     let found: serde_json::Value = serde_json::from_str(&program(&whois).ok()).unwrap();
     assert_eq!(found["id"], up.id);
     assert_eq!(found["is_self"], true);
-    refused(program(&["metrics"]), &["user 65534 may not", "\"metrics\"", "/etc/hopmesh/callers"]);
-    refused(program(&["down"]), &["user 65534 may not", "join the group hopmesh"]);
+    refused(
+        program(&["metrics"]),
+        &["user 65534 may not", "\"metrics\"", "/etc/hopmesh/callers"],
+    );
+    refused(
+        program(&["down"]),
+        &["user 65534 may not", "join the group hopmesh"],
+    );
     fs::write(&file, "user = \"nobody\"\nallow = [\"fly\"]\n").unwrap();
     refused(program(&whois), &["user 65534 may not"]);
     let problems = a.status()["problems"].to_string();
-    assert!(problems.contains("/etc/hopmesh/callers/hub.toml") && problems.contains("fly"), "{problems}");
+    assert!(
+        problems.contains("/etc/hopmesh/callers/hub.toml") && problems.contains("fly"),
+        "{problems}"
+    );
 }
 
 #[test]
 fn usage_errors_and_failures_have_different_exit_codes() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    let misuses: [&[&str]; 5] = [&[], &["fly"], &["join"], &["assign", "b"], &["status", "--loud"]];
+    let misuses: [&[&str]; 5] = [
+        &[],
+        &["fly"],
+        &["join"],
+        &["assign", "b"],
+        &["status", "--loud"],
+    ];
     for misuse in misuses {
         assert_eq!(a.hopmesh(misuse).code, Some(2), "{misuse:?}");
     }
     let help = a.hopmesh(&["--help"]);
     assert_eq!(help.code, Some(0));
-    for command in "up invite join down leave status peers ping assign revoke version completions".split(' ')
+    for command in
+        "up invite join down leave status peers ping assign revoke version completions".split(' ')
     {
-        assert!(help.stdout.contains(command), "expected {command} in {}", help.stdout);
+        assert!(
+            help.stdout.contains(command),
+            "expected {command} in {}",
+            help.stdout
+        );
         let said = a.hopmesh(&[command, "--help"]).ok();
-        assert!(said.to_lowercase().contains("example"), "`{command} --help` has no example:\n{said}");
+        assert!(
+            said.to_lowercase().contains("example"),
+            "`{command} --help` has no example:\n{said}"
+        );
     }
     for shell in ["bash", "zsh", "fish"] {
         assert!(a.hopmesh(&["completions", shell]).ok().contains("hopmesh"));

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    Fault, Internet, LinkConditions, Machine, NatKind, Outside, Plan, Underlay, hears, mapping, ping,
-    wait_until,
+    Fault, Internet, LinkConditions, Machine, NatKind, Outside, Plan, Underlay, hears, mapping,
+    ping, wait_until,
 };
 
 fn address(machine: &Machine) -> IpAddr {
@@ -13,7 +13,17 @@ fn address(machine: &Machine) -> IpAddr {
 }
 
 fn reaches(from: &Machine, to: &Machine) -> bool {
-    from.run(&["ping", "-n", "-c", "1", "-W", "0.3", &address(to).to_string()]).code == Some(0)
+    from.run(&[
+        "ping",
+        "-n",
+        "-c",
+        "1",
+        "-W",
+        "0.3",
+        &address(to).to_string(),
+    ])
+    .code
+        == Some(0)
 }
 
 #[test]
@@ -31,9 +41,16 @@ fn public_machines_have_separate_networks_and_reach_each_other() {
     networks.dedup();
     assert_eq!(networks.len(), 4, "{networks:?}");
     let reserved = |address: Ipv4Addr| {
-        address.is_private() || address.is_documentation() || address.is_loopback() || address.is_link_local()
+        address.is_private()
+            || address.is_documentation()
+            || address.is_loopback()
+            || address.is_link_local()
     };
-    assert!(machines.iter().all(|machine| !reserved(machine.underlay4().unwrap())));
+    assert!(
+        machines
+            .iter()
+            .all(|machine| !reserved(machine.underlay4().unwrap()))
+    );
 }
 
 #[test]
@@ -69,7 +86,13 @@ fn in_a_line_only_neighbours_reach_each_other() {
     let line = internet.line(["a", "b", "c", "d"]);
     for (i, from) in line.iter().enumerate() {
         for (j, to) in line.iter().enumerate().filter(|(j, _)| *j != i) {
-            assert_eq!(reaches(from, to), i.abs_diff(j) == 1, "{} to {}", from.name(), to.name());
+            assert_eq!(
+                reaches(from, to),
+                i.abs_diff(j) == 1,
+                "{} to {}",
+                from.name(),
+                to.name()
+            );
         }
     }
 }
@@ -99,14 +122,25 @@ fn a_low_ttl_opens_the_nats_on_this_side_only() {
     let double = carrier.home(NatKind::PortRestricted).machine("double");
     // For each machine: TTLs that open all of its NATs, and TTLs that do not.
     for (machine, opens, fails) in [(&single, [2, 4], [1, 1]), (&double, [3, 4], [1, 2])] {
-        for (ttl, opened) in opens.map(|ttl| (ttl, true)).into_iter().chain(fails.map(|ttl| (ttl, false))) {
+        for (ttl, opened) in opens
+            .map(|ttl| (ttl, true))
+            .into_iter()
+            .chain(fails.map(|ttl| (ttl, false)))
+        {
             let inside = machine.udp();
             let mapped = mapping(&inside, &outside.near);
             inside.set_ttl(ttl).unwrap();
             // If the router reports that the TTL has expired, the next call returns the error.
             let _told = inside.send_to(b"opener", outside.far.local_addr().unwrap());
-            outside.far.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
-            assert_eq!(hears(&outside.far), None, "an opener with TTL {ttl} must not arrive");
+            outside
+                .far
+                .set_read_timeout(Some(Duration::from_millis(50)))
+                .unwrap();
+            assert_eq!(
+                hears(&outside.far),
+                None,
+                "an opener with TTL {ttl} must not arrive"
+            );
             let in_by = netns_tests::gets_in(&outside.far, &outside.near, mapped, &inside);
             assert_eq!(in_by, opened, "{} with TTL {ttl}", machine.name());
         }
@@ -121,7 +155,11 @@ fn a_wire_has_the_configured_delay() {
     let inside = home.machine("inside");
     let slow = ping(&inside, address(&far), 5);
     assert!(slow.received >= 5, "{}", slow.text);
-    assert!(slow.rtt_ms.iter().all(|rtt| *rtt >= 100.0), "{:?}", slow.rtt_ms);
+    assert!(
+        slow.rtt_ms.iter().all(|rtt| *rtt >= 100.0),
+        "{:?}",
+        slow.rtt_ms
+    );
     home.wire().behave(LinkConditions::default());
     far.on_wire(|wire| wire.behave(LinkConditions::default()));
     let fast = ping(&inside, address(&far), 5);
@@ -137,8 +175,23 @@ fn a_wire_loses_the_configured_share() {
     let far = internet.public_on("far", Underlay::V4, Some(&LinkConditions::default()));
     let near = internet.public("near");
     near.must_ping(address(&far));
-    far.on_wire(|wire| wire.behave(LinkConditions { loss: 0.3, ..LinkConditions::default() }));
-    let text = near.run(&["ping", "-n", "-i", "0.002", "-W", "1", "-c", "500", &address(&far).to_string()]);
+    far.on_wire(|wire| {
+        wire.behave(LinkConditions {
+            loss: 0.3,
+            ..LinkConditions::default()
+        })
+    });
+    let text = near.run(&[
+        "ping",
+        "-n",
+        "-i",
+        "0.002",
+        "-W",
+        "1",
+        "-c",
+        "500",
+        &address(&far).to_string(),
+    ]);
     // Each direction loses 30 %, so 245 of 500 replies are expected, within five standard deviations.
     let received = netns_tests::Ping::parse(&text.stdout).received;
     assert!((190..=300).contains(&received), "{received}");
@@ -149,7 +202,10 @@ fn a_wire_loses_the_configured_share() {
 #[test]
 fn jitter_keeps_the_order() {
     let internet = Internet::new();
-    let jitter = LinkConditions { jitter: Duration::from_millis(40), ..LinkConditions::delay_ms(5) };
+    let jitter = LinkConditions {
+        jitter: Duration::from_millis(40),
+        ..LinkConditions::delay_ms(5)
+    };
     let far = internet.public_on("far", Underlay::V4, Some(&jitter));
     let near = internet.public("near");
     let sent: Vec<Vec<u8>> = (0..100_u8).map(|n| vec![n]).collect();
@@ -161,8 +217,14 @@ fn routers_live_as_long_as_the_machines_behind_them() {
     let internet = Internet::new();
     let public = internet.public("public");
     let machine = {
-        let carrier = internet.home(Plan::new(NatKind::FullCone).carrier().wire(LinkConditions::default()));
-        carrier.home(Plan::new(NatKind::FullCone).wire(LinkConditions::default())).machine("a")
+        let carrier = internet.home(
+            Plan::new(NatKind::FullCone)
+                .carrier()
+                .wire(LinkConditions::default()),
+        );
+        carrier
+            .home(Plan::new(NatKind::FullCone).wire(LinkConditions::default()))
+            .machine("a")
     };
     assert!(reaches(&machine, &public));
 }
@@ -173,10 +235,15 @@ fn received(from: &Machine, to: &Machine, sent: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let inbox = to.udp();
     for datagram in sent {
         outbox
-            .send_to(datagram, inbox.local_addr().expect("the socket has a local address"))
+            .send_to(
+                datagram,
+                inbox.local_addr().expect("the socket has a local address"),
+            )
             .expect("the destination must be routable");
     }
-    inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("the timeout is not zero");
+    inbox
+        .set_read_timeout(Some(Duration::from_millis(500)))
+        .expect("the timeout is not zero");
     std::iter::from_fn(|| hears(&inbox)).collect()
 }
 
@@ -186,64 +253,119 @@ fn faults_affect_only_the_selected_datagrams() {
     let far = internet.public_on("far", Underlay::Dual, Some(&LinkConditions::default()));
     let near = internet.public_on("near", Underlay::Dual, None);
     let late = Duration::from_millis(50);
-    let meant = Fault { kinds: vec![7], late, ..Fault::default() };
+    let meant = Fault {
+        kinds: vec![7],
+        late,
+        ..Fault::default()
+    };
     let with = |fault: Fault| {
-        far.on_wire(|wire| wire.behave(LinkConditions { fault: Some(fault), ..LinkConditions::default() }));
+        far.on_wire(|wire| {
+            wire.behave(LinkConditions {
+                fault: Some(fault),
+                ..LinkConditions::default()
+            })
+        });
     };
     let spared: Vec<Vec<u8>> = vec![vec![1, 2, 3, 4], vec![2; 33]];
     let mut sent = vec![vec![7; 64], vec![7; 65]];
     sent.extend(spared.clone());
-    let others = |heard: &[Vec<u8>]| heard.iter().filter(|one| one[0] != 7).cloned().collect::<Vec<_>>();
+    let others = |heard: &[Vec<u8>]| {
+        heard
+            .iter()
+            .filter(|one| one[0] != 7)
+            .cloned()
+            .collect::<Vec<_>>()
+    };
 
-    with(Fault { dropped: 1.0, ..meant.clone() });
+    with(Fault {
+        dropped: 1.0,
+        ..meant.clone()
+    });
     assert_eq!(received(&near, &far, &sent), spared);
 
-    with(Fault { duplicated: 1.0, ..meant.clone() });
+    with(Fault {
+        duplicated: 1.0,
+        ..meant.clone()
+    });
     let twice = [&sent[0], &sent[0], &sent[1], &sent[1], &sent[2], &sent[3]].map(Clone::clone);
     assert_eq!(received(&near, &far, &sent), twice);
 
-    with(Fault { reordered: 1.0, ..meant.clone() });
+    with(Fault {
+        reordered: 1.0,
+        ..meant.clone()
+    });
     let overtaken = [&sent[2], &sent[3], &sent[0], &sent[1]].map(Clone::clone);
     assert_eq!(received(&near, &far, &sent), overtaken);
 
-    with(Fault { altered: 1.0, ..meant.clone() });
+    with(Fault {
+        altered: 1.0,
+        ..meant.clone()
+    });
     let many: Vec<Vec<u8>> = (30..60).map(|size| vec![7; size]).collect();
     let heard = received(&near, &far, &many);
-    assert_eq!(heard.len(), many.len(), "the altered datagrams must have valid checksums and arrive");
+    assert_eq!(
+        heard.len(),
+        many.len(),
+        "the altered datagrams must have valid checksums and arrive"
+    );
     for (heard, sent) in heard.iter().zip(&many) {
         assert_eq!(heard.len(), sent.len());
         assert_eq!(heard.iter().zip(sent).filter(|(a, b)| a != b).count(), 1);
     }
     assert_eq!(others(&received(&near, &far, &sent)), spared);
     let tally = far.on_wire(netns_tests::Wire::tally);
-    assert_eq!((tally.lost, tally.duplicated, tally.reordered, tally.altered), (2, 2, 2, 32));
+    assert_eq!(
+        (tally.lost, tally.duplicated, tally.reordered, tally.altered),
+        (2, 2, 2, 32)
+    );
     assert_eq!(tally.concerned, 38);
 }
 
 #[test]
 fn an_altered_datagram_of_ipv6_arrives_too() {
     let internet = Internet::new();
-    let fault = Some(Fault { altered: 1.0, ..Fault::default() });
-    let conditions = LinkConditions { fault, ..LinkConditions::default() };
+    let fault = Some(Fault {
+        altered: 1.0,
+        ..Fault::default()
+    });
+    let conditions = LinkConditions {
+        fault,
+        ..LinkConditions::default()
+    };
     let far = internet.public_on("far", Underlay::Dual, Some(&conditions));
     let near = internet.public_on("near", Underlay::Dual, None);
     let [outbox, inbox] = [&near, &far].map(|machine| {
         let address = machine.underlay6().unwrap();
         machine.enter(|| UdpSocket::bind((address, 0)).unwrap())
     });
-    inbox.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    inbox
+        .set_read_timeout(Some(Duration::from_secs(5)))
+        .unwrap();
     for size in 1..40 {
-        outbox.send_to(&vec![9; size], inbox.local_addr().unwrap()).unwrap();
+        outbox
+            .send_to(&vec![9; size], inbox.local_addr().unwrap())
+            .unwrap();
         let heard = hears(&inbox).expect("the checksum was made right");
-        assert!(heard.len() == size && heard.iter().filter(|byte| **byte != 9).count() == 1, "{heard:?}");
+        assert!(
+            heard.len() == size && heard.iter().filter(|byte| **byte != 9).count() == 1,
+            "{heard:?}"
+        );
     }
 }
 
 #[test]
 fn an_internet_leaves_nothing_behind() {
     let folder;
-    let names = || std::fs::read_dir("/run/netns").unwrap().map(|entry| entry.unwrap().file_name());
-    let own = |lab: &str| names().filter(|name| name.to_str().unwrap().starts_with(lab)).count();
+    let names = || {
+        std::fs::read_dir("/run/netns")
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+    };
+    let own = |lab: &str| {
+        names()
+            .filter(|name| name.to_str().unwrap().starts_with(lab))
+            .count()
+    };
     let lab;
     {
         let internet = Internet::new();
@@ -254,6 +376,8 @@ fn an_internet_leaves_nothing_behind() {
         assert_eq!(own(&lab), 3);
         assert!(folder.exists());
     }
-    wait_until("the namespaces are gone", Duration::from_secs(5), || (own(&lab) == 0).then_some(()));
+    wait_until("the namespaces are gone", Duration::from_secs(5), || {
+        (own(&lab) == 0).then_some(())
+    });
     assert!(!folder.exists());
 }

@@ -4,8 +4,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    Dependence, Internet, Ipv6, Machine, NatKind, Outside, Plan, Ports, Underlay, gets_in, heard_until,
-    hears, mapping,
+    Dependence, Internet, Ipv6, Machine, NatKind, Outside, Plan, Ports, Underlay, gets_in,
+    heard_until, hears, mapping,
 };
 
 use Dependence::{Address, AddressAndPort, Endpoint};
@@ -21,13 +21,38 @@ const TABLE: [(NatKind, Dependence, Dependence, Ports); 17] = [
     (NatKind::AddrRestricted, Endpoint, Address, Preserved),
     (NatKind::AddrRestrictedX, Endpoint, Address, Translated),
     (NatKind::PortRestricted, Endpoint, AddressAndPort, Preserved),
-    (NatKind::PortRestrictedX, Endpoint, AddressAndPort, Translated),
-    (NatKind::PortRestrictedHairpin, Endpoint, AddressAndPort, Preserved),
+    (
+        NatKind::PortRestrictedX,
+        Endpoint,
+        AddressAndPort,
+        Translated,
+    ),
+    (
+        NatKind::PortRestrictedHairpin,
+        Endpoint,
+        AddressAndPort,
+        Preserved,
+    ),
     (NatKind::LinuxOpenInput, Endpoint, AddressAndPort, Preserved),
     (NatKind::SymSeq, AddressAndPort, AddressAndPort, Sequential),
-    (NatKind::SymRandom, AddressAndPort, AddressAndPort, Translated),
-    (NatKind::SymBlock512, AddressAndPort, AddressAndPort, Block(512)),
-    (NatKind::SymBlock2048, AddressAndPort, AddressAndPort, Block(2048)),
+    (
+        NatKind::SymRandom,
+        AddressAndPort,
+        AddressAndPort,
+        Translated,
+    ),
+    (
+        NatKind::SymBlock512,
+        AddressAndPort,
+        AddressAndPort,
+        Block(512),
+    ),
+    (
+        NatKind::SymBlock2048,
+        AddressAndPort,
+        AddressAndPort,
+        Block(2048),
+    ),
     (NatKind::SymAddr, Address, Address, Translated),
     (NatKind::SymEif, AddressAndPort, Endpoint, Translated),
 ];
@@ -52,11 +77,23 @@ fn every_nat_kind_behaves_like_its_name() {
             "{}",
             kind.name()
         );
-        let address = if kind.translates() { router.wan4() } else { machine.underlay4().unwrap() };
+        let address = if kind.translates() {
+            router.wan4()
+        } else {
+            machine.underlay4().unwrap()
+        };
         assert_eq!(seen.address, address, "{}", kind.name());
     }
-    let named: Vec<NatKind> = TABLE.into_iter().map(|row| row.0).chain([NatKind::UdpBlocked]).collect();
-    assert_eq!(named, NatKind::ALL, "every kind must be tested; the last has its own test");
+    let named: Vec<NatKind> = TABLE
+        .into_iter()
+        .map(|row| row.0)
+        .chain([NatKind::UdpBlocked])
+        .collect();
+    assert_eq!(
+        named,
+        NatKind::ALL,
+        "every kind must be tested; the last has its own test"
+    );
 }
 
 #[test]
@@ -70,7 +107,9 @@ fn machines_with_the_same_port_keep_their_mappings_apart() {
         let router = internet.home(kind);
         let inside = ["a", "b"].map(|name| router.machine(&format!("{}-{name}", kind.name())));
         let sockets = inside.each_ref().map(|machine| machine.udp_on(40_001));
-        let mapped = sockets.each_ref().map(|socket| mapping(socket, &outside.near));
+        let mapped = sockets
+            .each_ref()
+            .map(|socket| mapping(socket, &outside.near));
         assert_ne!(mapped[0], mapped[1], "{}", kind.name());
         for (socket, mapped) in sockets.iter().zip(mapped) {
             assert_eq!(mapping(socket, &outside.beside), mapped, "{}", kind.name());
@@ -83,12 +122,20 @@ fn machines_with_the_same_port_keep_their_mappings_apart() {
 fn an_unsolicited_datagram_to_an_open_input_takes_the_port() {
     let internet = Internet::new();
     let (_machines, outside) = outside(&internet);
-    for (kind, stays) in [(NatKind::PortRestricted, true), (NatKind::LinuxOpenInput, false)] {
+    for (kind, stays) in [
+        (NatKind::PortRestricted, true),
+        (NatKind::LinuxOpenInput, false),
+    ] {
         let router = internet.home(kind);
         let inside = router.machine(kind.name()).udp();
         let mapped = mapping(&inside, &outside.near);
         assert!(!gets_in(&outside.far, &outside.near, mapped, &inside));
-        assert_eq!(mapping(&inside, &outside.far) == mapped, stays, "{}", kind.name());
+        assert_eq!(
+            mapping(&inside, &outside.far) == mapped,
+            stays,
+            "{}",
+            kind.name()
+        );
         assert_eq!(mapping(&inside, &outside.near), mapped, "{}", kind.name());
     }
 }
@@ -121,7 +168,11 @@ fn the_stricter_of_two_nats_decides() {
                 (inner.1.max(outer.1), inner.2.max(outer.2)),
                 "{name}"
             );
-            assert_eq!((seen.address, seen.ports), (router.wan4(), outer.3), "{name}");
+            assert_eq!(
+                (seen.address, seen.ports),
+                (router.wan4(), outer.3),
+                "{name}"
+            );
         }
     }
 }
@@ -129,11 +180,17 @@ fn the_stricter_of_two_nats_decides() {
 /// Whether two sockets can communicate if both send to the other's mapping.
 fn meet(sockets: [&UdpSocket; 2], mapped: [SocketAddr; 2]) -> bool {
     for _ in 0..2 {
-        sockets[0].send_to(b"hello", mapped[1]).expect("the destination must be routable");
-        sockets[1].send_to(b"hello", mapped[0]).expect("the destination must be routable");
+        sockets[0]
+            .send_to(b"hello", mapped[1])
+            .expect("the destination must be routable");
+        sockets[1]
+            .send_to(b"hello", mapped[0])
+            .expect("the destination must be routable");
     }
     sockets.map(|socket| {
-        socket.set_read_timeout(Some(Duration::from_millis(300))).expect("the timeout is not zero");
+        socket
+            .set_read_timeout(Some(Duration::from_millis(300)))
+            .expect("the timeout is not zero");
         hears(socket).is_some()
     }) == [true; 2]
 }
@@ -153,15 +210,25 @@ fn only_hairpin_nats_route_back_inside() {
         // carrier.
         let router = internet.home(kind);
         let carrier = internet.home(Plan::new(kind).carrier());
-        let homes = [carrier.home(NatKind::PortRestricted), carrier.home(NatKind::PortRestrictedX)];
+        let homes = [
+            carrier.home(NatKind::PortRestricted),
+            carrier.home(NatKind::PortRestrictedX),
+        ];
         let same = ["a", "b"].map(|name| router.machine(&format!("{}-{name}", kind.name())));
         let two = [0, 1].map(|i| homes[i].machine(&format!("{}-{i}", kind.name())));
         assert_eq!(two[0].underlay4(), two[1].underlay4());
         for (machines, wan) in [(same, router.wan4()), (two, carrier.wan4())] {
             let sockets = machines.each_ref().map(Machine::udp);
-            let mapped = sockets.each_ref().map(|socket| mapping(socket, &outside.near));
+            let mapped = sockets
+                .each_ref()
+                .map(|socket| mapping(socket, &outside.near));
             assert_eq!(mapped.map(|mapped| mapped.ip()), [wan; 2]);
-            assert_eq!(meet(sockets.each_ref(), mapped), expected, "{} {mapped:?}", kind.name());
+            assert_eq!(
+                meet(sockets.each_ref(), mapped),
+                expected,
+                "{} {mapped:?}",
+                kind.name()
+            );
         }
     }
 }
@@ -183,15 +250,33 @@ fn an_idle_mapping_ends_after_its_lifetime() {
         let inside = router.machine(kind.name()).udp();
         let mapped = mapping(&inside, &outside.near);
         outside.near.send_to(b"in time", mapped).unwrap();
-        assert_eq!(hears(&inside).as_deref(), Some(&b"in time"[..]), "{}", kind.name());
+        assert_eq!(
+            hears(&inside).as_deref(),
+            Some(&b"in time"[..]),
+            "{}",
+            kind.name()
+        );
         (router, inside, mapped, keeps)
     });
     for (router, inside, mapped, keeps) in set_up {
         router.await_idle();
         outside.near.send_to(b"too late", mapped).unwrap();
-        assert_eq!(mapping(&inside, &outside.near) == mapped, keeps, "{}", router.kind().name());
-        outside.near.send_to(b"last", mapping(&inside, &outside.near)).unwrap();
-        assert_eq!(heard_until(&inside, b"last"), [b""; 0], "{}", router.kind().name());
+        assert_eq!(
+            mapping(&inside, &outside.near) == mapped,
+            keeps,
+            "{}",
+            router.kind().name()
+        );
+        outside
+            .near
+            .send_to(b"last", mapping(&inside, &outside.near))
+            .unwrap();
+        assert_eq!(
+            heard_until(&inside, b"last"),
+            [b""; 0],
+            "{}",
+            router.kind().name()
+        );
     }
 }
 
@@ -246,11 +331,16 @@ fn only_web_traffic_passes_where_udp_is_blocked() {
     let name_server = server.udp_on(53);
     let other = server.udp();
     let inside = machine.udp();
-    inside.send_to(b"blocked", other.local_addr().unwrap()).unwrap();
+    inside
+        .send_to(b"blocked", other.local_addr().unwrap())
+        .unwrap();
     let _got_out = mapping(&inside, &name_server);
-    other.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+    other
+        .set_read_timeout(Some(Duration::from_millis(50)))
+        .unwrap();
     assert_eq!(hears(&other), None);
-    let _listening = server.enter(|| [443, 9999].map(|port| TcpListener::bind((address, port)).unwrap()));
+    let _listening =
+        server.enter(|| [443, 9999].map(|port| TcpListener::bind((address, port)).unwrap()));
     let dial = |port, patience_ms| {
         let patience = Duration::from_millis(patience_ms);
         machine.enter(|| TcpStream::connect_timeout(&SocketAddr::from((address, port)), patience))
@@ -268,21 +358,35 @@ fn ipv6_homes_keep_addresses_and_filter_as_configured() {
     let bind = |machine: &Machine| {
         let address = machine.underlay6().unwrap();
         let socket = machine.enter(|| UdpSocket::bind((address, 0)).unwrap());
-        socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        socket
+            .set_read_timeout(Some(Duration::from_secs(5)))
+            .unwrap();
         socket
     };
     let known = bind(&public);
     let unknown = bind(&stranger);
-    for (name, ipv6, expected) in [("guarded", Ipv6::Firewall, false), ("open", Ipv6::Open, true)] {
+    for (name, ipv6, expected) in [
+        ("guarded", Ipv6::Firewall, false),
+        ("open", Ipv6::Open, true),
+    ] {
         let router = internet.home(Plan::new(NatKind::SymRandom).ipv6(ipv6));
         let machine = router.machine(name);
         let inside = bind(&machine);
         let mapped = mapping(&inside, &known);
         assert_eq!(mapped, inside.local_addr().unwrap());
-        assert_eq!(gets_in(&unknown, &known, mapped, &inside), expected, "{name}");
+        assert_eq!(
+            gets_in(&unknown, &known, mapped, &inside),
+            expected,
+            "{name}"
+        );
         // Two such homes can connect if both sides send.
-        let other = internet.home(Plan::new(NatKind::SymRandom).ipv6(ipv6)).machine(&format!("{name}2"));
+        let other = internet
+            .home(Plan::new(NatKind::SymRandom).ipv6(ipv6))
+            .machine(&format!("{name}2"));
         let sockets = [&inside, &bind(&other)];
-        assert!(meet(sockets, sockets.map(|socket| socket.local_addr().unwrap())), "{name}");
+        assert!(
+            meet(sockets, sockets.map(|socket| socket.local_addr().unwrap())),
+            "{name}"
+        );
     }
 }

@@ -20,11 +20,18 @@ fn machines_reach_each_other_also_after_roaming() {
         a.must_ping(to);
     }
     for to in before {
-        assert_eq!(ping(&a, to, 1).received, 0, "the old address {to} must not answer");
+        assert_eq!(
+            ping(&a, to, 1).received,
+            0,
+            "the old address {to} must not answer"
+        );
     }
     hashed_transfer(&a, &b, b.underlay6().unwrap().into(), 1_000_000);
     let told = iperf_tcp(&a, &b, b.underlay4().unwrap().into(), &["-n", "1M"]);
-    assert!(told["end"]["sum_received"]["bytes"].as_u64().unwrap() > 0, "{told}");
+    assert!(
+        told["end"]["sum_received"]["bytes"].as_u64().unwrap() > 0,
+        "{told}"
+    );
 }
 
 #[test]
@@ -47,7 +54,10 @@ fn a_capture_sees_datagrams() {
     for to in b.underlay() {
         a.enter(|| {
             let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-            UdpSocket::bind(any).unwrap().send_to(b"seen", (to, 7)).unwrap()
+            UdpSocket::bind(any)
+                .unwrap()
+                .send_to(b"seen", (to, 7))
+                .unwrap()
         });
         let mut buffer = [0; 8];
         assert_eq!(inbox.recv(&mut buffer).unwrap(), 4);
@@ -71,7 +81,13 @@ fn a_lab_leaves_nothing_behind_even_after_a_panic() {
         panic!("on purpose");
     }));
     assert!(result.is_err());
-    assert!(!Path::new("/run/netns").join(&namespace).exists(), "{namespace} must be removed");
+    assert!(
+        !Path::new("/run/netns").join(&namespace).exists(),
+        "{namespace} must be removed"
+    );
     assert!(!Path::new(&folder).exists(), "{folder} must be removed");
-    assert!(!Path::new(&format!("/proc/{pid}")).exists(), "process {pid} must have ended");
+    assert!(
+        !Path::new(&format!("/proc/{pid}")).exists(),
+        "process {pid} must have ended"
+    );
 }

@@ -13,11 +13,17 @@ fn near(up: &Up, last: u8) -> Ipv4Addr {
 /// The first and the last address of the range.
 fn ends(node: &Machine) -> [Ipv4Addr; 2] {
     let status = node.status();
-    let text = status["network"]["ipv4_range"].as_str().expect("the status must have the IPv4 range");
+    let text = status["network"]["ipv4_range"]
+        .as_str()
+        .expect("the status must have the IPv4 range");
     let (base, length) = text.split_once('/').expect("ADDRESS/LENGTH");
-    let base = u32::from(base.parse::<Ipv4Addr>().expect("the text must be an IP address"));
-    let hosts =
-        u32::MAX.checked_shr(length.parse().expect("the prefix length must be a number")).unwrap_or(0);
+    let base = u32::from(
+        base.parse::<Ipv4Addr>()
+            .expect("the text must be an IP address"),
+    );
+    let hosts = u32::MAX
+        .checked_shr(length.parse().expect("the prefix length must be a number"))
+        .unwrap_or(0);
     [base, base | hosts].map(Ipv4Addr::from)
 }
 
@@ -32,8 +38,13 @@ fn is_moved(a: &Machine, b: &Machine, wanted: Ipv4Addr, v6: IpAddr) {
     });
     a.must_ping(wanted.into());
     a.must_ping(v6);
-    let kernel = b.run(&["ip", "-o", "-4", "addr", "show", "dev", "hm-home"]).ok();
-    assert!(kernel.contains(&text) && kernel.lines().count() == 1, "{kernel}");
+    let kernel = b
+        .run(&["ip", "-o", "-4", "addr", "show", "dev", "hm-home"])
+        .ok();
+    assert!(
+        kernel.contains(&text) && kernel.lines().count() == 1,
+        "{kernel}"
+    );
 }
 
 #[test]
@@ -45,11 +56,18 @@ fn an_assigned_address_is_known_to_all_and_permanent() {
     c.must_ping(joiner.v4.into());
     let wanted = near(&founder, 201);
     let told = a.json(&["assign", "b", &wanted.to_string()]);
-    assert_eq!((&told["node"], &told["address"]), (&"b".into(), &wanted.to_string().into()));
+    assert_eq!(
+        (&told["node"], &told["address"]),
+        (&"b".into(), &wanted.to_string().into())
+    );
     is_moved(&a, &b, wanted, joiner.v6.into());
     c.must_ping(wanted.into());
     for from in [&a, &c] {
-        assert_eq!(ping(from, joiner.v4.into(), 1).received, 0, "the old address must not answer");
+        assert_eq!(
+            ping(from, joiner.v4.into(), 1).received,
+            0,
+            "the old address must not answer"
+        );
     }
     for node in [&b, &a] {
         node.kill();
@@ -67,8 +85,16 @@ fn an_address_that_cannot_be_assigned_is_refused() {
     let (a, founder, b, joiner) = lab.pair();
     let [first, last] = ends(&a).map(|end| end.to_string());
     let next = Ipv4Addr::from(u32::from(ends(&a)[1]) + 1).to_string();
-    for outside in ["8.8.8.8", "127.0.0.1", "0.0.0.0", "255.255.255.255", "192.0.2.77", &first, &last, &next]
-    {
+    for outside in [
+        "8.8.8.8",
+        "127.0.0.1",
+        "0.0.0.0",
+        "255.255.255.255",
+        "192.0.2.77",
+        &first,
+        &last,
+        &next,
+    ] {
         a.refused(&["assign", "b", outside], &["range|address"]);
         a.refused(&["invite", "--address", outside], &["range|address"]);
     }
@@ -76,11 +102,26 @@ fn an_address_that_cannot_be_assigned_is_refused() {
     let said = a.refused(&["assign", "b", &taken], &["taken|already|use"]);
     assert!(said.stderr.contains('a'), "{}", said.stderr);
     a.refused(&["invite", "--address", &taken], &["taken|already|use"]);
-    for no_address in ["", "b", "10.0.0", "10.0.0.0.1", "10.0.0.1/8", "::", "2001:db8::1", "fe80::1"] {
+    for no_address in [
+        "",
+        "b",
+        "10.0.0",
+        "10.0.0.0.1",
+        "10.0.0.1/8",
+        "::",
+        "2001:db8::1",
+        "fe80::1",
+    ] {
         a.refused(&["assign", "b", no_address], &["address"]);
     }
-    a.refused(&["assign", "nobody", &near(&founder, 99).to_string()], &["nobody|no node"]);
-    b.refused(&["assign", "b", &near(&founder, 99).to_string()], &["admin"]);
+    a.refused(
+        &["assign", "nobody", &near(&founder, 99).to_string()],
+        &["nobody|no node"],
+    );
+    b.refused(
+        &["assign", "b", &near(&founder, 99).to_string()],
+        &["admin"],
+    );
     b.refused(&["invite"], &["admin"]);
     b.refused(&["revoke", "a"], &["admin"]);
     // None of these attempts has changed anything.

@@ -7,7 +7,13 @@ use std::time::Duration;
 use netns_tests::{DEADLINE, Lab, Machine, Underlay, Up, peer, wait_until};
 
 /// Two of the five have no IPv4 underlay, so their paths use IPv6.
-const UNDERLAYS: [Underlay; 5] = [Underlay::Dual, Underlay::Dual, Underlay::Dual, Underlay::V6, Underlay::V6];
+const UNDERLAYS: [Underlay; 5] = [
+    Underlay::Dual,
+    Underlay::Dual,
+    Underlay::Dual,
+    Underlay::V6,
+    Underlay::V6,
+];
 const NAMES: [&str; 5] = ["one", "two", "three", "four", "five"];
 
 fn network(lab: &Lab) -> Vec<(Machine, Up)> {
@@ -27,7 +33,9 @@ fn all_pairs_ping(nodes: &[(Machine, Up)]) {
     for (from, _) in nodes {
         for (to, up) in nodes {
             if from.name() != to.name() {
-                up.addresses().into_iter().for_each(|address| from.must_ping(address));
+                up.addresses()
+                    .into_iter()
+                    .for_each(|address| from.must_ping(address));
             }
         }
     }
@@ -44,7 +52,10 @@ fn is_direct(from: &Machine, to: &(Machine, Up)) {
             .then(|| found["path"]["remote"].as_str().map(str::parse))?
             .map(|parsed| parsed.expect("IP:PORT"))
     });
-    assert!(to.0.underlay().contains(&remote.ip()), "{what}, but at {remote}");
+    assert!(
+        to.0.underlay().contains(&remote.ip()),
+        "{what}, but at {remote}"
+    );
     assert_eq!(remote.port(), to.1.port);
 }
 
@@ -55,7 +66,11 @@ fn all_members_can_communicate_without_the_founder() {
     let mut addresses: Vec<_> = nodes.iter().flat_map(|(_, up)| up.addresses()).collect();
     addresses.sort();
     addresses.dedup();
-    assert_eq!(addresses.len(), 10, "all addresses must be unique: {addresses:?}");
+    assert_eq!(
+        addresses.len(),
+        10,
+        "all addresses must be unique: {addresses:?}"
+    );
     for (machine, _) in &nodes {
         let what = format!("{} knows all others", machine.name());
         wait_until(&what, DEADLINE, || {
@@ -64,7 +79,10 @@ fn all_members_can_communicate_without_the_founder() {
     }
     all_pairs_ping(&nodes);
     for (from, _) in &nodes {
-        nodes.iter().filter(|to| to.0.name() != from.name()).for_each(|to| is_direct(from, to));
+        nodes
+            .iter()
+            .filter(|to| to.0.name() != from.name())
+            .for_each(|to| is_direct(from, to));
     }
 
     let (founder, _) = nodes.remove(0);
@@ -76,9 +94,11 @@ fn all_members_can_communicate_without_the_founder() {
     let again = three.up();
     assert_eq!(again.id, before.id);
     all_pairs_ping(&nodes);
-    let status = wait_until("the killed founder is no longer connected", Duration::from_secs(60), || {
-        Some(nodes[0].0.status()).filter(|status| peer(status, "one")["state"] != "connected")
-    });
+    let status = wait_until(
+        "the killed founder is no longer connected",
+        Duration::from_secs(60),
+        || Some(nodes[0].0.status()).filter(|status| peer(status, "one")["state"] != "connected"),
+    );
     assert_eq!(
         status["problems"],
         serde_json::json!([]),

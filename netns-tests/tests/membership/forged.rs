@@ -15,10 +15,15 @@ fn content(invite: &str) -> Vec<u8> {
     let mut bits = 0_u32;
     let mut count = 0;
     let mut bytes = Vec::new();
-    for letter in
-        invite.strip_prefix(PREFIX).expect("an invite must start with the documented prefix").bytes()
+    for letter in invite
+        .strip_prefix(PREFIX)
+        .expect("an invite must start with the documented prefix")
+        .bytes()
     {
-        let value = ALPHABET.iter().position(|known| *known == letter).expect("an invite must be base32");
+        let value = ALPHABET
+            .iter()
+            .position(|known| *known == letter)
+            .expect("an invite must be base32");
         bits = bits << 5 | u32::try_from(value).expect("a base32 digit is below 32");
         count += 5;
         if count >= 8 {
@@ -54,11 +59,21 @@ fn forge(content: &[u8]) -> String {
 /// expiry.
 fn made(a: &Machine, expires: &str) -> (String, u64, usize) {
     let told = a.json(&["invite", "--expires", expires]);
-    let text = told["invite"].as_str().expect("the reply must have an invite").to_owned();
-    let at = told["expires_unix"].as_u64().expect("the field must be a number");
-    let needle = u32::try_from(at).expect("the time fits 32 bits until 2106").to_be_bytes();
+    let text = told["invite"]
+        .as_str()
+        .expect("the reply must have an invite")
+        .to_owned();
+    let at = told["expires_unix"]
+        .as_u64()
+        .expect("the field must be a number");
+    let needle = u32::try_from(at)
+        .expect("the time fits 32 bits until 2106")
+        .to_be_bytes();
     let content = content(&text);
-    let place = content.windows(4).position(|window| window == needle).expect("the expiry is in the invite");
+    let place = content
+        .windows(4)
+        .position(|window| window == needle)
+        .expect("the expiry is in the invite");
     (text, at, place)
 }
 
@@ -82,7 +97,12 @@ fn a_forged_role_does_not_create_an_admin() {
     assert_eq!(altered[place + 4], 0, "the role must follow the expiry");
     altered[place + 4] = 1;
     let run = b.launch(&[], &["join", &forge(&altered), "--node-name", "b"], None);
-    if run.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then_some(())).is_some() {
+    if run
+        .wait_stdout(DEADLINE, |text| {
+            text.contains("\"addresses\"").then_some(())
+        })
+        .is_some()
+    {
         b.adopt(run);
         assert_eq!(b.status()["node"]["roles"], serde_json::json!(["member"]));
         b.refused(&["invite"], &["admin"]);
@@ -99,7 +119,9 @@ fn a_forged_expiry_does_not_extend_an_invite() {
     a.up();
     let (invite, expires, place) = made(&a, "1s");
     let over = UNIX_EPOCH + Duration::from_secs(expires + 1);
-    wait_until("the invite has expired", DEADLINE, || (SystemTime::now() > over).then_some(()));
+    wait_until("the invite has expired", DEADLINE, || {
+        (SystemTime::now() > over).then_some(())
+    });
     let mut altered = content(&invite);
     let later = u32::try_from(expires + 3600).expect("the time fits 32 bits until 2106");
     altered[place..place + 4].copy_from_slice(&later.to_be_bytes());
@@ -128,15 +150,24 @@ fn no_altered_invite_grants_more_than_the_original() {
     let mut joined = Vec::new();
     for run in runs {
         let up = run.wait_stdout(DEADLINE, |text| {
-            text.lines().find(|line| line.contains("\"addresses\"")).map(str::to_owned)
+            text.lines()
+                .find(|line| line.contains("\"addresses\""))
+                .map(str::to_owned)
         });
         match up {
             Some(line) => joined.push((run, line)),
-            None => drop(refused(run.done(DEADLINE), &["invite|network|answer|hm-home"])),
+            None => drop(refused(
+                run.done(DEADLINE),
+                &["invite|network|answer|hm-home"],
+            )),
         }
     }
     // An altered address or network name still leads to the issuer, which decides about the request.
-    assert!(joined.len() <= 1, "one invite must admit at most one machine, but admitted {}", joined.len());
+    assert!(
+        joined.len() <= 1,
+        "one invite must admit at most one machine, but admitted {}",
+        joined.len()
+    );
     for (run, line) in joined {
         assert!(line.contains(&founder.network), "{line}");
         drop(run);

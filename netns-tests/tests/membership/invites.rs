@@ -9,13 +9,24 @@ fn text_that_is_not_an_invite_is_refused() {
     let lab = Lab::new();
     let b = lab.machine("b");
     let long = "a".repeat(100_000);
-    for text in
-        ["", " ", "garbage", "hopmesh1", "hopmesh1!", "hopmesh9abc", "münchen", "../../etc/passwd", &long]
-    {
+    for text in [
+        "",
+        " ",
+        "garbage",
+        "hopmesh1",
+        "hopmesh1!",
+        "hopmesh9abc",
+        "münchen",
+        "../../etc/passwd",
+        &long,
+    ] {
         b.refused(&["join", text], &["invite"]);
     }
     for input in [&b""[..], b"\n", b"nothing\n", &[0xff; 64], &[0; 5000]] {
-        refused(b.launch(&[], &["join", "-"], Some(input)).done(DEADLINE), &["invite"]);
+        refused(
+            b.launch(&[], &["join", "-"], Some(input)).done(DEADLINE),
+            &["invite"],
+        );
     }
 }
 
@@ -32,7 +43,10 @@ fn a_damaged_invite_is_refused_and_the_original_still_works() {
     for at in 0..invite.len() {
         let mut letters = invite.clone().into_bytes();
         letters[at] = if letters[at] == b'a' { b'b' } else { b'a' };
-        b.refused(&["join", std::str::from_utf8(&letters).expect("ASCII")], &["invite"]);
+        b.refused(
+            &["join", std::str::from_utf8(&letters).expect("ASCII")],
+            &["invite"],
+        );
     }
     b.refused(&["join", &format!("{invite}{invite}")], &["invite"]);
     // Read the invite from standard input, with the newline that `echo` and editors add.
@@ -68,14 +82,29 @@ fn an_expired_invite_is_refused() {
     let b = lab.machine("b");
     a.up();
     let made = a.json(&["invite", "--expires", "1s"]);
-    let expires =
-        UNIX_EPOCH + Duration::from_secs(made["expires_unix"].as_u64().expect("the field must be a number"));
+    let expires = UNIX_EPOCH
+        + Duration::from_secs(
+            made["expires_unix"]
+                .as_u64()
+                .expect("the field must be a number"),
+        );
     wait_until("the invite has expired", Duration::from_secs(5), || {
         (SystemTime::now() > expires + Duration::from_secs(1)).then_some(())
     });
-    b.refused(&["join", made["invite"].as_str().expect("the reply must have an invite")], &["expired"]);
+    b.refused(
+        &[
+            "join",
+            made["invite"]
+                .as_str()
+                .expect("the reply must have an invite"),
+        ],
+        &["expired"],
+    );
     for span in ["0s", "-1h", "soon", "1", "99999999999999999999h"] {
-        a.refused(&["invite", &format!("--expires={span}")], &["expires|duration|time"]);
+        a.refused(
+            &["invite", &format!("--expires={span}")],
+            &["expires|duration|time"],
+        );
     }
 }
 
@@ -110,7 +139,10 @@ fn an_unreachable_issuer_is_reported() {
     a.up();
     let invite = a.invite(&[]);
     a.stop();
-    b.refused(&["join", &invite], &["answer|reach", "192.0.2.1|2001:db8::1|run|up"]);
+    b.refused(
+        &["join", &invite],
+        &["answer|reach", "192.0.2.1|2001:db8::1|run|up"],
+    );
     // The invite was not used, so it is still valid.
     a.up();
     b.join(&invite);
@@ -153,7 +185,11 @@ fn only_one_of_two_simultaneous_joins_succeeds() {
         };
         assert_eq!([known(&names[0]), known(&names[1])], up, "round {round}");
         // The loser can join with another invite.
-        let (loser, name) = if up[0] { (&c, &names[1]) } else { (&b, &names[0]) };
+        let (loser, name) = if up[0] {
+            (&c, &names[1])
+        } else {
+            (&b, &names[0])
+        };
         let again = loser.run_node(&["join", &a.invite(&[]), "--node-name", name]);
         loser.must_ping(founder.v4.into());
         assert_eq!(again.network, founder.network);
@@ -169,8 +205,21 @@ fn a_name_must_be_a_free_dns_label() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     let long = "a".repeat(64);
-    let bad =
-        ["", "-a", "a-", "a b", "a_b", "a.b", "é", "a/b", "..", "localhost", &long, "a\n", "\u{1b}[31m"];
+    let bad = [
+        "",
+        "-a",
+        "a-",
+        "a b",
+        "a_b",
+        "a.b",
+        "é",
+        "a/b",
+        "..",
+        "localhost",
+        &long,
+        "a\n",
+        "\u{1b}[31m",
+    ];
     for name in bad {
         printable(&a.refused(&["up", &format!("--node-name={name}")], &["name"]));
     }
@@ -181,9 +230,18 @@ fn a_name_must_be_a_free_dns_label() {
     let invite = a.invite(&[]);
     b.refused(&["join", &invite, "--node-name", "not a name"], &["name"]);
     // A name that is in use is rejected if the user requested it. Names are case-insensitive.
-    b.refused(&["join", &invite, "--node-name", "a"], &["name", "taken|already|use"]);
-    b.refused(&["join", &invite, "--node-name", "A"], &["name", "taken|already|use"]);
-    a.refused(&["invite", "--node-name", "a"], &["name", "taken|already|use"]);
+    b.refused(
+        &["join", &invite, "--node-name", "a"],
+        &["name", "taken|already|use"],
+    );
+    b.refused(
+        &["join", &invite, "--node-name", "A"],
+        &["name", "taken|already|use"],
+    );
+    a.refused(
+        &["invite", "--node-name", "a"],
+        &["name", "taken|already|use"],
+    );
     // These attempts have not used up the invite.
     assert_eq!(b.join(&invite).name, "b");
 }
@@ -204,11 +262,21 @@ fn an_invite_grants_its_name_address_and_role() {
     wanted[3] = if wanted[3] == 77 { 78 } else { 77 };
     let wanted = std::net::Ipv4Addr::from(wanted);
     let text = wanted.to_string();
-    let invite = a.invite(&["--node-name", "guest-room", "--address", &text, "--role", "admin"]);
+    let invite = a.invite(&[
+        "--node-name",
+        "guest-room",
+        "--address",
+        &text,
+        "--role",
+        "admin",
+    ]);
     let joined = b.run_node(&["join", &invite]);
     assert_eq!((joined.name.as_str(), joined.v4), ("guest-room", wanted));
     assert!(
-        b.status()["node"]["roles"].as_array().expect("the field must be a list").contains(&"admin".into())
+        b.status()["node"]["roles"]
+            .as_array()
+            .expect("the field must be a list")
+            .contains(&"admin".into())
     );
     a.must_ping(wanted.into());
     // An admin that joined with an invite can invite others.

@@ -23,7 +23,9 @@ fn a_machine_restored_from_a_backup_reconnects_at_once() {
     let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\niifname eth0 ct state new udp dport 1024-65535 drop\n}\n}\n";
     let file = b.folder().join("closed.nft");
     std::fs::write(&file, rules).expect("the test's folder must be writable");
-    let _ = b.run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")]).ok();
+    let _ = b
+        .run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")])
+        .ok();
     b.stop();
     let backup = b.folder().join("backup");
     copy(&b.state_dir(), &backup, &b);
@@ -55,7 +57,10 @@ fn two_machines_with_the_same_keys_are_reported_to_all() {
             let problems = machine.status()["problems"].to_string();
             problems.contains("same keys").then_some(problems)
         });
-        assert!(problem.contains("hopmesh leave") && problem.contains("hopmesh join"), "{problem}");
+        assert!(
+            problem.contains("hopmesh leave") && problem.contains("hopmesh join"),
+            "{problem}"
+        );
     }
     // Follow the advice: the clone gets a new identity, and the original keeps its own.
     clone.stop();
@@ -71,11 +76,20 @@ fn a_machine_is_renamed_and_its_old_name_keeps_working() {
     let lab = Lab::new();
     let (a, _, b, joined) = lab.pair();
     let renamed = b.json(&["rename", "desk"]);
-    assert_eq!((&renamed["node"], &renamed["former_name"]), (&"desk".into(), &"b".into()));
+    assert_eq!(
+        (&renamed["node"], &renamed["former_name"]),
+        (&"desk".into(), &"b".into())
+    );
     assert_eq!(b.status()["node"]["name"], "desk");
     wait_until("a knows the new name", DEADLINE, || {
-        let names = a.status()["peers"].as_array().expect("the field must be a list").clone();
-        names.iter().any(|peer| peer["name"] == "desk").then_some(())
+        let names = a.status()["peers"]
+            .as_array()
+            .expect("the field must be a list")
+            .clone();
+        names
+            .iter()
+            .any(|peer| peer["name"] == "desk")
+            .then_some(())
     });
     for name in ["desk", "b", "desk.home.internal", "b.home.internal"] {
         let answered = a.json(&["ping", name, "-c", "1"]);
@@ -84,9 +98,15 @@ fn a_machine_is_renamed_and_its_old_name_keeps_working() {
     // No other machine can have the old name while it still works.
     let c = lab.machine("c");
     let invite = a.invite(&[]);
-    let refused = c.launch(&[], &["join", &invite, "--node-name", "b"], None).done(DEADLINE);
+    let refused = c
+        .launch(&[], &["join", &invite, "--node-name", "b"], None)
+        .done(DEADLINE);
     assert_ne!(refused.code, Some(0), "{refused:?}");
     assert_eq!(b.stop().code, Some(0));
     assert_eq!(b.run_node(&["up"]).v4, joined.v4);
-    assert_eq!(b.status()["node"]["name"], "desk", "the new name must survive a restart");
+    assert_eq!(
+        b.status()["node"]["name"],
+        "desk",
+        "the new name must survive a restart"
+    );
 }

@@ -11,10 +11,16 @@ fn every_machine_prints_the_same_log_also_after_a_crash() {
     a.up();
     let log = a.json(&["log"]);
     let events = log["events"].as_array().expect("the log must have events");
-    let actions: Vec<_> = events.iter().map(|event| &event["action"]).filter(|it| *it != "invited").collect();
+    let actions: Vec<_> = events
+        .iter()
+        .map(|event| &event["action"])
+        .filter(|it| *it != "invited")
+        .collect();
     assert_eq!(actions, ["created", "admitted", "tagged"]);
     assert_eq!(log["gaps"], serde_json::json!([]));
-    wait_until("b has the same log", DEADLINE, || (b.json(&["log"]) == log).then_some(()));
+    wait_until("b has the same log", DEADLINE, || {
+        (b.json(&["log"]) == log).then_some(())
+    });
     let latest = b.json(&["log", "b", "--since", "1h", "-n", "1"]);
     assert_eq!(latest["events"][0]["text"], "tagged b with prod");
     assert_eq!(latest["earlier"], 1);

@@ -24,7 +24,9 @@ fn socket_on(machine: &Machine) -> UdpSocket {
 }
 
 fn epoch(on: &Machine) -> u64 {
-    on.status()["network"]["epoch"].as_u64().expect("a node knows its epoch")
+    on.status()["network"]["epoch"]
+        .as_u64()
+        .expect("a node knows its epoch")
 }
 
 #[test]
@@ -38,10 +40,15 @@ fn an_admin_cannot_replace_the_credentials_of_the_founder() {
     claims.serial += 1 << 20;
     let own = admin.network.chain.clone();
     let key = admin.identity.signing.clone();
-    let chain = own.extend(claims, real.binding(), &key).expect("an admin signs members");
+    let chain = own
+        .extend(claims, real.binding(), &key)
+        .expect("an admin signs members");
     admin.publish(&Content::Reissue { chain }, 1);
     admin.run(SPREAD);
-    assert!(founder.invite(&[]).starts_with("hopmesh1"), "the founder must still be an admin");
+    assert!(
+        founder.invite(&[]).starts_with("hopmesh1"),
+        "the founder must still be an admin"
+    );
     member.must_ping(up.v4.into());
 }
 
@@ -53,14 +60,27 @@ fn an_admin_cannot_end_the_rotation_of_the_network_key() {
     member.join(&founder.invite(&[]));
     leaver.join(&founder.invite(&[]));
     let mut admin = hostile(&lab.machine("x"), &founder, &["--role", "admin"], 3);
-    let epoch_of = |number| Epoch { number, commitment: Commitment([7; 32]), nodes: vec![], revocations: 0 };
+    let epoch_of = |number| Epoch {
+        number,
+        commitment: Commitment([7; 32]),
+        nodes: vec![],
+        revocations: 0,
+    };
     let by = Box::new(admin.network.chain.clone());
-    admin.publish(&Content::Epoch { epoch: epoch_of(u32::MAX), by }, u64::from(u32::MAX));
+    admin.publish(
+        &Content::Epoch {
+            epoch: epoch_of(u32::MAX),
+            by,
+        },
+        u64::from(u32::MAX),
+    );
     admin.run(SPREAD);
     let before = epoch(&founder);
     founder.json(&["revoke", leaver.name()]);
     for node in [&founder, &member] {
-        wait_until("a new network key is in use", DEADLINE, || (epoch(node) > before).then_some(()));
+        wait_until("a new network key is in use", DEADLINE, || {
+            (epoch(node) > before).then_some(())
+        });
     }
     assert_eq!(peer(&member.everybody(), leaver.name())["state"], "revoked");
 }
@@ -76,7 +96,9 @@ fn an_admin_cannot_take_the_traffic_of_another_node() {
     claims.serial += 1 << 20;
     let own = admin.network.chain.clone();
     let key = admin.identity.signing.clone();
-    let chain = own.extend(claims, real.binding(), &key).expect("the claims themselves are a member's");
+    let chain = own
+        .extend(claims, real.binding(), &key)
+        .expect("the claims themselves are a member's");
     admin.publish(&Content::Reissue { chain }, 1);
     admin.run(SPREAD);
     // Sessions survive a change of keys, but a restarted node knows only the keys in its records.
@@ -102,12 +124,19 @@ fn a_member_cannot_direct_traffic_of_the_mesh_at_a_victim() {
     let wire = victim.capture(&format!("udp and dst host {address}"));
     let mut member = hostile(&lab.machine("x"), &nodes[0], &[], nodes.len());
     let begun = Instant::now();
-    member.announce(&[1000, 2000, 3000, 4000, 5000, 6000].map(|port| SocketAddr::new(address.into(), port)));
+    member.announce(
+        &[1000, 2000, 3000, 4000, 5000, 6000].map(|port| SocketAddr::new(address.into(), port)),
+    );
     member.run(SPREAD);
     drop(member);
-    wait_until("a minute has passed", MINUTE * 2, || (begun.elapsed() > MINUTE).then_some(()));
+    wait_until("a minute has passed", MINUTE * 2, || {
+        (begun.elapsed() > MINUTE).then_some(())
+    });
     let aimed = captured_udp(&wire.stop()).len();
-    assert!(aimed <= AIMED_MAX, "too many datagrams were sent to a non-member: {aimed}");
+    assert!(
+        aimed <= AIMED_MAX,
+        "too many datagrams were sent to a non-member: {aimed}"
+    );
 }
 
 #[test]
@@ -142,7 +171,9 @@ fn an_enrolment_reflects_less_than_it_receives() {
     let request = hostile(&lab.machine("x"), &founder, &[], 1).request;
     let invite = founder.invite(&[]);
     let socket = socket_on(&lab.machine("y"));
-    socket.set_read_timeout(Some(SPREAD)).expect("the timeout is not zero");
+    socket
+        .set_read_timeout(Some(SPREAD))
+        .expect("the timeout is not zero");
     let received = || -> usize { std::iter::from_fn(|| socket.recv(&mut [0; 2048]).ok()).sum() };
     let begun = hostile::begin_enrolment(&invite, &socket);
     let answered = received();
@@ -152,7 +183,9 @@ fn an_enrolment_reflects_less_than_it_receives() {
     );
     // Replay a captured request, as an attacker would with the address of a victim.
     let to = (founder.underlay4().expect("a lab has IPv4"), up.port);
-    socket.send_to(&request, to).expect("the destination must be routable");
+    socket
+        .send_to(&request, to)
+        .expect("the destination must be routable");
     let answered = received();
     assert!(
         answered * 2 <= request.len(),

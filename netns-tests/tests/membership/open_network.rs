@@ -15,21 +15,31 @@ fn found(machine: &Machine) -> (Up, String) {
 
 fn serve(on: &Machine, up: &Up) -> Process {
     let server = on.start(&["python3", "-u", "-c", PROBE, "serve", &up.v4.to_string()]);
-    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).unwrap();
+    server
+        .wait_stdout(DEADLINE, |text| text.contains("ready").then_some(()))
+        .unwrap();
     server
 }
 
 fn is_open(from: &Machine, to: &Up, traffic: &str) -> bool {
-    from.run(&["python3", "-S", "-c", PROBE, &to.v4.to_string(), traffic]).ok().trim() == "open"
+    from.run(&["python3", "-S", "-c", PROBE, &to.v4.to_string(), traffic])
+        .ok()
+        .trim()
+        == "open"
 }
 
 fn await_open(from: &Machine, to: &Up, traffic: &str) {
-    wait_until("the service answers", DEADLINE, || is_open(from, to, traffic).then_some(()));
+    wait_until("the service answers", DEADLINE, || {
+        is_open(from, to, traffic).then_some(())
+    });
 }
 
 fn assert_fails(on: &Machine, args: &[&str], reason: &str) {
     let done = on.hopmesh(args);
-    assert!(done.code == Some(1) && format!("{}{}", done.stdout, done.stderr).contains(reason), "{done:?}");
+    assert!(
+        done.code == Some(1) && format!("{}{}", done.stdout, done.stderr).contains(reason),
+        "{done:?}"
+    );
 }
 
 #[test]
@@ -37,24 +47,39 @@ fn strangers_join_with_one_link_and_reach_only_published_ports() {
     let lab = Lab::new();
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| lab.machine(name));
     let (founder, link) = found(&a);
-    a.json(&["publish", "chess", "--port", "3000", "--allow-publisher", "any"]);
+    a.json(&[
+        "publish",
+        "chess",
+        "--port",
+        "3000",
+        "--allow-publisher",
+        "any",
+    ]);
     let host = b.join(&link);
     let player = c.join(&link);
     let _servers = [serve(&a, &founder), serve(&b, &host), serve(&c, &player)];
     await_open(&b, &founder, "tcp/3000");
     assert!(
-        !is_open(&b, &founder, "tcp/22") && !is_open(&a, &host, "ping") && !is_open(&c, &host, "tcp/3000")
+        !is_open(&b, &founder, "tcp/22")
+            && !is_open(&a, &host, "ping")
+            && !is_open(&c, &host, "tcp/3000")
     );
 
     b.json(&["publish", "chess", "--port", "3000"]);
     await_open(&c, &host, "tcp/3000");
     assert!(
-        !is_open(&c, &host, "tcp/22") && !is_open(&c, &host, "udp/3000") && !is_open(&b, &player, "tcp/3000")
+        !is_open(&c, &host, "tcp/22")
+            && !is_open(&c, &host, "udp/3000")
+            && !is_open(&b, &player, "tcp/3000")
     );
     c.json(&["publish", "chess", "--port", "3000"]);
     await_open(&b, &player, "tcp/3000");
     a.json(&["can", &player.name, &format!("{}:3000", host.name)]);
-    assert_fails(&b, &["publish", "forum", "--port", "443"], "--allow-publisher");
+    assert_fails(
+        &b,
+        &["publish", "forum", "--port", "443"],
+        "--allow-publisher",
+    );
     assert_fails(&b, &["exit", "offer"], "public link");
     assert_fails(&b, &["network", "close"], "only an admin");
 
@@ -64,12 +89,17 @@ fn strangers_join_with_one_link_and_reach_only_published_ports() {
     a.json(&["network", "limit", "2"]);
     assert_fails(&d, &["join", &link], "full");
     a.json(&["revoke", &host.name]);
-    wait_until("b is out", DEADLINE, || (!is_open(&c, &host, "tcp/3000")).then_some(()));
+    wait_until("b is out", DEADLINE, || {
+        (!is_open(&c, &host, "tcp/3000")).then_some(())
+    });
     d.join(c.json(&["network", "link"])["link"].as_str().unwrap());
     await_open(&d, &player, "tcp/3000");
     d.json(&["leave"]);
     let network = &a.status()["network"];
-    assert!(network["admission"]["places_taken"] == 2 && network["epoch"] == 1, "{network}");
+    assert!(
+        network["admission"]["places_taken"] == 2 && network["epoch"] == 1,
+        "{network}"
+    );
 }
 
 #[test]
@@ -90,7 +120,9 @@ fn an_old_link_leads_through_the_dht_and_two_nats_to_a_later_admin() {
     let a = internet.public("a");
     let b = homes[0].machine("b");
     let c = homes[1].machine("c");
-    [&a, &b, &c].iter().for_each(|machine| machine.configure(&dht.toml()));
+    [&a, &b, &c]
+        .iter()
+        .for_each(|machine| machine.configure(&dht.toml()));
     let (_, link) = found(&a);
     let admin = b.join(&a.invite(&["--role", "admin"]));
     wait_until("b has a pool", DEADLINE, || {

@@ -13,14 +13,20 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lines that `recovery create` prints.
 fn create(machine: &Machine, args: &[&str]) -> Vec<String> {
     let json = machine.json(&[&["recovery", "create"], args].concat());
-    let keys = json["keys"].as_array().expect("`recovery create --json` has `keys`");
-    keys.iter().map(|key| key["line"].as_str().expect("a key is a line").to_owned()).collect()
+    let keys = json["keys"]
+        .as_array()
+        .expect("`recovery create --json` has `keys`");
+    keys.iter()
+        .map(|key| key["line"].as_str().expect("a key is a line").to_owned())
+        .collect()
 }
 
 /// Passes these lines to the standard input of `recovery use`.
 fn recover(machine: &Machine, lines: &[String]) -> netns_tests::Done {
     let input = lines.join("\n") + "\n";
-    machine.launch(&[], &["recovery", "use"], Some(input.as_bytes())).done(DEADLINE)
+    machine
+        .launch(&[], &["recovery", "use"], Some(input.as_bytes()))
+        .done(DEADLINE)
 }
 
 #[test]
@@ -43,7 +49,10 @@ fn a_network_survives_the_destruction_of_its_founder() {
 
     c.refused(&["revoke", "a"], &["root key", "recovery use"]);
     netns_tests::refused(recover(&b, &shares[..1]), &["anna", "second share"]);
-    netns_tests::refused(recover(&b, &[shares[0].clone(), shares[0].clone()]), &["two different"]);
+    netns_tests::refused(
+        recover(&b, &[shares[0].clone(), shares[0].clone()]),
+        &["two different"],
+    );
     let cut = shares[0][..shares[0].len() - 1].to_owned();
     netns_tests::refused(recover(&b, &[cut]), &["typing error"]);
     let recovered = recover(&b, &shares[1..]).ok();
@@ -78,9 +87,16 @@ fn steal(from: &Machine, to: &Machine) {
         .expect("the test must be able to set the permissions");
     for entry in fs::read_dir(from.state_dir()).expect("the state directory must be readable") {
         let path = entry.expect("the state directory must be readable").path();
-        if path.extension().is_some_and(|extension| extension == "state") {
-            fs::copy(&path, to.state_dir().join(path.file_name().expect("a file has a name")))
-                .expect("the file must be readable");
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "state")
+        {
+            fs::copy(
+                &path,
+                to.state_dir()
+                    .join(path.file_name().expect("a file has a name")),
+            )
+            .expect("the file must be readable");
         }
     }
 }
@@ -88,13 +104,24 @@ fn steal(from: &Machine, to: &Machine) {
 /// Replaces a machine's keys while another machine pings it. Its name and addresses must stay, and the old node ID must
 /// be revoked.
 fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machine; 2]) {
-    let flows = before.addresses().map(|address| others[0].ping_on(address, 100));
-    let rotated = machine.launch(&[], &["rotate-key"], invite.map(str::as_bytes)).done(DEADLINE).ok();
+    let flows = before
+        .addresses()
+        .map(|address| others[0].ping_on(address, 100));
+    let rotated = machine
+        .launch(&[], &["rotate-key"], invite.map(str::as_bytes))
+        .done(DEADLINE)
+        .ok();
     let status = machine.status();
-    assert!(rotated.contains("\"ok\":true") && status["node"]["id"] != before.id, "{rotated}");
+    assert!(
+        rotated.contains("\"ok\":true") && status["node"]["id"] != before.id,
+        "{rotated}"
+    );
     assert_eq!(
         (&status["node"]["name"], &status["node"]["addresses"]),
-        (&before.json["node"]["name"], &before.json["node"]["addresses"])
+        (
+            &before.json["node"]["name"],
+            &before.json["node"]["addresses"]
+        )
     );
     for other in others {
         for address in before.addresses() {
@@ -102,16 +129,27 @@ fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machin
         }
         let revoked = |status: &serde_json::Value| {
             let peers = status["peers"].as_array().expect("a status has peers");
-            peers.iter().any(|peer| peer["id"] == before.id && peer["state"] == "revoked")
+            peers
+                .iter()
+                .any(|peer| peer["id"] == before.id && peer["state"] == "revoked")
         };
         wait_until("the old id is revoked", PROPAGATION_TIMEOUT, || {
             revoked(&other.everybody()).then_some(())
         });
     }
     for flow in flows {
-        let answered = flow.stdout().lines().filter(|line| line.contains("icmp_seq")).count();
+        let answered = flow
+            .stdout()
+            .lines()
+            .filter(|line| line.contains("icmp_seq"))
+            .count();
         let again = |text: &str| {
-            (text.lines().filter(|line| line.contains("icmp_seq")).count() > answered).then_some(())
+            (text
+                .lines()
+                .filter(|line| line.contains("icmp_seq"))
+                .count()
+                > answered)
+                .then_some(())
         };
         assert!(
             flow.wait_stdout(DEADLINE, again).is_some(),
@@ -133,21 +171,41 @@ fn new_keys_keep_name_and_addresses_and_old_keys_are_refused() {
     let third = c.join(&a.invite(&[]));
     b.must_ping(third.v4.into());
     steal(&b, &thief);
-    netns_tests::refused(b.launch(&[], &["rotate-key"], Some(b"hopmesh1abc\n")).done(DEADLINE), &["damaged"]);
+    netns_tests::refused(
+        b.launch(&[], &["rotate-key"], Some(b"hopmesh1abc\n"))
+            .done(DEADLINE),
+        &["damaged"],
+    );
     rotate(&b, &second, Some(&a.invite(&["--replace", "b"])), [&c, &a]);
     // The copied state contains the founder, which still has the same keys.
     let mut old = thief.launch(&[], &["up"], None);
-    let up = old.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then_some(()));
-    assert!(up.is_some() && old.runs());
-    assert_eq!(ping(&thief, third.v4.into(), 5).received, 0, "the old keys must be refused");
-    wait_until("the thief is told that its keys were revoked", DEADLINE, || {
-        thief.status()["problems"].to_string().contains("revoked").then_some(())
+    let up = old.wait_stdout(DEADLINE, |text| {
+        text.contains("\"addresses\"").then_some(())
     });
+    assert!(up.is_some() && old.runs());
+    assert_eq!(
+        ping(&thief, third.v4.into(), 5).received,
+        0,
+        "the old keys must be refused"
+    );
+    wait_until(
+        "the thief is told that its keys were revoked",
+        DEADLINE,
+        || {
+            thief.status()["problems"]
+                .to_string()
+                .contains("revoked")
+                .then_some(())
+        },
+    );
     drop(old);
     rotate(&a, &founder, None, [&b, &c]);
     b.kill();
     b.up();
     b.must_ping(founder.v4.into());
     rotate(&c, &third, Some(&a.invite(&["--replace", "c"])), [&a, &b]);
-    assert!(!c.stop().stderr.contains("this machine was revoked"), "the log must not advise leaving");
+    assert!(
+        !c.stop().stderr.contains("this machine was revoked"),
+        "the log must not advise leaving"
+    );
 }

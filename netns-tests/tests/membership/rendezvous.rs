@@ -54,7 +54,11 @@ fn a_machine_joins_through_the_dht_after_probing_the_issuers_nat() {
         issuer.up();
         let wan = format!("{}:", home.wan4());
         wait_until("a knows its external address", SEEN, || {
-            issuer.json(&["netcheck"]).to_string().contains(&wan).then_some(())
+            issuer
+                .json(&["netcheck"])
+                .to_string()
+                .contains(&wan)
+                .then_some(())
         });
         let invite = issuer.invite(&[]);
         join_behind(&internet, &dht, &issuer, &invite, joiners);

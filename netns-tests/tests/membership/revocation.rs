@@ -39,10 +39,17 @@ fn assert_reports_revocation(b: &Machine) {
 fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
     let lab = Lab::new();
     let [(a, founder), (b, second), (c, third)] = three(&lab);
-    let flows = [b.ping_on(founder.v4.into(), 50), b.ping_on(third.v6.into(), 50)];
+    let flows = [
+        b.ping_on(founder.v4.into(), 50),
+        b.ping_on(third.v6.into(), 50),
+    ];
     for flow in &flows {
         let flowing = |text: &str| text.contains("icmp_seq=5").then_some(());
-        assert!(flow.wait_stdout(EXCLUSION_TIMEOUT, flowing).is_some(), "no traffic: {}", flow.stdout());
+        assert!(
+            flow.wait_stdout(EXCLUSION_TIMEOUT, flowing).is_some(),
+            "no traffic: {}",
+            flow.stdout()
+        );
     }
     let start = Instant::now();
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -50,20 +57,33 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
     assert_eq!(a.json(&["revoke", "b"])["ok"], true);
     for other in [&a, &c] {
         let what = format!("{} has b as revoked", other.name());
-        wait_until(&what, EXCLUSION_TIMEOUT.saturating_sub(start.elapsed()), || {
-            (peer(&other.everybody(), "b")["state"] == "revoked").then_some(())
-        });
+        wait_until(
+            &what,
+            EXCLUSION_TIMEOUT.saturating_sub(start.elapsed()),
+            || (peer(&other.everybody(), "b")["state"] == "revoked").then_some(()),
+        );
     }
     for from in [&a, &c] {
-        assert_eq!(ping(from, second.v4.into(), 1).received, 0, "{} must no longer reach b", from.name());
+        assert_eq!(
+            ping(from, second.v4.into(), 1).received,
+            0,
+            "{} must no longer reach b",
+            from.name()
+        );
     }
     assert_reports_revocation(&b);
     // Wait for twice the permitted time. `ping` does not count packets that its own kernel has rejected.
-    wait_until("the node has been silent for long enough", EXCLUSION_TIMEOUT * 3, || {
-        (start.elapsed() > EXCLUSION_TIMEOUT * 2).then_some(())
-    });
+    wait_until(
+        "the node has been silent for long enough",
+        EXCLUSION_TIMEOUT * 3,
+        || (start.elapsed() > EXCLUSION_TIMEOUT * 2).then_some(()),
+    );
     for flow in flows {
-        let last = stop_ping(flow).at_s.last().copied().expect("the flow must have had replies");
+        let last = stop_ping(flow)
+            .at_s
+            .last()
+            .copied()
+            .expect("the flow must have had replies");
         assert!(
             last < revoked_s + EXCLUSION_TIMEOUT.as_secs_f64(),
             "b must be excluded in time, but got a reply after {} s",
@@ -78,7 +98,9 @@ fn cannot_return(a: &Machine, b: &Machine, c: &Machine, to: IpAddr) {
     b.kill();
     // The node may refuse to start, or start and report the problem, but it must never connect.
     let mut again = b.launch(&[], &["up"], None);
-    let up = again.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then_some(()));
+    let up = again.wait_stdout(DEADLINE, |text| {
+        text.contains("\"addresses\"").then_some(())
+    });
     if up.is_some() {
         assert_eq!(ping(b, to, 8).received, 0, "a revoked node must not return");
         assert!(again.runs());
@@ -132,20 +154,26 @@ fn all_others_get_a_new_secret_even_after_being_down() {
     assert_eq!(a.json(&["revoke", "b"])["ok"], true);
     for other in [&a, &c] {
         let what = format!("{} is in the second epoch", other.name());
-        wait_until(&what, EXCLUSION_TIMEOUT.saturating_sub(start.elapsed()), || {
-            (epoch(other) == Some(2)).then_some(())
-        });
+        wait_until(
+            &what,
+            EXCLUSION_TIMEOUT.saturating_sub(start.elapsed()),
+            || (epoch(other) == Some(2)).then_some(()),
+        );
     }
     // The revoked node was offline and does not know of its revocation. It must be notified, but must not receive the
     // new secret.
     b.up();
     assert_reports_revocation(&b);
     d.up();
-    wait_until("d is in the second epoch", EXCLUSION_TIMEOUT, || (epoch(&d) == Some(2)).then_some(()));
+    wait_until("d is in the second epoch", EXCLUSION_TIMEOUT, || {
+        (epoch(&d) == Some(2)).then_some(())
+    });
     d.must_ping(third.v4.into());
     // The revoked node can no longer decrypt the beacons of d.
     wait_until("b receives data that it cannot decrypt", DEADLINE, || {
-        b.status()["drops"]["bad_mac1"].as_u64().filter(|count| *count > 0)
+        b.status()["drops"]["bad_mac1"]
+            .as_u64()
+            .filter(|count| *count > 0)
     });
     assert_eq!(epoch(&b), Some(1));
     // The epoch must survive killing all nodes.

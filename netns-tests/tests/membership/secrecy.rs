@@ -7,7 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use netns_tests::{DEADLINE, Lab, Machine, as_nobody, peer, stop_ping, wait_until};
 
 /// Runs its arguments in a terminal, with standard input as keyboard, and copies the output.
-const ON_A_TERMINAL: [&str; 3] = ["python3", "-c", "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)"];
+const ON_A_TERMINAL: [&str; 3] = [
+    "python3",
+    "-c",
+    "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)",
+];
 
 /// Keeps the given number of idle connections to a socket open until it is stopped.
 const HOLD: &str = r#"
@@ -30,18 +34,32 @@ fn no_process_argument_contains_the_invite() {
     let invite = a.invite(&[]);
     b.join(&invite);
     let shown = |file: &str| {
-        let bytes = fs::read(format!("/proc/{}/{file}", b.pid())).expect("the node runs, and we are root");
+        let bytes =
+            fs::read(format!("/proc/{}/{file}", b.pid())).expect("the node runs, and we are root");
         String::from_utf8_lossy(&bytes).replace('\0', " ")
     };
     let arguments = shown("cmdline");
     assert!(arguments.ends_with("join - --node-name b "), "{arguments}");
-    assert!(!arguments.contains(&invite) && !shown("environ").contains(&invite), "{arguments}");
+    assert!(
+        !arguments.contains(&invite) && !shown("environ").contains(&invite),
+        "{arguments}"
+    );
     // Users do not have to pass it as an argument, either.
-    c.adopt(c.launch(&[], &["join", "--node-name", "c"], Some(a.invite(&[]).as_bytes())));
-    let typed = lab.machine("d").launch(&ON_A_TERMINAL, &["join"], Some(b"nonsense\n")).done(DEADLINE);
+    c.adopt(c.launch(
+        &[],
+        &["join", "--node-name", "c"],
+        Some(a.invite(&[]).as_bytes()),
+    ));
+    let typed = lab
+        .machine("d")
+        .launch(&ON_A_TERMINAL, &["join"], Some(b"nonsense\n"))
+        .done(DEADLINE);
     // The terminal echoes the input before or after the prompt.
     let shown = typed.stdout.replace("nonsense\r\n", "");
-    assert!(shown.contains("Invite: hopmesh: this is not an invite"), "{typed:?}");
+    assert!(
+        shown.contains("Invite: hopmesh: this is not an invite"),
+        "{typed:?}"
+    );
 }
 
 #[test]
@@ -54,9 +72,15 @@ fn idle_connections_of_a_user_do_not_block_root() {
     fs::set_permissions(a.state_dir(), Permissions::from_mode(0o755))
         .expect("the test must be able to set the permissions");
     let socket = socket.display().to_string();
-    let hold = [&as_nobody()[..], &["perl", "-MSocket", "-e", HOLD, &socket, "100"]].concat();
+    let hold = [
+        &as_nobody()[..],
+        &["perl", "-MSocket", "-e", HOLD, &socket, "100"],
+    ]
+    .concat();
     let holder = a.start(&hold);
-    let is_held = holder.wait_stdout(DEADLINE, |text| text.contains("held").then_some(())).is_some();
+    let is_held = holder
+        .wait_stdout(DEADLINE, |text| text.contains("held").then_some(()))
+        .is_some();
     assert!(is_held, "{}", holder.stderr());
     assert_eq!(a.status()["node"]["id"], up.id);
 }
@@ -80,7 +104,9 @@ fn post_quantum_sessions_lose_no_ping() {
     let mut rekeys = 0;
     let mut age = f64::MAX;
     wait_until("keys have changed several times", DEADLINE, || {
-        let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("the peer must have a session");
+        let now = peer(&a.status(), "b")["last_handshake_s"]
+            .as_f64()
+            .expect("the peer must have a session");
         rekeys += u32::from(now < age && age < f64::MAX);
         age = now;
         (rekeys >= 4).then_some(())
@@ -89,7 +115,9 @@ fn post_quantum_sessions_lose_no_ping() {
     // Only a later reply distinguishes a lost request from one that is still under way.
     let replies = || pings.stdout().matches("bytes from").count();
     let so_far = replies();
-    wait_until("the last session carries a ping", DEADLINE, || (replies() > so_far).then_some(()));
+    wait_until("the last session carries a ping", DEADLINE, || {
+        (replies() > so_far).then_some(())
+    });
     let pings = stop_ping(pings);
     assert!(pings.lost().is_empty(), "{}", pings.text);
 }

@@ -15,7 +15,10 @@ const FOUND_GARDEN: [&str; 6] = ["up", "--network", "garden", "--open", "--node-
 
 /// Whether a machine routes packets for an address to an interface.
 fn routes_to(machine: &Machine, address: &str, interface: &str) -> bool {
-    machine.run(&["ip", "route", "get", address]).stdout.contains(&format!("dev {interface} "))
+    machine
+        .run(&["ip", "route", "get", address])
+        .stdout
+        .contains(&format!("dev {interface} "))
 }
 
 fn await_route(machine: &Machine, address: &str, interface: &str) {
@@ -39,7 +42,9 @@ fn in_garden(machine: &Machine, args: &[&str]) -> Value {
 fn contains(text: &str, prefix: &str, address: IpAddr) -> bool {
     let digit = |letter| "abcdefghijklmnopqrstuvwxyz234567".find(letter).unwrap();
     let digits = text.strip_prefix(prefix).unwrap().chars();
-    let bits: String = digits.map(|letter| format!("{:05b}", digit(letter))).collect();
+    let bits: String = digits
+        .map(|letter| format!("{:05b}", digit(letter)))
+        .collect();
     bits.contains(&match address {
         IpAddr::V4(ip) => format!("{:032b}", ip.to_bits()),
         IpAddr::V6(ip) => format!("{:0128b}", ip.to_bits()),
@@ -67,7 +72,10 @@ fn an_open_network_takes_no_public_local_or_private_address() {
     assert!(routes_to(&laptop, "203.0.113.9", "eth0"));
 
     // The private network gets its subnets, also within the range of the open one.
-    for (prefix, host) in [("172.20.9.0/24", "172.20.9.1"), ("192.168.77.0/24", "192.168.77.1")] {
+    for (prefix, host) in [
+        ("172.20.9.0/24", "172.20.9.1"),
+        ("192.168.77.0/24", "192.168.77.1"),
+    ] {
         take(&home, prefix);
         await_route(&laptop, host, "hm-home");
     }
@@ -81,12 +89,19 @@ fn an_open_network_takes_no_public_local_or_private_address() {
         dig(&["-x", &router]).contains("REFUSED").then_some(())
     });
     assert_eq!(dig(&["+short", "evil.garden.internal", "A"]), "");
-    assert_eq!(dig(&["+short", "evil.garden.internal", "AAAA"]).trim(), admin.v6.to_string());
+    assert_eq!(
+        dig(&["+short", "evil.garden.internal", "AAAA"]).trim(),
+        admin.v6.to_string()
+    );
 
     // In the next LAN, the address that the admin has given to the laptop is another machine's.
     laptop.ip("addr add 192.168.0.51/16 dev eth0");
     await_route(&laptop, &own.v4.to_string(), "eth0");
-    assert!(in_garden(&laptop, &["status"])["problems"].to_string().contains("routes.accept"));
+    assert!(
+        in_garden(&laptop, &["status"])["problems"]
+            .to_string()
+            .contains("routes.accept")
+    );
     laptop.ip("addr del 192.168.0.51/16 dev eth0\naddr del 192.168.0.50/24 dev eth0");
     await_route(&laptop, &own.v4.to_string(), "lo");
     await_route(&laptop, &router, "hm-garden");
@@ -117,21 +132,33 @@ fn the_admin_of_an_open_network_opens_no_port_of_a_joiner() {
     let own = laptop.join(admin.invite.as_ref().unwrap());
     let _servers = [(&evil, &admin), (&laptop, &own)].map(|(machine, up)| {
         let server = machine.start(&["python3", "-u", "-c", PROBE, "serve", &up.v4.to_string()]);
-        server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).unwrap();
+        server
+            .wait_stdout(DEADLINE, |text| text.contains("ready").then_some(()))
+            .unwrap();
         server
     });
     let probe = |from: &Machine, to: String| {
-        from.run(&["python3", "-S", "-c", PROBE, &to, "tcp/22", "udp/443", "ping"]).ok().replace('\n', " ")
+        from.run(&[
+            "python3", "-S", "-c", PROBE, &to, "tcp/22", "udp/443", "ping",
+        ])
+        .ok()
+        .replace('\n', " ")
     };
     laptop.await_ping(admin.v4.into(), DEADLINE);
     assert_eq!(probe(&laptop, admin.v4.to_string()), "open open open ");
-    assert_eq!(probe(&evil, own.v4.to_string()), "prohibited prohibited prohibited ");
+    assert_eq!(
+        probe(&evil, own.v4.to_string()),
+        "prohibited prohibited prohibited "
+    );
     let answer = laptop.hopmesh(&["can", "evil", &format!("{}:22", own.name)]);
     assert!(answer.stdout.contains("inbound.allow"), "{answer:?}");
 
     laptop.configure("[inbound]\nallow = ['tcp/22']\n");
     laptop.json(&["reload"]);
-    assert_eq!(probe(&evil, own.v4.to_string()), "open prohibited prohibited ");
+    assert_eq!(
+        probe(&evil, own.v4.to_string()),
+        "open prohibited prohibited "
+    );
 }
 
 #[test]
@@ -142,12 +169,17 @@ fn an_invite_is_no_consent_to_public_addresses_or_to_a_domain_in_use() {
     let up = admin.up();
     let invite = admin.invite(&[]);
     let etc = OwnEtc::new(&laptop, "search eu.Home.internal\nnameserver 192.0.2.53\n");
-    let refused = laptop.launch(&etc.wrap(), &["join", &invite], None).done(DEADLINE);
+    let refused = laptop
+        .launch(&etc.wrap(), &["join", &invite], None)
+        .done(DEADLINE);
     assert!(format!("{refused:?}").contains("dns.suffix"), "{refused:?}");
 
     laptop.configure("");
     let refused = laptop.hopmesh(&["join", &invite]);
-    assert!(format!("{refused:?}").contains("contains public addresses"), "{refused:?}");
+    assert!(
+        format!("{refused:?}").contains("contains public addresses"),
+        "{refused:?}"
+    );
     laptop.configure("[routes]\naccept = ['11.7.0.0/16']\n");
     laptop.join(&invite);
     laptop.must_ping(up.v4.into());
@@ -161,15 +193,29 @@ fn links_and_records_contain_no_address_of_another_mesh() {
     let private = owner.up();
     owner.configure("");
     let (garden, _garden) = owner.run_node_in("garden", &["up", "--open"]);
-    let invite = in_garden(&owner, &["invite"])["invite"].as_str().unwrap().to_owned();
+    let invite = in_garden(&owner, &["invite"])["invite"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let advertised = in_garden(&owner, &["netcheck"]).to_string();
     let underlay = owner.underlay()[0];
     for text in [garden.invite.unwrap(), invite] {
         assert!(contains(&text, "hopmesh1", underlay));
-        assert!(!private.addresses().into_iter().any(|address| contains(&text, "hopmesh1", address)));
+        assert!(
+            !private
+                .addresses()
+                .into_iter()
+                .any(|address| contains(&text, "hopmesh1", address))
+        );
     }
     assert!(advertised.contains(&underlay.to_string()), "{advertised}");
-    assert!(!private.addresses().iter().any(|it| advertised.contains(&it.to_string())), "{advertised}");
+    assert!(
+        !private
+            .addresses()
+            .iter()
+            .any(|it| advertised.contains(&it.to_string())),
+        "{advertised}"
+    );
 
     // As with an exit, the mesh address is the source of traffic to the internet.
     owner.ip("route replace default dev private0");

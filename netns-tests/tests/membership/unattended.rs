@@ -15,8 +15,15 @@ fn join_takes_the_invite_from_a_file_a_credential_or_the_environment() {
     a.up();
     let file = b.folder().join("hopmesh.invite");
     let path = file.to_str().unwrap();
-    b.refused(&["join", "--invite-file", path], &["cannot read", "hopmesh.invite"]);
-    b.refused_under(&["env", "HOPMESH_INVITE=x"], &["join"], &["HOPMESH_INVITE", "not an invite"]);
+    b.refused(
+        &["join", "--invite-file", path],
+        &["cannot read", "hopmesh.invite"],
+    );
+    b.refused_under(
+        &["env", "HOPMESH_INVITE=x"],
+        &["join"],
+        &["HOPMESH_INVITE", "not an invite"],
+    );
     let credentials = format!("CREDENTIALS_DIRECTORY={}", b.folder().display());
     for name in ["file", "credential", "variable"] {
         let invite = a.invite(&[]);
@@ -64,17 +71,40 @@ fn commands_use_the_only_network_of_a_machine() {
     let state = a.folder().join("lib");
     fs::create_dir(&state).unwrap();
     // This process keeps the machine's own /etc, /run and /var/lib.
-    let keep = ["sh", "-c", OWN_STATE, state.to_str().unwrap(), "sh", "-c", "echo ready; exec sleep 600"];
+    let keep = [
+        "sh",
+        "-c",
+        OWN_STATE,
+        state.to_str().unwrap(),
+        "sh",
+        "-c",
+        "echo ready; exec sleep 600",
+    ];
     let keeper = a.start(&[&etc.wrap()[..], &keep].concat());
-    keeper.wait_stdout(DEADLINE, |text| text.find("ready")).unwrap();
+    keeper
+        .wait_stdout(DEADLINE, |text| text.find("ready"))
+        .unwrap();
     let pid = keeper.pid().to_string();
     let binary = a.public_binary().display().to_string();
     let start = |user: &[&str], words: &[&str]| {
-        a.start(&[&["nsenter", "--mount", "--target", &pid], user, &[&binary], words].concat())
+        a.start(
+            &[
+                &["nsenter", "--mount", "--target", &pid],
+                user,
+                &[&binary],
+                words,
+            ]
+            .concat(),
+        )
     };
     let up = |words: &[&str]| {
         let node = start(&[], words);
-        assert!(node.wait_stdout(DEADLINE, |text| text.find(" is up")).is_some(), "{}", node.stderr());
+        assert!(
+            node.wait_stdout(DEADLINE, |text| text.find(" is up"))
+                .is_some(),
+            "{}",
+            node.stderr()
+        );
         node
     };
     let user_status = || start(&as_nobody(), &["status"]).done(DEADLINE);
@@ -84,23 +114,42 @@ fn commands_use_the_only_network_of_a_machine() {
     fs::create_dir_all(&unfinished).unwrap();
     fs::write(unfinished.join("identity.state"), "").unwrap();
     let refusal = start(&[], &["up"]).done(DEADLINE).stderr;
-    assert!(refusal.contains("has not finished joining guest"), "{refusal}");
+    assert!(
+        refusal.contains("has not finished joining guest"),
+        "{refusal}"
+    );
 
     let office = up(&["--network", "office", "up"]);
     assert!(user_status().ok().contains("office"));
     drop(office);
-    wait_until("the stopped network is named", DEADLINE, || user_status().stderr.find("for network office"));
-    assert!(user_status().stderr.contains("not a member yet, use `sudo hopmesh join`"));
+    wait_until("the stopped network is named", DEADLINE, || {
+        user_status().stderr.find("for network office")
+    });
+    assert!(
+        user_status()
+            .stderr
+            .contains("not a member yet, use `sudo hopmesh join`")
+    );
     let office = up(&["up"]);
-    assert!(office.stdout().contains("network office"), "{}", office.stdout());
+    assert!(
+        office.stdout().contains("network office"),
+        "{}",
+        office.stdout()
+    );
 
     let _lab = up(&["--network", "lab", "up"]);
     for command in ["status", "up", "leave"] {
         let refusal = start(&[], &[command]).done(DEADLINE).stderr;
-        assert!(refusal.contains("several networks (lab, office)"), "{command}: {refusal}");
+        assert!(
+            refusal.contains("several networks (lab, office)"),
+            "{command}: {refusal}"
+        );
     }
     let _home = up(&["--network", "home", "up"]);
     assert!(start(&[], &["status"]).done(DEADLINE).ok().contains("home"));
     let refusal = start(&[], &["leave"]).done(DEADLINE).stderr;
-    assert!(refusal.contains("several networks (home, lab, office)"), "{refusal}");
+    assert!(
+        refusal.contains("several networks (home, lab, office)"),
+        "{refusal}"
+    );
 }

@@ -24,7 +24,11 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
     let script = r#"dpkg-deb --raw-extract "$1" "$3/tree" && sed -i 's/^Version: .*/&+later/' "$3/tree/DEBIAN/control" \
         && dpkg-deb --root-owner-group -Zgzip -z1 --build "$3/tree" "$2" && rm -r "$3/tree""#;
     let mut rename = Command::new("sh");
-    let renamed = rename.args(["-c", script, "sh"]).args([&first, &later]).arg(folder).output();
+    let renamed = rename
+        .args(["-c", script, "sh"])
+        .args([&first, &later])
+        .arg(folder)
+        .output();
     assert!(
         renamed.is_ok_and(|output| output.status.success()),
         "dpkg-deb must repack the package with another version"
@@ -36,10 +40,18 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
 /// took.
 fn reaches(machine: &Booted, after: &str, patience: Duration) -> Duration {
     let begun = Instant::now();
-    let page = ["curl", "--silent", "--max-time", "1", "http://web.home.internal:8080/page"];
-    wait_until(&format!("web is reached by name after {after}"), patience, || {
-        (machine.run(&page).stdout == "here").then_some(())
-    });
+    let page = [
+        "curl",
+        "--silent",
+        "--max-time",
+        "1",
+        "http://web.home.internal:8080/page",
+    ];
+    wait_until(
+        &format!("web is reached by name after {after}"),
+        patience,
+        || (machine.run(&page).stdout == "here").then_some(()),
+    );
     begun.elapsed()
 }
 
@@ -48,13 +60,19 @@ fn status(machine: &Booted) -> serde_json::Value {
 }
 
 fn id(machine: &Booted) -> String {
-    status(machine)["node"]["id"].as_str().map(str::to_owned).expect("a node has an id")
+    status(machine)["node"]["id"]
+        .as_str()
+        .map(str::to_owned)
+        .expect("a node has an id")
 }
 
 fn invite(machine: &Booted) -> String {
     let told: serde_json::Value =
         serde_json::from_str(&machine.shell("hopmesh invite --json")).expect("an invite is JSON");
-    told["invite"].as_str().expect("an invite is text").to_owned()
+    told["invite"]
+        .as_str()
+        .expect("an invite is text")
+        .to_owned()
 }
 
 #[test]
@@ -76,12 +94,28 @@ fn two_machines_work_unattended_after_installation() {
     let _ = ada.shell("hopmesh up --node-name ada");
     let invite = invite(ada);
     for changed in [true, false] {
-        let joined = bob.run(&["hopmesh", "join", &invite, "--node-name", "bob", "--json"]).ok();
-        assert!(joined.contains(&format!("\"changed\":{changed}")), "{joined}");
+        let joined = bob
+            .run(&["hopmesh", "join", &invite, "--node-name", "bob", "--json"])
+            .ok();
+        assert!(
+            joined.contains(&format!("\"changed\":{changed}")),
+            "{joined}"
+        );
     }
     std::fs::write(net_b.folder().join("page"), "here").expect("the lab's folder is ours");
-    let folder = net_b.folder().to_str().expect("the path must be UTF-8").to_owned();
-    let server = net_b.start(&["python3", "-m", "http.server", "8080", "--directory", &folder]);
+    let folder = net_b
+        .folder()
+        .to_str()
+        .expect("the path must be UTF-8")
+        .to_owned();
+    let server = net_b.start(&[
+        "python3",
+        "-m",
+        "http.server",
+        "8080",
+        "--directory",
+        &folder,
+    ]);
     let _ = bob.shell("hopmesh publish web --port 8080");
     reaches(ada, "publishing", DEADLINE);
     others_may_only_look(ada);
@@ -108,9 +142,15 @@ fn the_service_runs_an_open_network() {
     ada.put(&build("hopmesh"), "root/hopmesh.deb");
     install(&ada, "hopmesh.deb");
     let printed = ada.shell("hopmesh up --network garden --open");
-    assert!(printed.contains("does not expire") && printed.contains("hopmesh@garden"), "{printed}");
+    assert!(
+        printed.contains("does not expire") && printed.contains("hopmesh@garden"),
+        "{printed}"
+    );
     stranger.join(
-        printed.lines().find(|line| line.starts_with("hopmesh1")).expect("the output must contain a link"),
+        printed
+            .lines()
+            .find(|line| line.starts_with("hopmesh1"))
+            .expect("the output must contain a link"),
     );
 }
 
@@ -140,21 +180,47 @@ fn other_services_of_a_home_server_keep_working() {
     let before = server.shell("cat /etc/resolv.conf");
     let _ = server.shell("hopmesh up --node-name server");
     let invite = invite(&server);
-    let _ = laptop.run(&["hopmesh", "join", &invite, "--node-name", "laptop"]).ok();
+    let _ = laptop
+        .run(&["hopmesh", "join", &invite, "--node-name", "laptop"])
+        .ok();
     for (when, must_reboot) in [("at first", false), ("after a reboot", true)] {
         if must_reboot {
             server.reboot();
         }
         for (machine, line, answer) in [
             (&server, "getent ahostsv4 printer.lan", "192.0.2.9"),
-            (&server, "ip -4 -brief address show docker0", "172.17.0.1/16"),
-            (&server, "curl --silent --max-time 2 http://127.0.0.1/", "nginx"),
-            (&server, "getent ahostsv4 laptop.home.internal", "STREAM laptop.home.internal"),
-            (&laptop, "curl --silent --max-time 2 http://server.home.internal/", "nginx"),
+            (
+                &server,
+                "ip -4 -brief address show docker0",
+                "172.17.0.1/16",
+            ),
+            (
+                &server,
+                "curl --silent --max-time 2 http://127.0.0.1/",
+                "nginx",
+            ),
+            (
+                &server,
+                "getent ahostsv4 laptop.home.internal",
+                "STREAM laptop.home.internal",
+            ),
+            (
+                &laptop,
+                "curl --silent --max-time 2 http://server.home.internal/",
+                "nginx",
+            ),
         ] {
-            wait_until(&format!("{when}, `{line}` prints {answer}"), DEADLINE, || {
-                machine.run(&["sh", "-c", line]).stdout.contains(answer).then_some(())
-            });
+            wait_until(
+                &format!("{when}, `{line}` prints {answer}"),
+                DEADLINE,
+                || {
+                    machine
+                        .run(&["sh", "-c", line])
+                        .stdout
+                        .contains(answer)
+                        .then_some(())
+                },
+            );
         }
         let failed = server.shell(
             "systemctl list-units --failed --plain --no-legend dnsmasq nginx systemd-networkd 'hopmesh*'",
@@ -163,7 +229,11 @@ fn other_services_of_a_home_server_keep_working() {
         assert_eq!(status(&server)["problems"], serde_json::json!([]), "{when}");
     }
     let _ = server.shell("hopmesh down");
-    assert_eq!(server.shell("cat /etc/resolv.conf"), before, "resolv.conf must be unchanged");
+    assert_eq!(
+        server.shell("cat /etc/resolv.conf"),
+        before,
+        "resolv.conf must be unchanged"
+    );
 }
 
 /// Checks that a node can also enable forwarding when it runs as a service. The final snapshot shows whether the
@@ -172,7 +242,8 @@ fn a_router_is_one_again_after_a_crash(machine: &Booted) {
     // systemd-nspawn makes /proc/sys read-only if it uses an existing network namespace.
     let _ = machine.shell("mount -o remount,bind,rw /proc/sys");
     let forwards = || {
-        let told = machine.shell("cat /proc/sys/net/ipv4/ip_forward; nft list tables; hopmesh status --json");
+        let told = machine
+            .shell("cat /proc/sys/net/ipv4/ip_forward; nft list tables; hopmesh status --json");
         (told.starts_with("1\n") && told.contains("inet hopmesh-home")).then_some(())
     };
     let _ = machine.shell("systemctl restart hopmesh@home");
@@ -190,7 +261,10 @@ fn a_router_is_one_again_after_a_crash(machine: &Booted) {
 /// and purging the package removes it.
 fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Booted) {
     let use_exit = |bob: &Booted| bob.shell("hopmesh exit use ada");
-    let is_closed = |bob: &Booted| bob.shell("nft list tables").contains("inet hopmesh-home-exit");
+    let is_closed = |bob: &Booted| {
+        bob.shell("nft list tables")
+            .contains("inet hopmesh-home-exit")
+    };
     let runs = |bob: &Booted| {
         wait_until("the node is back", DEADLINE, || {
             (bob.run(&["hopmesh", "status", "--json"]).code == Some(0)).then_some(())
@@ -198,16 +272,28 @@ fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Bo
     };
     let _ = ada.shell("hopmesh exit offer");
     wait_until("the offer is known", DEADLINE, || {
-        bob.run(&["hopmesh", "exit", "list"]).stdout.contains("ada").then_some(())
+        bob.run(&["hopmesh", "exit", "list"])
+            .stdout
+            .contains("ada")
+            .then_some(())
     });
     let _ = use_exit(bob);
     assert!(is_closed(bob));
     let domains = bob.shell("resolvectl domain hm-home");
     let has = |domain| domains.split_whitespace().any(|word| word == domain);
-    assert!(has("~."), "all names must be resolved through the exit: {domains}");
-    assert!(has("short-names.home.internal"), "short names must keep working: {domains}");
+    assert!(
+        has("~."),
+        "all names must be resolved through the exit: {domains}"
+    );
+    assert!(
+        has("short-names.home.internal"),
+        "short names must keep working: {domains}"
+    );
     let _ = bob.shell("systemctl stop hopmesh@home");
-    assert!(is_closed(bob), "the kill switch must stay closed while the service is stopped");
+    assert!(
+        is_closed(bob),
+        "the kill switch must stay closed while the service is stopped"
+    );
     let _ = bob.shell("hopmesh exit use none");
     assert!(!is_closed(bob));
     let _ = bob.shell("systemctl start hopmesh@home");
@@ -227,8 +313,12 @@ const WITNESS: &str = "[Unit]\nDefaultDependencies=no\nAfter=network-pre.target\
 /// Checks that the kill switch is closed before the network starts. Rebooting does not reset the lab's network
 /// namespace, so the rules are flushed first.
 fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
-    let _ = bob.shell(&format!("printf '{WITNESS}' > /etc/systemd/system/witness.service"));
-    let _ = bob.shell("systemctl enable --quiet witness && systemctl stop hopmesh@home && nft flush ruleset");
+    let _ = bob.shell(&format!(
+        "printf '{WITNESS}' > /etc/systemd/system/witness.service"
+    ));
+    let _ = bob.shell(
+        "systemctl enable --quiet witness && systemctl stop hopmesh@home && nft flush ruleset",
+    );
     // A damaged state file must not leave the kill switch open.
     let _ = bob.shell("truncate --size 10 /var/lib/hopmesh/home/exit.state");
     bob.reboot();
@@ -237,8 +327,12 @@ fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
         seen.contains("chain output") && seen.contains("drop"),
         "the kill switch must be closed before the network starts: {seen}"
     );
-    assert!(!seen.contains("hm-home\""), "the snapshot must precede the start of the node: {seen}");
-    let _ = bob.shell("systemctl disable --quiet witness && rm /etc/systemd/system/witness.service");
+    assert!(
+        !seen.contains("hm-home\""),
+        "the snapshot must precede the start of the node: {seen}"
+    );
+    let _ =
+        bob.shell("systemctl disable --quiet witness && rm /etc/systemd/system/witness.service");
 }
 
 /// Checks that the installation has created only the user and the package's files.
@@ -253,17 +347,36 @@ fn installing_starts_nothing(machine: &Booted, before: &[String]) {
 
 /// Checks that users outside the group cannot control the daemon.
 fn others_may_only_look(machine: &Booted) {
-    let _ = machine
-        .shell("for look in status peers services; do runuser -u nobody -- hopmesh $look || exit; done");
+    let _ = machine.shell(
+        "for look in status peers services; do runuser -u nobody -- hopmesh $look || exit; done",
+    );
     for command in ["down --json", "invite --json"] {
-        let refused =
-            machine.run(&["runuser", "-u", "nobody", "--", "sh", "-c", &format!("hopmesh {command}")]);
+        let refused = machine.run(&[
+            "runuser",
+            "-u",
+            "nobody",
+            "--",
+            "sh",
+            "-c",
+            &format!("hopmesh {command}"),
+        ]);
         assert_eq!(refused.code, Some(1), "{refused:?}");
-        assert!(refused.stderr.contains("join the group hopmesh"), "{refused:?}");
+        assert!(
+            refused.stderr.contains("join the group hopmesh"),
+            "{refused:?}"
+        );
     }
-    assert_eq!(machine.shell("systemctl is-active hopmesh@home").trim(), "active");
+    assert_eq!(
+        machine.shell("systemctl is-active hopmesh@home").trim(),
+        "active"
+    );
     let _ = machine.shell("useradd --system --gid hopmesh eve");
-    assert!(machine.run(&["runuser", "-u", "eve", "--", "hopmesh", "metrics"]).code == Some(0));
+    assert!(
+        machine
+            .run(&["runuser", "-u", "eve", "--", "hopmesh", "metrics"])
+            .code
+            == Some(0)
+    );
     let _ = machine.shell("userdel eve");
 }
 
@@ -272,9 +385,15 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
     let before = id(bob);
     for (event, line) in [
         ("a restart", "systemctl restart hopmesh@home"),
-        ("kill -9", "kill -KILL $(systemctl show --property=MainPID --value hopmesh@home)"),
+        (
+            "kill -9",
+            "kill -KILL $(systemctl show --property=MainPID --value hopmesh@home)",
+        ),
         ("an upgrade", "apt-get install --yes /root/later.deb"),
-        ("a downgrade", "apt-get install --yes --allow-downgrades /root/first.deb"),
+        (
+            "a downgrade",
+            "apt-get install --yes --allow-downgrades /root/first.deb",
+        ),
     ] {
         let _ = bob.shell(line);
         // The host must resolve its own names regardless of the node's state.
@@ -282,8 +401,15 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
             bob.run(&["getent", "hosts", "localhost"]).code == Some(0),
             "names must resolve after {event}"
         );
-        println!("reached again {:.2?} after {event}", reaches(ada, event, BACK));
-        assert_eq!(id(bob), before, "the node must keep its identity after {event}");
+        println!(
+            "reached again {:.2?} after {event}",
+            reaches(ada, event, BACK)
+        );
+        assert_eq!(
+            id(bob),
+            before,
+            "the node must keep its identity after {event}"
+        );
     }
     bob.reboot();
     reaches(ada, "a boot", DEADLINE);
@@ -292,9 +418,9 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
 /// Kills the node at random moments. It must return quickly with the same identity, and the host must always resolve
 /// its own names.
 fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
-    let kills = std::env::var("HOPMESH_KILLS")
-        .ok()
-        .map_or(KILLS, |kills| kills.parse().expect("HOPMESH_KILLS must be a number"));
+    let kills = std::env::var("HOPMESH_KILLS").ok().map_or(KILLS, |kills| {
+        kills.parse().expect("HOPMESH_KILLS must be a number")
+    });
     let before = id(bob);
     let mut rng = SplitMix64::new(7);
     let mut slowest = Duration::ZERO;

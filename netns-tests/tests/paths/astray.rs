@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Internet, Lab, Machine, PathKind, Up, await_path, stop_ping, wait_until};
+use netns_tests::{
+    DEADLINE, Internet, Lab, Machine, PathKind, Up, await_path, stop_ping, wait_until,
+};
 
 /// Longer than a node needs to try all advertised addresses.
 const TRIED: Duration = Duration::from_secs(12);
@@ -56,7 +58,10 @@ fn two_networks_of_the_same_machines_do_not_use_each_other_as_underlay() {
     let invite = || {
         let said = between.launch_in("office", &["invite"]).done(DEADLINE).ok();
         let said: serde_json::Value = serde_json::from_str(&said).expect("`--json` gives JSON");
-        said["invite"].as_str().expect("the reply must have an invite").to_owned()
+        said["invite"]
+            .as_str()
+            .expect("the reply must have an invite")
+            .to_owned()
     };
     let _a = a.run_node_in("office", &["join", &invite(), "--node-name", "a"]);
     let (office_b, _b) = b.run_node_in("office", &["join", &invite(), "--node-name", "b"]);

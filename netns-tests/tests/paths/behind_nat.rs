@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use netns_tests::{
-    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Process, Router, Up, await_path, ping,
+    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Process, Router, Up, await_path,
+    ping,
 };
 
 /// An unobstructed path must be found within this time.
@@ -59,7 +60,9 @@ fn pings(from: &Machine, to: Ipv4Addr) -> Process {
 fn more(running: &Process, count: usize) {
     let answers = |text: &str| text.matches("bytes from").count();
     let goal = answers(&running.stdout()) + count;
-    let found = running.wait_stdout(Duration::from_secs(30), |text| (answers(text) >= goal).then_some(()));
+    let found = running.wait_stdout(Duration::from_secs(30), |text| {
+        (answers(text) >= goal).then_some(())
+    });
     assert!(found.is_some(), "no answers: {}", running.stdout());
 }
 
@@ -80,27 +83,46 @@ fn two_machines_in_one_home_connect_locally() {
 
 #[test]
 fn two_homes_with_the_same_range_connect_behind_one_carrier() {
-    for (kind, hairpin) in [(NatKind::FullConeHairpin, true), (NatKind::PortRestricted, false)] {
+    for (kind, hairpin) in [
+        (NatKind::FullConeHairpin, true),
+        (NatKind::PortRestricted, false),
+    ] {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
         let carrier = internet.home(Plan::new(kind).carrier().wire(LinkConditions::delay_ms(10)));
-        let homes = [carrier.home(NatKind::PortRestricted), carrier.home(NatKind::PortRestricted)];
+        let homes = [
+            carrier.home(NatKind::PortRestricted),
+            carrier.home(NatKind::PortRestricted),
+        ];
         let a = homes[0].machine("a");
         let b = homes[1].machine("b");
-        assert_eq!(a.underlay(), b.underlay(), "both machines must have the same private address");
+        assert_eq!(
+            a.underlay(),
+            b.underlay(),
+            "both machines must have the same private address"
+        );
         let [up, joined] = join(&anchor, [&a, &b]);
         a.must_ping(joined.v4.into());
         b.must_ping(up.v4.into());
         if hairpin {
-            await_path(&a, "b", FOUND, |path| remote(path) == Some(carrier.wan4().into()));
+            await_path(&a, "b", FOUND, |path| {
+                remote(path) == Some(carrier.wan4().into())
+            });
         } else {
-            await_path(&a, "b", FOUND, |path| *path == PathKind::Via(vec!["anchor".into()]));
+            await_path(&a, "b", FOUND, |path| {
+                *path == PathKind::Via(vec!["anchor".into()])
+            });
         }
     }
 }
 
 /// Checks that traffic from a home to `far` continues after an event on the home's router.
-fn survives(internet: &Internet, anchor: &Machine, far: (&Machine, Ipv4Addr), happens: impl Fn(&Router)) {
+fn survives(
+    internet: &Internet,
+    anchor: &Machine,
+    far: (&Machine, Ipv4Addr),
+    happens: impl Fn(&Router),
+) {
     let router = home(internet, NatKind::PortRestricted);
     let a = router.machine("a");
     let up = a.join(&anchor.invite(&[]));
@@ -110,7 +132,9 @@ fn survives(internet: &Internet, anchor: &Machine, far: (&Machine, Ipv4Addr), ha
         more(&running, 50);
         happens(&router);
         more(&running, 50);
-        await_path(far.0, "a", FOUND, |path| remote(path) == Some(router.wan4().into()));
+        await_path(far.0, "a", FOUND, |path| {
+            remote(path) == Some(router.wan4().into())
+        });
     }
     far.0.must_ping(up.v4.into());
 }
@@ -145,7 +169,11 @@ fn a_router_reboots_or_moves_during_traffic_with_another_home() {
 fn a_machine_moves_from_one_home_to_another() {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
-    let kinds = [NatKind::PortRestricted, NatKind::FullCone, NatKind::SymRandom];
+    let kinds = [
+        NatKind::PortRestricted,
+        NatKind::FullCone,
+        NatKind::SymRandom,
+    ];
     let routers = kinds.map(|kind| home(&internet, kind));
     let a = routers[0].machine("a");
     let b = routers[1].machine("b");
@@ -154,7 +182,9 @@ fn a_machine_moves_from_one_home_to_another() {
     for next in [2, 0] {
         a.carry_to(&routers[next]);
         more(&running, 50);
-        await_path(&b, "a", FOUND, |path| remote(path) == Some(routers[next].wan4().into()));
+        await_path(&b, "a", FOUND, |path| {
+            remote(path) == Some(routers[next].wan4().into())
+        });
     }
 }
 
@@ -165,7 +195,10 @@ mod long {
     fn a_mapping_that_lives_for_five_seconds_is_kept() {
         let internet = Internet::new();
         let [anchor, public] = internet.anchors(["anchor", "public"]);
-        let routers = [home(&internet, NatKind::PortRestricted), home(&internet, NatKind::PortRestricted)];
+        let routers = [
+            home(&internet, NatKind::PortRestricted),
+            home(&internet, NatKind::PortRestricted),
+        ];
         for router in &routers {
             router.set_lifetime_s(5);
         }

@@ -32,7 +32,9 @@ fn send_segment_batches(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> B
     let inboxes: Vec<UdpSocket> = addresses
         .iter()
         .map(|address| {
-            to.enter(|| UdpSocket::bind((*address, 0)).expect("binding the mesh address must succeed"))
+            to.enter(|| {
+                UdpSocket::bind((*address, 0)).expect("binding the mesh address must succeed")
+            })
         })
         .collect();
     // These sockets have the mark for outer datagrams, which makes them use the main routing table.
@@ -43,26 +45,43 @@ fn send_segment_batches(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> B
     let mut rng = SplitMix64::new(7);
     let mut arrived = BTreeSet::new();
     for segment_batch in 0..TRAINS {
-        let inbox = &inboxes[usize::try_from(segment_batch).expect("the index fits usize") % inboxes.len()];
+        let inbox =
+            &inboxes[usize::try_from(segment_batch).expect("the index fits usize") % inboxes.len()];
         let length = rng.below(LONGEST - 8) + 9;
         let numbers = segment_batch * TRAIN as u64..(segment_batch + 1) * TRAIN as u64;
-        let bytes: Vec<u8> = numbers.clone().flat_map(|number| content(number, length)).collect();
+        let bytes: Vec<u8> = numbers
+            .clone()
+            .flat_map(|number| content(number, length))
+            .collect();
         // The last datagram of a batch is shorter.
         let bytes = &bytes[..bytes.len() - rng.below(length - 8)];
         let target = inbox.local_addr().expect("the socket has a local address");
-        outbox.send_segments(TEST, target, bytes, length).expect("the kernel takes it");
-        inbox.set_read_timeout(Some(QUIET)).expect("the timeout is not zero");
+        outbox
+            .send_segments(TEST, target, bytes, length)
+            .expect("the kernel takes it");
+        inbox
+            .set_read_timeout(Some(QUIET))
+            .expect("the timeout is not zero");
         let mut buffer = vec![0; 65_536];
         for _ in 0..TRAIN {
-            let Ok(got) = inbox.recv(&mut buffer) else { break };
-            let number = u64::from_le_bytes(buffer[..8].try_into().expect("the slice has eight bytes"));
+            let Ok(got) = inbox.recv(&mut buffer) else {
+                break;
+            };
+            let number =
+                u64::from_le_bytes(buffer[..8].try_into().expect("the slice has eight bytes"));
             let is_last = number % TRAIN as u64 == TRAIN as u64 - 1;
-            assert!(got == length || is_last, "datagram {number} must have {length} bytes, but has {got}");
+            assert!(
+                got == length || is_last,
+                "datagram {number} must have {length} bytes, but has {got}"
+            );
             assert!(
                 buffer[..got] == content(number, length)[..got],
                 "datagram {number} must arrive unchanged"
             );
-            assert!(arrived.insert(number), "datagram {number} must arrive only once");
+            assert!(
+                arrived.insert(number),
+                "datagram {number} must arrive only once"
+            );
         }
     }
     arrived
@@ -91,14 +110,32 @@ fn flows_stay_intact_despite_loss_and_reordering() {
     let joiner = b.join(&a.invite(&[]));
     a.must_ping(joiner.v4.into());
     let late = Duration::from_millis(3);
-    let fault = Fault { reordered: 0.1, late, duplicated: 0.05, dropped: 0.01, ..Fault::default() };
-    b.on_wire(|wire| wire.behave(LinkConditions { fault: Some(fault), ..LinkConditions::default() }));
+    let fault = Fault {
+        reordered: 0.1,
+        late,
+        duplicated: 0.05,
+        dropped: 0.01,
+        ..Fault::default()
+    };
+    b.on_wire(|wire| {
+        wire.behave(LinkConditions {
+            fault: Some(fault),
+            ..LinkConditions::default()
+        })
+    });
     let arrived = send_segment_batches(&a, &b, &joiner.addresses());
     let sent = TRAINS * TRAIN as u64;
-    assert!(arrived.len() as u64 > sent * 9 / 10, "too few datagrams arrived: {} of {sent}", arrived.len());
+    assert!(
+        arrived.len() as u64 > sent * 9 / 10,
+        "too few datagrams arrived: {} of {sent}",
+        arrived.len()
+    );
     for address in joiner.addresses() {
         hashed_transfer(&a, &b, address, 3_000_000);
     }
     let tally = b.on_wire(netns_tests::Wire::tally);
-    assert!(tally.reordered > 100 && tally.duplicated > 50 && tally.lost > 0, "{tally:?}");
+    assert!(
+        tally.reordered > 100 && tally.duplicated > 50 && tally.lost > 0,
+        "{tally:?}"
+    );
 }

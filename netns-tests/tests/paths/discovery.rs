@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use netns_tests::{Implementation, Internet, Lab, Machine, Mainline, NatKind, OwnDht, Up, peer, wait_until};
+use netns_tests::{
+    Implementation, Internet, Lab, Machine, Mainline, NatKind, OwnDht, Up, peer, wait_until,
+};
 
 /// Beacons arrive immediately, but a debug build needs time to start on a busy machine.
 const BY_LAN: Duration = Duration::from_secs(30);
@@ -14,7 +16,9 @@ const LAN_ONLY: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = false\
 fn connected(machine: &Machine, to: &str) -> bool {
     let status = machine.status();
     let peers = status["peers"].as_array().expect("a status has peers");
-    peers.iter().any(|peer| peer["name"] == to && peer["state"] == "connected")
+    peers
+        .iter()
+        .any(|peer| peer["name"] == to && peer["state"] == "connected")
 }
 
 fn await_connected(machine: &Machine, to: &str, patience: Duration) {
@@ -41,7 +45,10 @@ fn network<'a>(machines: &[&'a Machine], toml: &str) -> Vec<(&'a Machine, Up)> {
         ups.push((*machine, up));
     }
     for (machine, _) in &ups {
-        for (other, _) in ups.iter().filter(|(other, _)| other.name() != machine.name()) {
+        for (other, _) in ups
+            .iter()
+            .filter(|(other, _)| other.name() != machine.name())
+        {
             await_connected(machine, other.name(), BY_LAN);
         }
     }
@@ -77,7 +84,10 @@ fn all_nodes_rebooted_at_once_with_new_addresses_form_their_network_again() {
         machine.up();
     });
     for (machine, _) in &ups {
-        for (other, up) in ups.iter().filter(|(other, _)| other.name() != machine.name()) {
+        for (other, up) in ups
+            .iter()
+            .filter(|(other, _)| other.name() != machine.name())
+        {
             await_connected(machine, other.name(), BY_LAN);
             machine.must_ping(up.v6.into());
         }
@@ -105,7 +115,9 @@ fn a_machine_on_the_same_lan_joins_although_the_addresses_of_the_invite_are_dead
 fn dht_only(dht: &Mainline, by: Implementation) -> String {
     assert_eq!(dht.nodes(), 20);
     let entries = dht.entries(by);
-    format!("[lan]\nenabled = false\n[dht]\nbootstrap = {entries:?}\n[port_mapping]\nenabled = false\n")
+    format!(
+        "[lan]\nenabled = false\n[dht]\nbootstrap = {entries:?}\n[port_mapping]\nenabled = false\n"
+    )
 }
 
 #[test]

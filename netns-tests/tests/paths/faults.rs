@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use netns_tests::{DEADLINE, Lab, Machine, Up, hashed_transfer, iperf_udp, peer, stop_ping, wait_until};
+use netns_tests::{
+    DEADLINE, Lab, Machine, Up, hashed_transfer, iperf_udp, peer, stop_ping, wait_until,
+};
 
 /// A restarted node with existing state must be reachable within this time.
 const BACK: Duration = Duration::from_secs(5);
@@ -10,7 +12,9 @@ const BACK: Duration = Duration::from_secs(5);
 /// All host settings that a daemon may change.
 fn host(machine: &Machine) -> String {
     let show = |what: &str| machine.run(&["sh", "-c", what]).ok();
-    wait_until("addresses have settled", BACK, || show("ip -6 addr show tentative").is_empty().then_some(()));
+    wait_until("addresses have settled", BACK, || {
+        show("ip -6 addr show tentative").is_empty().then_some(())
+    });
     // Exclude neighbours and the lifetimes of addresses, which change by themselves.
     show(
         "ip -o link; ip -o addr | sed 's/valid_lft.*//'; ip rule; ip -6 rule; ip route show table all; ip -6 route show table all",
@@ -23,7 +27,10 @@ fn crashed_host(machine: &Machine) -> String {
         .split_inclusive('\n')
         .map(str::to_owned)
         .partition(|line| line.contains("unreachable") || line.starts_with("30000:"));
-    assert!(!kept.is_empty(), "packets for the mesh must still be blocked");
+    assert!(
+        !kept.is_empty(),
+        "packets for the mesh must still be blocked"
+    );
     other.concat()
 }
 
@@ -129,7 +136,9 @@ fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
         assert_eq!(mover.pid(), pid);
         wait_until("the other end reports the new address", DEADLINE, || {
             let status = other.status();
-            let remote = peer(&status, mover.name())["path"]["remote"].as_str()?.to_owned();
+            let remote = peer(&status, mover.name())["path"]["remote"]
+                .as_str()?
+                .to_owned();
             let remote: std::net::SocketAddr = remote.parse().expect("IP:PORT");
             mover.underlay().contains(&remote.ip()).then_some(())
         });
@@ -147,7 +156,9 @@ fn traffic_resumes_after_a_cable_is_pulled_and_put_back() {
     });
     b.plug();
     for (from, to) in [(&a, &joiner), (&b, &founder)] {
-        to.addresses().into_iter().for_each(|address| from.await_ping(address, BACK));
+        to.addresses()
+            .into_iter()
+            .for_each(|address| from.await_ping(address, BACK));
     }
 }
 
@@ -162,7 +173,9 @@ fn rekeys_under_load_lose_no_packet() {
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));
     for (from, to) in [(&a, &joiner), (&b, &founder)] {
-        to.addresses().into_iter().for_each(|address| from.must_ping(address));
+        to.addresses()
+            .into_iter()
+            .for_each(|address| from.must_ping(address));
     }
     let running: Vec<_> = [(&a, &joiner), (&b, &founder)]
         .into_iter()
@@ -171,12 +184,18 @@ fn rekeys_under_load_lose_no_packet() {
     let mut rekeys = 0;
     let mut age = 0.0;
     let start = Instant::now();
-    wait_until("keys have changed five times", Duration::from_secs(30), || {
-        let now = peer(&b.status(), "a")["last_handshake_s"].as_f64().expect("the peer must have a session");
-        rekeys += u32::from(now < age);
-        age = now;
-        (rekeys >= 5).then_some(())
-    });
+    wait_until(
+        "keys have changed five times",
+        Duration::from_secs(30),
+        || {
+            let now = peer(&b.status(), "a")["last_handshake_s"]
+                .as_f64()
+                .expect("the peer must have a session");
+            rekeys += u32::from(now < age);
+            age = now;
+            (rekeys >= 5).then_some(())
+        },
+    );
     let took = start.elapsed();
     assert!(
         took > Duration::from_secs(7),
@@ -185,16 +204,33 @@ fn rekeys_under_load_lose_no_packet() {
     for result in running.into_iter().map(stop_ping) {
         assert!(result.sent > 500, "only {} pings in {took:?}", result.sent);
         let counted = [&a, &b].map(|machine| machine.status()["drops"].clone());
-        assert_eq!(result.lost(), [0; 0], "no ping may be lost; drops are {counted:?}");
+        assert_eq!(
+            result.lost(),
+            [0; 0],
+            "no ping may be lost; drops are {counted:?}"
+        );
     }
     // 10 Mbit/s with 1200 bytes are a thousand packets per second, during two more rekeys.
-    let told = iperf_udp(&a, &b, joiner.v4.into(), &["-b", "10M", "-l", "1200", "-t", "5", "-w", "1M"]);
+    let told = iperf_udp(
+        &a,
+        &b,
+        joiner.v4.into(),
+        &["-b", "10M", "-l", "1200", "-t", "5", "-w", "1M"],
+    );
     let sum = &told["end"]["sum"];
-    assert!(sum["packets"].as_u64().expect("the field must be a number") > 4000, "{sum}");
+    assert!(
+        sum["packets"].as_u64().expect("the field must be a number") > 4000,
+        "{sum}"
+    );
     assert_eq!(sum["lost_packets"], 0, "{sum}");
     // At eight thousand packets per second, kernel buffers may overflow on a busy machine. But no datagram may arrive
     // at a node that does not know its session.
-    let _told = iperf_udp(&a, &b, joiner.v4.into(), &["-b", "40M", "-l", "600", "-t", "9", "-w", "4M"]);
+    let _told = iperf_udp(
+        &a,
+        &b,
+        joiner.v4.into(),
+        &["-b", "40M", "-l", "600", "-t", "9", "-w", "4M"],
+    );
     for machine in [&a, &b] {
         let drops = machine.status()["drops"].clone();
         assert_eq!(
@@ -212,12 +248,17 @@ const BULK_BYTES: &str = "HOPMESH_BULK_BYTES";
 
 #[test]
 fn bulk_data_arrives_intact_during_rekeys() {
-    let size = std::env::var(BULK_BYTES)
-        .map_or(200_000_000, |bytes| bytes.parse().expect("the variable must be a number of bytes"));
+    let size = std::env::var(BULK_BYTES).map_or(200_000_000, |bytes| {
+        bytes
+            .parse()
+            .expect("the variable must be a number of bytes")
+    });
     let lab = Lab::new();
     let a = lab.machine("a");
     let b = lab.machine("b");
-    [&a, &b].into_iter().for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
+    [&a, &b]
+        .into_iter()
+        .for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));
     a.must_ping(joiner.v4.into());

@@ -21,7 +21,9 @@ fn via(names: &[&str]) -> PathKind {
 fn hop(path: &PathKind) -> String {
     match path {
         PathKind::Via(hops) if hops.len() == 1 => hops[0].clone(),
-        PathKind::Via(_) | PathKind::Direct(_) | PathKind::None => panic!("not over one hop: {path:?}"),
+        PathKind::Via(_) | PathKind::Direct(_) | PathKind::None => {
+            panic!("not over one hop: {path:?}")
+        }
     }
 }
 
@@ -30,7 +32,9 @@ fn strangers(internet: &Internet, anchor: &Machine) -> ([Router; 2], [Machine; 2
     let plan = Plan::new(NatKind::SymRandom).wire(LinkConditions::delay_ms(10));
     let routers = [internet.home(plan.clone()), internet.home(plan)];
     let machines = [routers[0].machine("a"), routers[1].machine("b")];
-    let ups = machines.each_ref().map(|machine| machine.join(&anchor.invite(&[])));
+    let ups = machines
+        .each_ref()
+        .map(|machine| machine.join(&anchor.invite(&[])));
     (routers, machines, ups)
 }
 
@@ -85,17 +89,26 @@ fn a_line_of_four_connects_through_hops() {
 fn a_failed_hop_is_replaced() {
     // Kill the relay, unplug it, or cut it off from only one of the two machines. No other node is notified in any of
     // these cases. The simulator's `scenarios::recovery` checks how soon traffic continues.
-    let ways: [fn(&Internet, &Machine, &Router); 3] =
-        [|_, hop, _| hop.kill(), |_, hop, _| hop.unplug(), |internet, hop, router| internet.cut(hop, router)];
+    let ways: [fn(&Internet, &Machine, &Router); 3] = [
+        |_, hop, _| hop.kill(),
+        |_, hop, _| hop.unplug(),
+        |internet, hop, router| internet.cut(hop, router),
+    ];
     for way in ways {
         let internet = Internet::new();
         let anchors = internet.anchors(["x", "y", "z"]);
         let (routers, [a, _b], [_, joined]) = strangers(&internet, &anchors[0]);
         a.await_ping(joined.v4.into(), FOUND);
         // A circuit that was opened before all links were known can have several hops, and stays while it works.
-        let last_hop =
-            |path: &PathKind| if let PathKind::Via(hops) = path { hops.last().cloned() } else { None };
-        let used = last_hop(&await_path(&a, "b", FOUND, PathKind::is_via)).expect("a circuit has a hop");
+        let last_hop = |path: &PathKind| {
+            if let PathKind::Via(hops) = path {
+                hops.last().cloned()
+            } else {
+                None
+            }
+        };
+        let used =
+            last_hop(&await_path(&a, "b", FOUND, PathKind::is_via)).expect("a circuit has a hop");
         let running = a.ping_on(joined.v4.into(), 20);
         let answers = |more| {
             let goal = running.stdout().matches("bytes from").count() + more;
@@ -110,35 +123,65 @@ fn a_failed_hop_is_replaced() {
             .expect("the hop in use must be one of the anchors");
         way(&internet, dead, &routers[1]);
         answers(100);
-        await_path(&a, "b", FOUND, |path| last_hop(path).is_some_and(|hop| hop != used));
+        await_path(&a, "b", FOUND, |path| {
+            last_hop(path).is_some_and(|hop| hop != used)
+        });
     }
 }
 
 #[test]
 fn a_malicious_hop_is_detected_or_harmless() {
     let internet = Internet::new();
-    let evil = internet.public_on("evil", netns_tests::Underlay::V4, Some(&LinkConditions::default()));
+    let evil = internet.public_on(
+        "evil",
+        netns_tests::Underlay::V4,
+        Some(&LinkConditions::default()),
+    );
     evil.up();
     let (_routers, [a, b], [_, joined]) = strangers(&internet, &evil);
     a.await_ping(joined.v4.into(), FOUND);
     assert_eq!(hop(&await_path(&a, "b", FOUND, PathKind::is_via)), "evil");
-    let meant = Fault { kinds: FORWARDED.to_vec(), ..Fault::default() };
+    let meant = Fault {
+        kinds: FORWARDED.to_vec(),
+        ..Fault::default()
+    };
     let with = |fault| {
-        evil.on_wire(|wire| wire.behave(LinkConditions { fault: Some(fault), ..LinkConditions::default() }));
+        evil.on_wire(|wire| {
+            wire.behave(LinkConditions {
+                fault: Some(fault),
+                ..LinkConditions::default()
+            })
+        });
     };
     let late = Duration::from_millis(20);
     for fault in [
-        Fault { altered: 0.05, ..meant.clone() },
-        Fault { duplicated: 0.5, ..meant.clone() },
-        Fault { reordered: 0.2, late, ..meant.clone() },
-        Fault { dropped: 0.05, ..meant.clone() },
+        Fault {
+            altered: 0.05,
+            ..meant.clone()
+        },
+        Fault {
+            duplicated: 0.5,
+            ..meant.clone()
+        },
+        Fault {
+            reordered: 0.2,
+            late,
+            ..meant.clone()
+        },
+        Fault {
+            dropped: 0.05,
+            ..meant.clone()
+        },
     ] {
         with(fault);
         // Only two megabytes, because TCP is slow if one in twenty datagrams is lost.
         hashed_transfer(&a, &b, joined.v4.into(), 2_000_000);
     }
     let tally = evil.on_wire(netns_tests::Wire::tally);
-    assert!(tally.altered > 0 && tally.duplicated > 0 && tally.reordered > 0, "{tally:?}");
+    assert!(
+        tally.altered > 0 && tally.duplicated > 0 && tally.reordered > 0,
+        "{tally:?}"
+    );
     // The relay drops everything that it forwards, so an honest relay must take over.
     with(Fault::default());
     let honest = internet.public("honest");
@@ -148,7 +191,10 @@ fn a_malicious_hop_is_detected_or_harmless() {
         await_path(machine, "honest", FOUND, PathKind::is_direct);
     }
     let running = a.ping_on(joined.v4.into(), 20);
-    with(Fault { dropped: 1.0, ..meant });
+    with(Fault {
+        dropped: 1.0,
+        ..meant
+    });
     await_path(&a, "b", FOUND, |path| *path == via(&["honest"]));
     let told = stop_ping(running);
     assert!(
@@ -164,8 +210,13 @@ fn a_greedy_pair_does_not_starve_others() {
     let [hop] = internet.anchors(["hop"]);
     let (_routers, [a, b], [_, joined]) = strangers(&internet, &hop);
     let plan = || Plan::new(NatKind::SymRandom);
-    let greedy = [internet.home(plan()).machine("greedy1"), internet.home(plan()).machine("greedy2")];
-    let ups = greedy.each_ref().map(|machine| machine.join(&hop.invite(&[])));
+    let greedy = [
+        internet.home(plan()).machine("greedy1"),
+        internet.home(plan()).machine("greedy2"),
+    ];
+    let ups = greedy
+        .each_ref()
+        .map(|machine| machine.join(&hop.invite(&[])));
     a.await_ping(joined.v4.into(), FOUND);
     greedy[0].await_ping(ups[1].v4.into(), FOUND);
     for (from, to) in [(&a, "b"), (&greedy[0], "greedy2")] {
@@ -174,14 +225,39 @@ fn a_greedy_pair_does_not_starve_others() {
     let target = ups[1].v4.to_string();
     let server = greedy[1].start(&["iperf3", "-s", "-1", "-B", &target, "--forceflush"]);
     let ready = |text: &str| text.contains("Server listening").then_some(());
-    assert!(server.wait_stdout(FOUND, ready).is_some(), "{}", server.stderr());
+    assert!(
+        server.wait_stdout(FOUND, ready).is_some(),
+        "{}",
+        server.stderr()
+    );
     // Far more than a relay on a test machine can forward, for longer than the test needs.
-    let flood = ["iperf3", "-c", &target, "-u", "-b", "1500M", "-l", "1200", "-t", "120", "--forceflush"];
+    let flood = [
+        "iperf3",
+        "-c",
+        &target,
+        "-u",
+        "-b",
+        "1500M",
+        "-l",
+        "1200",
+        "-t",
+        "120",
+        "--forceflush",
+    ];
     let flood = greedy[0].start(&flood);
     let flowing = |text: &str| text.contains("sec").then_some(());
-    assert!(flood.wait_stdout(FOUND, flowing).is_some(), "{}{}", flood.stdout(), flood.stderr());
+    assert!(
+        flood.wait_stdout(FOUND, flowing).is_some(),
+        "{}{}",
+        flood.stdout(),
+        flood.stderr()
+    );
     let calm = ping(&a, joined.v4.into(), 40);
-    assert!(calm.received >= 40 && calm.lost().len() <= 4, "a and b must lose few pings: {}", calm.text);
+    assert!(
+        calm.received >= 40 && calm.lost().len() <= 4,
+        "a and b must lose few pings: {}",
+        calm.text
+    );
     hashed_transfer(&a, &b, joined.v4.into(), 1_000_000);
 }
 
@@ -192,7 +268,10 @@ fn a_machine_without_udp_communicates_through_an_anchor() {
     let (a, b) = {
         let plan = |kind| Plan::new(kind).wire(LinkConditions::delay_ms(10));
         let blocked = internet.home(plan(NatKind::UdpBlocked));
-        (blocked.machine("a"), internet.home(plan(NatKind::PortRestricted)).machine("b"))
+        (
+            blocked.machine("a"),
+            internet.home(plan(NatKind::PortRestricted)).machine("b"),
+        )
     };
     let joined = b.join(&anchors[0].invite(&[]));
     let up = a.join(&anchors[0].invite(&[]));

@@ -13,7 +13,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use netns_tests::{Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Up, path_kind, stop_ping};
+use netns_tests::{
+    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Up, path_kind, stop_ping,
+};
 
 /// The strategy that a pair needs for a direct path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +40,8 @@ enum Letter {
 
 use Letter::{B, K, N, P, R, S, T, W};
 use NatKind::{
-    AddrRestricted, Firewall, FullCone, LinuxOpenInput, Open, PortRestricted, SymBlock512, SymRandom, SymSeq,
+    AddrRestricted, Firewall, FullCone, LinuxOpenInput, Open, PortRestricted, SymBlock512,
+    SymRandom, SymSeq,
 };
 
 /// The rows and columns of the table.
@@ -144,7 +147,10 @@ fn cells() -> Vec<Cell> {
     for (i, row) in TABLE.iter().enumerate() {
         assert_eq!(row.len(), KINDS.len() - i, "the table must be triangular");
         for (j, letter) in row.iter().enumerate() {
-            cells.push(Cell { kinds: [KINDS[i], KINDS[i + j]], letter: *letter });
+            cells.push(Cell {
+                kinds: [KINDS[i], KINDS[i + j]],
+                letter: *letter,
+            });
         }
     }
     cells
@@ -156,19 +162,29 @@ fn run(cell: Cell) -> Outcome {
     let plan = |kind| Plan::new(kind).wire(LinkConditions::delay_ms(WIRE_MS));
     let routers = cell.kinds.map(|kind| internet.home(plan(kind)));
     let machines = [routers[0].machine("a"), routers[1].machine("b")];
-    let ups = machines.each_ref().map(|machine| machine.join(&anchors[0].invite(&[])));
+    let ups = machines
+        .each_ref()
+        .map(|machine| machine.join(&anchors[0].invite(&[])));
     let before = large_sockets(&machines);
     let outcome = meet(cell.letter, &machines, &ups);
     if cell.letter == B && outcome.direct.is_some() {
-        assert!(large_sockets(&machines) > before, "the socket that has won must get a buffer for data");
+        assert!(
+            large_sockets(&machines) > before,
+            "the socket that has won must get a buffer for data"
+        );
     }
     outcome
 }
 
 /// The number of UDP sockets with a receive buffer of more than 1 MiB.
 fn large_sockets(machines: &[Machine; 2]) -> usize {
-    let listed: String = machines.iter().map(|machine| machine.run(&["ss", "-Huamn"]).ok()).collect();
-    let sizes = listed.split(',').filter_map(|field| field.strip_prefix("rb")?.parse::<usize>().ok());
+    let listed: String = machines
+        .iter()
+        .map(|machine| machine.run(&["ss", "-Huamn"]).ok())
+        .collect();
+    let sizes = listed
+        .split(',')
+        .filter_map(|field| field.strip_prefix("rb")?.parse::<usize>().ok());
     sizes.filter(|size| *size > 1 << 20).count()
 }
 
@@ -183,19 +199,34 @@ fn meet(letter: Letter, [a, b]: &[Machine; 2], [_, joined]: &[Up; 2]) -> Outcome
     let start = Instant::now();
     let pings = a.ping_on(joined.v4.into(), 50);
     let answered = pings.wait_stdout(AT_FIRST, |text| text.contains("bytes from").then_some(()));
-    assert!(answered.is_some(), "a must reach b on some path: {}", pings.stdout());
+    assert!(
+        answered.is_some(),
+        "a must reach b on some path: {}",
+        pings.stdout()
+    );
     let first_ping = start.elapsed();
     let (paths, direct) = loop {
         let paths = [path_kind(a, "b"), path_kind(b, "a")];
-        let direct = paths.iter().all(PathKind::is_direct).then(|| start.elapsed());
+        let direct = paths
+            .iter()
+            .all(PathKind::is_direct)
+            .then(|| start.elapsed());
         if direct.is_some() || start.elapsed() > letter.patience() {
             break (paths, direct);
         }
         std::thread::sleep(Duration::from_millis(100));
     };
     // If the path is not direct, it must be relayed.
-    assert!(paths.iter().all(|path| *path != PathKind::None), "{paths:?}");
-    Outcome { first_ping, direct, lost: stop_ping(pings).lost().len(), paths }
+    assert!(
+        paths.iter().all(|path| *path != PathKind::None),
+        "{paths:?}"
+    );
+    Outcome {
+        first_ping,
+        direct,
+        lost: stop_ping(pings).lost().len(),
+        paths,
+    }
 }
 
 #[test]
@@ -203,13 +234,19 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
     let wish = std::env::var("HOPMESH_MATRIX").ok();
     let full = wish.as_deref() == Some("full");
     let number = |name: &str| std::env::var(name).ok()?.parse::<usize>().ok();
-    let repeats = wish.as_ref().and_then(|_| number("HOPMESH_MATRIX_REPEATS")).unwrap_or(1);
+    let repeats = wish
+        .as_ref()
+        .and_then(|_| number("HOPMESH_MATRIX_REPEATS"))
+        .unwrap_or(1);
     let chosen = |cell: &Cell| match &wish {
         Some(wish) => full || cell.kinds.iter().any(|kind| kind.name() == wish),
         None => DEFAULT_PAIRS.contains(&(cell.kinds[0], cell.kinds[1])),
     };
     let cells: Vec<Cell> = cells().into_iter().filter(chosen).collect();
-    assert!(!cells.is_empty(), "HOPMESH_MATRIX must be `full` or a kind of NAT");
+    assert!(
+        !cells.is_empty(),
+        "HOPMESH_MATRIX must be `full` or a kind of NAT"
+    );
     let todo: Vec<Cell> = (0..repeats).flat_map(|_| cells.iter().copied()).collect();
 
     let done = Mutex::new(Vec::new());
@@ -219,24 +256,34 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
             scope.spawn(|| {
                 while let Some(&cell) = todo.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let mut outcome = draw(cell);
-                    let missed = outcome.as_ref().is_some_and(|outcome| outcome.direct.is_none());
+                    let missed = outcome
+                        .as_ref()
+                        .is_some_and(|outcome| outcome.direct.is_none());
                     if missed && cell.letter.depends_on_chance() && wish.is_none() {
                         outcome = draw(cell);
                     }
-                    done.lock().expect("no thread panics while it holds the lock").push((cell, outcome));
+                    done.lock()
+                        .expect("no thread panics while it holds the lock")
+                        .push((cell, outcome));
                 }
             });
         }
     });
-    let done = done.into_inner().expect("no thread panics while it holds the lock");
+    let done = done
+        .into_inner()
+        .expect("no thread panics while it holds the lock");
     assert_eq!(done.len(), todo.len());
     if full {
         println!("{}", rates(&done));
     }
     let failed = done.iter().filter(|(cell, outcome)| {
-        !outcome.as_ref().is_some_and(|outcome| cell.letter.fits(outcome.direct.is_some()))
+        !outcome
+            .as_ref()
+            .is_some_and(|outcome| cell.letter.fits(outcome.direct.is_some()))
     });
-    let failed: Vec<String> = failed.map(|(cell, outcome)| sentence(*cell, outcome.as_ref())).collect();
+    let failed: Vec<String> = failed
+        .map(|(cell, outcome)| sentence(*cell, outcome.as_ref()))
+        .collect();
     let all = done.len();
     assert!(
         failed.is_empty(),
@@ -249,10 +296,18 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
 /// The result of a pair as text.
 fn sentence(cell: Cell, outcome: Option<&Outcome>) -> String {
     let [a, b] = cell.kinds.map(NatKind::name);
-    let Some(Outcome { first_ping, direct, lost, paths }) = outcome else {
+    let Some(Outcome {
+        first_ping,
+        direct,
+        lost,
+        paths,
+    }) = outcome
+    else {
         return format!("{a} x {b} ({:?}): failed, see above", cell.letter);
     };
-    let direct = direct.map_or("never direct".to_owned(), |after| format!("direct after {after:.1?}"));
+    let direct = direct.map_or("never direct".to_owned(), |after| {
+        format!("direct after {after:.1?}")
+    });
     format!(
         "{a} x {b} ({:?}): ping after {first_ping:.1?}, {direct}, {lost} pings lost, {paths:?}",
         cell.letter
@@ -263,7 +318,9 @@ fn sentence(cell: Cell, outcome: Option<&Outcome>) -> String {
 fn rates(done: &[(Cell, Option<Outcome>)]) -> String {
     let mut of: BTreeMap<[NatKind; 2], Vec<Option<Duration>>> = BTreeMap::new();
     for (cell, outcome) in done {
-        of.entry(cell.kinds).or_default().push(outcome.as_ref().and_then(|outcome| outcome.direct));
+        of.entry(cell.kinds)
+            .or_default()
+            .push(outcome.as_ref().and_then(|outcome| outcome.direct));
     }
     let name = |kind: NatKind| kind.name();
     let mut text = format!("| | {} |\n|---|", KINDS.map(name).join(" | "));

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use netns_tests::{
-    Asked, Internet, Ipv6, LinkConditions, Machine, NatKind, PathKind, Plan, Router, Underlay, await_path,
-    wait_until,
+    Asked, Internet, Ipv6, LinkConditions, Machine, NatKind, PathKind, Plan, Router, Underlay,
+    await_path, wait_until,
 };
 
 /// An unobstructed path must be found within this time.
@@ -22,7 +22,8 @@ fn home(internet: &Internet, plan: impl Into<Plan>) -> Router {
 fn a_machine_joins_with_an_invite_from_behind_a_nat() {
     let internet = Internet::new();
     let [founder, anchor] = internet.anchors(["founder", "anchor"]);
-    let routers = [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| home(&internet, kind));
+    let routers =
+        [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| home(&internet, kind));
     let issuer = routers[0].machine("issuer");
     let joiner = routers[1].machine("joiner");
     let up = issuer.join(&founder.invite(&["--role", "admin"]));
@@ -35,12 +36,22 @@ fn a_machine_joins_with_an_invite_from_behind_a_nat() {
     founder.stop();
     let joined = joiner.join(&invite);
     joiner.must_ping(up.v4.into());
-    await_path(&joiner, "issuer", FOUND, |path| *path == PathKind::Via(vec!["anchor".into()]));
+    await_path(&joiner, "issuer", FOUND, |path| {
+        *path == PathKind::Via(vec!["anchor".into()])
+    });
     internet.mend(&routers[0], &routers[1]);
-    await_path(&joiner, "issuer", Duration::from_secs(60), PathKind::is_direct);
+    await_path(
+        &joiner,
+        "issuer",
+        Duration::from_secs(60),
+        PathKind::is_direct,
+    );
     issuer.must_ping(joined.v6.into());
     let said = issuer.stop().stderr;
-    assert!(said.contains("enrolled node=joiner"), "the issuer must have enrolled the joiner: {said}");
+    assert!(
+        said.contains("enrolled node=joiner"),
+        "the issuer must have enrolled the joiner: {said}"
+    );
 }
 
 /// Hole punching cannot connect these two NATs. One of them supports port mapping.
@@ -49,7 +60,10 @@ fn a_mapped_port_makes_a_path_direct_where_hole_punching_fails() {
     for (asked, protocol) in [(Asked::ByPcp, "PCP"), (Asked::ByUpnp, "UPnP")] {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
-        let routers = [home(&internet, NatKind::SymRandom), home(&internet, NatKind::SymRandom)];
+        let routers = [
+            home(&internet, NatKind::SymRandom),
+            home(&internet, NatKind::SymRandom),
+        ];
         let a = routers[0].machine("a");
         let b = routers[1].machine("b");
         let _daemon = routers[0].map_ports(asked);

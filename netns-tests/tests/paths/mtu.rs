@@ -5,7 +5,8 @@ use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Internet, Lab, Machine, PathKind, Underlay, Up, await_path, hashed_transfer, peer, wait_until,
+    DEADLINE, Internet, Lab, Machine, PathKind, Underlay, Up, await_path, hashed_transfer, peer,
+    wait_until,
 };
 
 /// The MTU of a path must be measured within this time. Probes of some sizes are lost three times.
@@ -20,18 +21,25 @@ fn mtu(from: &Machine, to: &str) -> Option<u64> {
 
 /// The longest inner packet that fits into a network with this MTU, on the node's current path.
 fn carried(from: &Machine, to: &str, mtu: u64) -> u64 {
-    let remote = peer(&from.status(), to)["path"]["remote"].as_str().unwrap_or("").to_owned();
+    let remote = peer(&from.status(), to)["path"]["remote"]
+        .as_str()
+        .unwrap_or("")
+        .to_owned();
     (mtu - if remote.starts_with('[') { 80 } else { 60 }).max(SHORTEST)
 }
 
 /// Sends packets until the MTU of the path has been measured: at most 8 bytes below the true value.
 fn await_mtu(from: &Machine, to: &Up, network: u64) -> u64 {
     let target = to.v4.into();
-    wait_until(&format!("{} has measured {network}", from.name()), FOUND, || {
-        from.await_ping(target, DEADLINE);
-        let carried = carried(from, &to.name, network);
-        mtu(from, &to.name).filter(|mtu| *mtu <= carried && mtu + 8 > carried)
-    })
+    wait_until(
+        &format!("{} has measured {network}", from.name()),
+        FOUND,
+        || {
+            from.await_ping(target, DEADLINE);
+            let carried = carried(from, &to.name, network);
+            mtu(from, &to.name).filter(|mtu| *mtu <= carried && mtu + 8 > carried)
+        },
+    )
 }
 
 /// Transfers data in both directions over IPv4 and IPv6.
@@ -45,10 +53,17 @@ fn transfers(a: (&Machine, &Up), b: (&Machine, &Up)) {
 
 /// Sends datagrams that are longer than any path MTU, so that the kernel must fragment them.
 fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
-    let inbox = to.enter(|| UdpSocket::bind((target, 0)).expect("binding the mesh address must succeed"));
-    inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("the timeout is not zero");
+    let inbox =
+        to.enter(|| UdpSocket::bind((target, 0)).expect("binding the mesh address must succeed"));
+    inbox
+        .set_read_timeout(Some(Duration::from_millis(500)))
+        .expect("the timeout is not zero");
     let address = inbox.local_addr().expect("the socket has a local address");
-    let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let any = if target.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    };
     let outbox = from.enter(|| UdpSocket::bind(any).expect("binding a free port must succeed"));
     for size in [1000, 1380, 1420, 3000, 9000, 30_000] {
         let sent: Vec<u8> = (0..size).map(|i| (i % 251) as u8).collect();
@@ -69,15 +84,24 @@ fn assert_kernel_learns_mtu(from: &Machine, to: IpAddr, mtu: u64) {
     let ping = |length: u64| {
         let size = (length - headers).to_string();
         let to = to.to_string();
-        from.run(&["ping", "-n", "-M", "do", "-c", "2", "-i", "0.2", "-W", "1", "-s", &size, &to])
+        from.run(&[
+            "ping", "-n", "-M", "do", "-c", "2", "-i", "0.2", "-W", "1", "-s", &size, &to,
+        ])
     };
     let fits = ping(mtu);
     assert_eq!(fits.code, Some(0), "{}", fits.stdout);
     let longer = ping(mtu + 1);
     let said = format!("{}{}", longer.stdout, longer.stderr);
     // The ping of Debian 13 no longer prints the MTU of a local error.
-    let reasons = [format!("mtu={mtu}"), "mtu: ".to_owned(), "sendmsg: Message too long".to_owned()];
-    assert!(longer.code != Some(0) && reasons.iter().any(|reason| said.contains(reason)), "{said}");
+    let reasons = [
+        format!("mtu={mtu}"),
+        "mtu: ".to_owned(),
+        "sendmsg: Message too long".to_owned(),
+    ];
+    assert!(
+        longer.code != Some(0) && reasons.iter().any(|reason| said.contains(reason)),
+        "{said}"
+    );
 }
 
 #[test]
@@ -132,7 +156,11 @@ fn a_router_that_drops_long_packets_is_detected() {
 /// Less than 1280 bytes remain for inner packets.
 #[test]
 fn a_router_that_drops_even_the_minimum_mtu_is_detected() {
-    for (underlay, network) in [(Underlay::V4, 1300), (Underlay::V6, 1300), (Underlay::V6, 1280)] {
+    for (underlay, network) in [
+        (Underlay::V4, 1300),
+        (Underlay::V6, 1300),
+        (Underlay::V6, 1280),
+    ] {
         swallows(underlay, network);
     }
 }
@@ -168,7 +196,10 @@ fn an_open_connection_learns_a_lower_mtu_without_a_drop() {
     sender.write_all(&data).unwrap();
     receiver.read_exact(&mut data).unwrap();
     wait_until("the kernel has learned the MTU", DEADLINE, || {
-        a.run(&["ip", "route", "get", &joined.v4.to_string()]).ok().contains("mtu 13").then_some(())
+        a.run(&["ip", "route", "get", &joined.v4.to_string()])
+            .ok()
+            .contains("mtu 13")
+            .then_some(())
     });
     assert_eq!(a.status()["drops"]["too_big"].as_u64().unwrap_or(0), 0);
 }
@@ -182,7 +213,12 @@ fn a_circuit_has_the_mtu_of_its_narrowest_part() {
         internet.narrow(network);
         let up = |machine: &Machine| {
             let status = machine.status();
-            let address = |at: usize| status["node"]["addresses"][at].as_str()?.parse::<IpAddr>().ok();
+            let address = |at: usize| {
+                status["node"]["addresses"][at]
+                    .as_str()?
+                    .parse::<IpAddr>()
+                    .ok()
+            };
             [address(0).expect("IPv4"), address(1).expect("IPv6")]
         };
         let at_a = up(&a);

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use netns_tests::{
-    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Router, await_path, must_resume, wait_until,
+    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Router, await_path, must_resume,
+    wait_until,
 };
 
 /// An unobstructed path must be found within this time.
@@ -26,7 +27,13 @@ fn scene() -> Scene {
         .map(|kind| internet.home(Plan::new(kind).wire(LinkConditions::delay_ms(10))));
     let a = routers[0].machine("a");
     let others = [internet.public("public"), routers[1].machine("other")];
-    Scene { _internet: internet, _routers: routers, anchor, a, others }
+    Scene {
+        _internet: internet,
+        _routers: routers,
+        anchor,
+        a,
+        others,
+    }
 }
 
 /// Causes an event on a machine in a home for each peer, once with traffic from the machine and once with traffic to
@@ -62,8 +69,9 @@ fn a_machine_sleeps_and_wakes() {
 fn an_open_machine_gets_another_address() {
     let internet = Internet::new();
     let [anchor, open] = internet.anchors(["anchor", "open"]);
-    let other =
-        internet.home(Plan::new(NatKind::PortRestricted).wire(LinkConditions::delay_ms(10))).machine("other");
+    let other = internet
+        .home(Plan::new(NatKind::PortRestricted).wire(LinkConditions::delay_ms(10)))
+        .machine("other");
     let joined = other.join(&anchor.invite(&[]));
     let up = open.status();
     let own: std::net::IpAddr = up["node"]["addresses"][0]
@@ -76,7 +84,9 @@ fn an_open_machine_gets_another_address() {
         await_path(from, to, FOUND, PathKind::is_direct);
         must_resume(from, target, || open.readdress());
         wait_until("the other end reports the new address", FOUND, || {
-            let PathKind::Direct(remote) = netns_tests::path_kind(&other, "open") else { return None };
+            let PathKind::Direct(remote) = netns_tests::path_kind(&other, "open") else {
+                return None;
+            };
             open.underlay().contains(&remote.ip()).then_some(())
         });
     }

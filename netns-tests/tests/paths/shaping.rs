@@ -37,14 +37,23 @@ fn shaping(on: &Machine, to: &str) -> Value {
 }
 
 fn await_shaping(on: &Machine, to: &str, field: &str, value: &str) {
-    let what = format!("the shaping of {} to {to} has the {field} {value}", on.name());
-    wait_until(&what, CHOICE, || (shaping(on, to)[field] == value).then_some(()));
+    let what = format!(
+        "the shaping of {} to {to} has the {field} {value}",
+        on.name()
+    );
+    wait_until(&what, CHOICE, || {
+        (shaping(on, to)[field] == value).then_some(())
+    });
 }
 
 /// Sends 2 MB, and returns the share of the segments that TCP had to retransmit.
 fn retransmitted_share(from: &Machine, to: &Machine, address: IpAddr) -> f64 {
     let sent = &iperf_tcp(from, to, address, &["-C", "cubic", "--bytes", "2M"])["end"]["sum_sent"];
-    sent["retransmits"].as_f64().expect("iperf3 counts retransmissions") * 1400.0 / (2 * MEGABYTE) as f64
+    sent["retransmits"]
+        .as_f64()
+        .expect("iperf3 counts retransmissions")
+        * 1400.0
+        / (2 * MEGABYTE) as f64
 }
 
 #[test]
@@ -57,7 +66,11 @@ fn losses_are_repaired_below_tcp_and_reported() {
     a.on_wire(|wire| wire.behave(lossy(0.08)));
     let share = retransmitted_share(a, b, address);
     assert!(share < 0.03, "TCP retransmitted a share of {share}");
-    assert!(shaping(a, "b")["repairs"].as_u64() > Some(20), "{}", shaping(a, "b"));
+    assert!(
+        shaping(a, "b")["repairs"].as_u64() > Some(20),
+        "{}",
+        shaping(a, "b")
+    );
     let metrics = a.json(&["metrics"]).to_string();
     assert!(
         metrics.contains("hopmesh_peer_repairs_total") && metrics.contains(r#"reason=\"usual\""#),
@@ -73,14 +86,29 @@ fn data_stays_intact_with_loss_duplicates_reordering_and_rekeys() {
     let up = connect(&machines, ["[session]\nrekey_after_s = 2\n"; 2]);
     await_shaping(a, "b", "state", "on");
     let late = Duration::from_millis(20);
-    let fault = Some(Fault { duplicated: 0.05, reordered: 0.05, altered: 0.01, late, ..Fault::default() });
-    a.on_wire(|wire| wire.behave(LinkConditions { fault, ..lossy(0.02) }));
+    let fault = Some(Fault {
+        duplicated: 0.05,
+        reordered: 0.05,
+        altered: 0.01,
+        late,
+        ..Fault::default()
+    });
+    a.on_wire(|wire| {
+        wire.behave(LinkConditions {
+            fault,
+            ..lossy(0.02)
+        })
+    });
     let pings = a.ping_on(up.v4.into(), 20);
     for address in up.addresses() {
         hashed_transfer(a, b, address, 2 * MEGABYTE);
     }
     let pings = stop_ping(pings);
-    assert!(!pings.text.contains("DUP") && pings.received > 0, "{}", pings.text);
+    assert!(
+        !pings.text.contains("DUP") && pings.received > 0,
+        "{}",
+        pings.text
+    );
 }
 
 #[test]
@@ -99,7 +127,10 @@ fn the_hosts_of_a_subnet_get_repaired_packets_over_a_relay() {
     router.join(&b.invite(&[]));
     router.json(&["route", "advertise", "10.200.2.0/24"]);
     wait_until("b approves the route", DEADLINE, || {
-        (b.hopmesh(&["route", "approve", "router", "10.200.2.0/24"]).code == Some(0)).then_some(())
+        (b.hopmesh(&["route", "approve", "router", "10.200.2.0/24"])
+            .code
+            == Some(0))
+        .then_some(())
     });
     let address = [10, 200, 2, 2].into();
     a.await_ping(address, DEADLINE);
@@ -107,7 +138,11 @@ fn the_hosts_of_a_subnet_get_repaired_packets_over_a_relay() {
     assert_eq!(peer(&a.status(), "router")["path"]["hops"][0], "b");
     a.on_wire(|wire| wire.behave(lossy(0.03)));
     hashed_transfer(a, &host, address, 2 * MEGABYTE);
-    assert!(shaping(a, "router")["repairs"].as_u64() > Some(10), "{}", shaping(a, "router"));
+    assert!(
+        shaping(a, "router")["repairs"].as_u64() > Some(10),
+        "{}",
+        shaping(a, "router")
+    );
 }
 
 #[test]
@@ -135,8 +170,10 @@ fn a_slow_direct_path_is_replaced_by_a_detour_until_that_fails() {
     let machines = lab.wired(["a", "b"], &LinkConditions::delay_ms(80));
     let [a, b] = &machines;
     let c = a.container("c");
-    let _wires =
-        [a.link_to(&c, 1, &LinkConditions::delay_ms(3)), b.link_to(&c, 2, &LinkConditions::delay_ms(3))];
+    let _wires = [
+        a.link_to(&c, 1, &LinkConditions::delay_ms(3)),
+        b.link_to(&c, 2, &LinkConditions::delay_ms(3)),
+    ];
     let address = connect(&machines, ["", ""]).v4.into();
     c.join(&a.invite(&[]));
     let _pings = a.ping_on(address, 50);
@@ -144,7 +181,13 @@ fn a_slow_direct_path_is_replaced_by_a_detour_until_that_fails() {
     await_shaping(b, "a", "choice", "delay");
     let why = a.json(&["why", "b"]);
     assert_eq!(why["path"]["hops"][0], "c", "{why}");
-    assert!(why["reason"].as_str().unwrap().starts_with("the usual path has a round trip of "), "{why}");
+    assert!(
+        why["reason"]
+            .as_str()
+            .unwrap()
+            .starts_with("the usual path has a round trip of "),
+        "{why}"
+    );
     c.kill();
     await_shaping(a, "b", "choice", "usual");
     a.await_ping(address, DEADLINE);
@@ -164,19 +207,38 @@ fn a_second_uplink_carries_bulk_traffic_only_if_the_owner_combines_it() {
 
     a.configure("[shaping]\ncombine = ['eth0', 'eth1', 'wwan0']\n");
     let reload = a.hopmesh(&["reload"]);
-    assert!(reload.stderr.contains("The interface wwan0 is missing"), "{}", reload.stderr);
-    assert!(a.status()["problems"].to_string().contains("The interface wwan0 is missing"));
+    assert!(
+        reload.stderr.contains("The interface wwan0 is missing"),
+        "{}",
+        reload.stderr
+    );
+    assert!(
+        a.status()["problems"]
+            .to_string()
+            .contains("The interface wwan0 is missing")
+    );
     let details = &a.status()["problem_details"][0];
-    assert_eq!([&details["code"], &details["fields"]["interface"]], ["uplink-missing", "wwan0"]);
+    assert_eq!(
+        [&details["code"], &details["fields"]["interface"]],
+        ["uplink-missing", "wwan0"]
+    );
     let _pings = a.ping_on(address, 100);
     await_shaping(a, "b", "choice", "combined");
     await_shaping(b, "a", "choice", "combined");
     for direction in [&[][..], &["--reverse"]] {
-        let carried = || [a.on_wire(|wire| wire.tally().carried), second.tally().carried];
+        let carried = || {
+            [
+                a.on_wire(|wire| wire.tally().carried),
+                second.tally().carried,
+            ]
+        };
         let before = carried();
         let _report = iperf_tcp(a, b, address, &[&["--bytes", "6M"], direction].concat());
         assert!(
-            carried().iter().zip(before).all(|(now, before)| now - before > 800),
+            carried()
+                .iter()
+                .zip(before)
+                .all(|(now, before)| now - before > 800),
             "{before:?} {:?}",
             carried()
         );
@@ -200,7 +262,10 @@ fn a_speed_test_needs_the_consent_of_the_other_machine() {
             "{results}"
         );
     }
-    for refusal in ["[speedtest]\nenabled = false\n", "[inbound]\nallow = ['ping']\n"] {
+    for refusal in [
+        "[speedtest]\nenabled = false\n",
+        "[inbound]\nallow = ['ping']\n",
+    ] {
         b.configure(refusal);
         b.json(&["reload"]);
         let done = a.hopmesh(&test);
@@ -220,7 +285,8 @@ fn a_node_in_userspace_runs_and_answers_speed_tests() {
     for (from, to) in [(&a, "b"), (&b, "a")] {
         let results = from.json(&["speedtest", to, "--seconds", "1"]);
         assert!(
-            results["download"]["bytes"].as_u64() > Some(0) && results["upload"]["bytes"].as_u64() > Some(0),
+            results["download"]["bytes"].as_u64() > Some(0)
+                && results["upload"]["bytes"].as_u64() > Some(0),
             "{results}"
         );
     }

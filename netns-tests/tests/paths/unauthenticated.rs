@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping, wait_until,
+    DEADLINE, Lab, Machine, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping,
+    wait_until,
 };
 use wire::SplitMix64;
 
@@ -18,7 +19,10 @@ const LONGEST: usize = 65_507;
 fn unused_addresses(up: &Up) -> [IpAddr; 2] {
     let [a, b, c, d] = up.v4.octets();
     let v6 = u128::from(up.v6) ^ 0xffff;
-    [Ipv4Addr::new(a, b, c, if d == 231 { 232 } else { 231 }).into(), Ipv6Addr::from(v6).into()]
+    [
+        Ipv4Addr::new(a, b, c, if d == 231 { 232 } else { 231 }).into(),
+        Ipv6Addr::from(v6).into(),
+    ]
 }
 
 #[test]
@@ -49,7 +53,11 @@ fn an_unassigned_address_is_unreachable_at_once() {
     // The same must apply to other destinations whose route leads into the mesh.
     b.ip("route add 203.0.113.9/32 dev hm-home");
     let result = ping(&b, "203.0.113.9".parse().unwrap(), 1);
-    assert!(result.text.to_lowercase().contains("unreachable"), "{}", result.text);
+    assert!(
+        result.text.to_lowercase().contains("unreachable"),
+        "{}",
+        result.text
+    );
 }
 
 #[test]
@@ -61,7 +69,12 @@ fn packets_with_a_spoofed_inner_source_are_dropped() {
     c.must_ping(joiner.v4.into());
     let [alien4, alien6] = unused_addresses(&founder);
     // An unused address, an address outside the mesh, and the address of another member.
-    let sources = [alien4, alien6, "203.0.113.7".parse().unwrap(), "2001:db8:77::7".parse().unwrap()];
+    let sources = [
+        alien4,
+        alien6,
+        "203.0.113.7".parse().unwrap(),
+        "2001:db8:77::7".parse().unwrap(),
+    ];
     for source in sources.into_iter().chain(third.addresses()) {
         let (length, honest, target) = if source.is_ipv4() {
             (32, IpAddr::from(joiner.v4), IpAddr::from(founder.v4))
@@ -72,17 +85,31 @@ fn packets_with_a_spoofed_inner_source_are_dropped() {
         b.ip(&format!("addr add {source}/{length} dev hm-home {flags}"));
         let before = drops(&a.status()) + drops(&b.status());
         let arrived = receives(&b, &a, source, honest, target);
-        assert_eq!(arrived, [[0_u8; 0]; 0], "packets from {source} must be dropped");
+        assert_eq!(
+            arrived, [[0_u8; 0]; 0],
+            "packets from {source} must be dropped"
+        );
         let counted = drops(&a.status()) + drops(&b.status()) - before;
-        assert!(counted >= 10, "only {counted} of 10 spoofed packets were counted");
+        assert!(
+            counted >= 10,
+            "only {counted} of 10 spoofed packets were counted"
+        );
         b.ip(&format!("addr del {source}/{length} dev hm-home"));
     }
     a.must_ping(joiner.v4.into());
 }
 
 /// Sends each datagram from `from` to `target`, at a rate that a node can process.
-fn pour(from: &Machine, target: SocketAddr, datagrams: impl Iterator<Item = Vec<u8>> + Send) -> usize {
-    let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+fn pour(
+    from: &Machine,
+    target: SocketAddr,
+    datagrams: impl Iterator<Item = Vec<u8>> + Send,
+) -> usize {
+    let any = if target.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    };
     from.enter(|| {
         let socket = UdpSocket::bind(any).expect("binding a free port must succeed");
         let mut burst = 0;
@@ -102,7 +129,13 @@ fn pour(from: &Machine, target: SocketAddr, datagrams: impl Iterator<Item = Vec<
 }
 
 fn lengths() -> impl Iterator<Item = usize> {
-    (0..=2000).chain((2001..LONGEST).step_by(509)).chain([8192, 16_384, 32_768, LONGEST - 1, LONGEST])
+    (0..=2000).chain((2001..LONGEST).step_by(509)).chain([
+        8192,
+        16_384,
+        32_768,
+        LONGEST - 1,
+        LONGEST,
+    ])
 }
 
 #[test]
@@ -132,17 +165,32 @@ fn garbage_of_every_length_is_dropped_and_counted() {
     assert!(poured > 8000);
     assert_unharmed(&a, pid, memory);
     let counted = drops(&a.status()) - before;
-    assert!(counted > poured as u64 / 2, "{poured} were sent and {counted} counted as dropped");
-    assert_eq!(stop_ping(steady).lost(), [0; 0], "members must lose no ping");
+    assert!(
+        counted > poured as u64 / 2,
+        "{poured} were sent and {counted} counted as dropped"
+    );
+    assert_eq!(
+        stop_ping(steady).lost(),
+        [0; 0],
+        "members must lose no ping"
+    );
     a.must_ping(joiner.v6.into());
 }
 
 /// Checks that the node is still the same process, answers, and has not grown.
 fn assert_unharmed(node: &Machine, pid: u32, memory_kib: u64) {
-    assert!(node.runs() && node.pid() == pid, "{} must keep running", node.name());
+    assert!(
+        node.runs() && node.pid() == pid,
+        "{} must keep running",
+        node.name()
+    );
     assert!(node.status()["uptime_s"].is_u64());
     let grown = rss_kib(pid).saturating_sub(memory_kib);
-    assert!(grown < GROWTH_KIB, "{} has grown by {grown} KiB", node.name());
+    assert!(
+        grown < GROWTH_KIB,
+        "{} has grown by {grown} KiB",
+        node.name()
+    );
 }
 
 /// Variations of a datagram that an eavesdropper can create: complete, extended, truncated, and with flipped bits.
@@ -186,7 +234,11 @@ fn replayed_datagrams_are_harmless() {
     a.up();
     a.must_ping(joiner.v4.into());
     let captured = assorted(captured_udp(&capture.stop()));
-    assert!(captured.len() >= 5, "only {} kinds of datagrams were captured", captured.len());
+    assert!(
+        captured.len() >= 5,
+        "only {} kinds of datagrams were captured",
+        captured.len()
+    );
 
     let nodes = [(&a, founder.port), (&b, joiner.port)];
     let before = nodes.map(|(node, _)| (node.pid(), rss_kib(node.pid()), drops(&node.status())));
@@ -194,22 +246,39 @@ fn replayed_datagrams_are_harmless() {
     for (node, port) in nodes {
         for target in node.underlay() {
             let mut rng = SplitMix64::new(11);
-            let replayed =
-                captured.clone().into_iter().flat_map(move |datagram| variations(&datagram, &mut rng));
+            let replayed = captured
+                .clone()
+                .into_iter()
+                .flat_map(move |datagram| variations(&datagram, &mut rng));
             pour(&stranger, SocketAddr::new(target, port), replayed);
         }
     }
     for ((node, _), (pid, memory, dropped)) in nodes.into_iter().zip(before) {
         assert_unharmed(node, pid, memory);
-        assert!(drops(&node.status()) - dropped > 1000, "{} counted too few drops", node.name());
+        assert!(
+            drops(&node.status()) - dropped > 1000,
+            "{} counted too few drops",
+            node.name()
+        );
     }
-    assert_eq!(stop_ping(steady).lost(), [0; 0], "members must lose no ping");
+    assert_eq!(
+        stop_ping(steady).lost(),
+        [0; 0],
+        "members must lose no ping"
+    );
     // Datagrams that were replayed from another address must not have changed any path.
     for (from, to) in [(&a, &b), (&b, &a)] {
         let status = from.status();
-        let remote: SocketAddr =
-            peer(&status, to.name())["path"]["remote"].as_str().unwrap().parse().unwrap();
-        assert!(to.underlay().contains(&remote.ip()), "the path to {} leads to {remote}", to.name());
+        let remote: SocketAddr = peer(&status, to.name())["path"]["remote"]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap();
+        assert!(
+            to.underlay().contains(&remote.ip()),
+            "the path to {} leads to {remote}",
+            to.name()
+        );
     }
     replayed_from_its_own_address(&a, &founder, &b, &joiner, captured);
 }
@@ -229,7 +298,9 @@ fn replayed_from_its_own_address(
     b.enter(|| {
         let socket = UdpSocket::bind(("0.0.0.0", port)).expect("b gave it up");
         for datagram in &captured {
-            socket.send_to(datagram, target).expect("the destination must be routable");
+            socket
+                .send_to(datagram, target)
+                .expect("the destination must be routable");
         }
     });
     b.up();
@@ -246,22 +317,37 @@ fn sessions_made(machine: &Machine) -> u64 {
     let count = |line: &str| -> Option<u64> {
         let outcome = line.strip_prefix("hopmesh_handshakes_total{outcome=\"")?;
         let (outcome, count) = outcome.split_once("\"} ")?;
-        ["initiated", "answered"].contains(&outcome).then(|| count.parse().ok())?
+        ["initiated", "answered"]
+            .contains(&outcome)
+            .then(|| count.parse().ok())?
     };
-    metrics["text"].as_str().expect("the field must be a string").lines().filter_map(count).sum()
+    metrics["text"]
+        .as_str()
+        .expect("the field must be a string")
+        .lines()
+        .filter_map(count)
+        .sum()
 }
 
 #[test]
 fn a_replayed_initiation_does_not_block_rekeys_and_new_sessions() {
     let lab = Lab::new();
     let [a, b, c, stranger] = ["a", "b", "c", "stranger"].map(|name| lab.machine(name));
-    [&a, &b, &c].into_iter().for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
+    [&a, &b, &c]
+        .into_iter()
+        .for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
     let founder = a.up();
-    [&b, &c].into_iter().for_each(|machine| _ = machine.join(&a.invite(&[])));
+    [&b, &c]
+        .into_iter()
+        .for_each(|machine| _ = machine.join(&a.invite(&[])));
     let initiation = b.begin_again_with(&a);
     let steady = b.ping_on(founder.v4.into(), 100);
     let before = sessions_made(&a);
-    let flood = stranger.flood(SocketAddr::new(a.underlay()[0], founder.port), initiation, 20_000);
+    let flood = stranger.flood(
+        SocketAddr::new(a.underlay()[0], founder.port),
+        initiation,
+        20_000,
+    );
     let rekeys = || (sessions_made(&a) >= before + 4).then_some(());
     wait_until("members get new keys", DEADLINE, rekeys);
     c.kill();
@@ -269,7 +355,10 @@ fn a_replayed_initiation_does_not_block_rekeys_and_new_sessions() {
     c.await_ping(founder.v4.into(), DEADLINE);
     drop(flood);
     let lost = stop_ping(steady).lost();
-    assert!(lost.len() <= 5, "the flood may cost only a few pings: {lost:?}");
+    assert!(
+        lost.len() <= 5,
+        "the flood may cost only a few pings: {lost:?}"
+    );
     let dropped = a.status()["drops"]["handshake"].as_u64();
     assert!(
         dropped.is_some_and(|copies| copies > 10_000),

@@ -19,7 +19,10 @@ const NO_UDP_REPLIES: &str = "table inet one_way { chain input { type filter hoo
 const CADDY: &str = r#"dpkg --extract "$0"/caddy_*.deb . && HOME=$PWD exec usr/bin/caddy run"#;
 
 fn address(machine: &Machine) -> String {
-    machine.underlay4().expect("the machine has IPv4").to_string()
+    machine
+        .underlay4()
+        .expect("the machine has IPv4")
+        .to_string()
 }
 
 fn folder(machine: &Machine) -> &str {
@@ -44,8 +47,10 @@ fn serve(machine: &Machine, port: u16, words: &[&str]) -> Process {
 fn create_certificate(machine: &Machine) {
     let openssl = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=mesh.example \
         -addext subjectAltName=DNS:mesh.example -keyout key.pem -out cert.pem";
-    let words: Vec<&str> =
-        ["env", "--chdir", folder(machine)].into_iter().chain(openssl.split(' ')).collect();
+    let words: Vec<&str> = ["env", "--chdir", folder(machine)]
+        .into_iter()
+        .chain(openssl.split(' '))
+        .collect();
     let _output = machine.run(&words).ok();
 }
 
@@ -79,7 +84,9 @@ fn two_laptops_join_and_return_through_another_members_url_and_a_firewall_that_r
     // The laptops find each other before they dial.
     laptops.iter().for_each(|laptop| drop(laptop.stop()));
     laptops.iter().for_each(|laptop| _ = laptop.up());
-    laptops.iter().for_each(|laptop| laptop.await_ping(up.v4.into(), CONNECTED));
+    laptops
+        .iter()
+        .for_each(|laptop| laptop.await_ping(up.v4.into(), CONNECTED));
 }
 
 #[test]
@@ -94,8 +101,16 @@ fn nginx_forwards_streams_with_the_snippet_that_status_prints() {
             "listen 443 ssl http2; ssl_certificate cert.pem; ssl_certificate_key key.pem; {location}"
         );
         let settings = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}";
-        write(&server, "nginx.conf", &format!("{settings} http {{ access_log off; server {{ {site} }} }}"));
-        serve(&server, 443, &["nginx", "-p", folder(&server), "-c", "nginx.conf"])
+        write(
+            &server,
+            "nginx.conf",
+            &format!("{settings} http {{ access_log off; server {{ {site} }} }}"),
+        );
+        serve(
+            &server,
+            443,
+            &["nginx", "-p", folder(&server), "-c", "nginx.conf"],
+        )
     };
     let without_snippet = nginx("");
     let url = format!("wss://{}/vpn", address(&server));
@@ -111,7 +126,10 @@ fn nginx_forwards_streams_with_the_snippet_that_status_prints() {
     laptop.join(&server.invite(&[]));
     laptop.await_ping(up.v4.into(), CONNECTED);
     assert_eq!(peer(&laptop.status(), "server")["path"]["remote"], url);
-    assert!(!laptop.json(&["netcheck"]).to_string().contains("127.0.0.1"), "nginx is no observed address");
+    assert!(
+        !laptop.json(&["netcheck"]).to_string().contains("127.0.0.1"),
+        "nginx is no observed address"
+    );
 }
 
 #[test]
@@ -122,12 +140,29 @@ fn a_proxy_with_a_password_resolves_the_name_of_a_member_behind_caddy() {
     let desk = internet.public("desk");
     internet.cut(&desk, &server);
     create_certificate(&server);
-    let site = "mesh.example:443 {\ntls cert.pem key.pem\nreverse_proxy /hopmesh 127.0.0.1:8080\n}\n";
-    write(&server, "Caddyfile", &format!("{{\nadmin off\nauto_https off\n}}\n{site}"));
+    let site =
+        "mesh.example:443 {\ntls cert.pem key.pem\nreverse_proxy /hopmesh 127.0.0.1:8080\n}\n";
+    write(
+        &server,
+        "Caddyfile",
+        &format!("{{\nadmin off\nauto_https off\n}}\n{site}"),
+    );
     let downloads = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/debian");
-    let _caddy = serve(&server, 443, &["sh", "-c", CADDY, downloads.to_str().unwrap()]);
-    write(&proxy, "hosts", &format!("{} mesh.example\n", address(&server)));
-    write(&proxy, "proxy.conf", "Port 3128\nConnectPort 443\nBasicAuth ann open-sesame\n");
+    let _caddy = serve(
+        &server,
+        443,
+        &["sh", "-c", CADDY, downloads.to_str().unwrap()],
+    );
+    write(
+        &proxy,
+        "hosts",
+        &format!("{} mesh.example\n", address(&server)),
+    );
+    write(
+        &proxy,
+        "proxy.conf",
+        "Port 3128\nConnectPort 443\nBasicAuth ann open-sesame\n",
+    );
     let tinyproxy = "mount --bind hosts /etc/hosts && exec tinyproxy -d -c proxy.conf";
     let _tinyproxy = serve(&proxy, 3128, &["unshare", "--mount", "sh", "-c", tinyproxy]);
     server.configure("[stream]\nurl = 'wss://mesh.example'\nlisten = 8080\n");
@@ -142,11 +177,17 @@ fn a_proxy_with_a_password_resolves_the_name_of_a_member_behind_caddy() {
 
     // Without a route, the direct attempt that follows the refusal fails at once.
     desk.ip(&format!("route add unreachable {}", address(&server)));
-    desk.configure(&format!("[stream]\nproxy = '{}'\n[log]\nlevel = 'debug'\n", url("wrong-sesame")));
+    desk.configure(&format!(
+        "[stream]\nproxy = '{}'\n[log]\nlevel = 'debug'\n",
+        url("wrong-sesame")
+    ));
     desk.up();
     desk.await_problem("the proxy requires a valid user and password");
     let status = desk.status().to_string();
-    desk.configure(&format!("[stream]\nproxy = '{}'\n[log]\nlevel = 'debug'\n", url("open-sesame")));
+    desk.configure(&format!(
+        "[stream]\nproxy = '{}'\n[log]\nlevel = 'debug'\n",
+        url("open-sesame")
+    ));
     desk.json(&["reload"]);
     desk.await_ping(up.v4.into(), CONNECTED);
     for output in [first_run.stderr, status, desk.stop().stderr] {
@@ -165,8 +206,12 @@ fn a_laptop_joins_and_returns_although_udp_gets_out_and_its_replies_are_dropped(
     other.configure("[stream]\nenabled = false\n");
     let members = [server.up(), other.join(&server.invite(&[]))];
     laptop.join(&server.invite(&[]));
-    members.iter().for_each(|member| laptop.await_ping(member.v4.into(), CONNECTED));
+    members
+        .iter()
+        .for_each(|member| laptop.await_ping(member.v4.into(), CONNECTED));
     laptop.stop();
     laptop.up();
-    members.iter().for_each(|member| laptop.await_ping(member.v4.into(), CONNECTED));
+    members
+        .iter()
+        .for_each(|member| laptop.await_ping(member.v4.into(), CONNECTED));
 }

@@ -10,7 +10,8 @@ const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/contai
 /// Maximum size of the compressed image of one architecture, in bytes.
 const SIZE_MAX: u64 = 15_000_000;
 /// Creates the image of the examples' web server, which no registry provides here.
-const IMPORT_BUSYBOX: &str = "install -D /bin/busybox root/bin/busybox; install -d --mode=1777 root/tmp
+const IMPORT_BUSYBOX: &str =
+    "install -D /bin/busybox root/bin/busybox; install -d --mode=1777 root/tmp
 for program in sh httpd wget; do ln -s busybox root/bin/$program; done
 tar -cC root . | podman import --change 'ENV PATH=/bin' - docker.io/library/busybox:1.37";
 /// Serves Docker's API until the shell ends.
@@ -24,38 +25,58 @@ const TUN: &str = "--cap-add NET_ADMIN --device /dev/net/tun";
 
 fn load(host: &Machine) -> Podman<'_> {
     let podman = Podman::new(host);
-    let _ = podman.shell(&format!("podman load --input {DIST}/hopmesh-*-image.tar; {IMPORT_BUSYBOX}")).ok();
+    let _ = podman
+        .shell(&format!(
+            "podman load --input {DIST}/hopmesh-*-image.tar; {IMPORT_BUSYBOX}"
+        ))
+        .ok();
     podman
 }
 
 /// Starts the container `node`.
 fn start(podman: &Podman<'_>, options: &str, command: &str) {
     let run = "podman run --detach --replace --name node --volume state:/var/lib/hopmesh";
-    let _ = podman.shell(&format!("{run} {options} localhost/hopmesh {command}")).ok();
+    let _ = podman
+        .shell(&format!("{run} {options} localhost/hopmesh {command}"))
+        .ok();
 }
 
 /// Runs the image's health check, as podman's timer does on a host with systemd.
 fn await_health(podman: &Podman<'_>, container: &str, is_healthy: bool) {
-    wait_until(&format!("the health of {container} is {is_healthy}"), DEADLINE, || {
-        let code = podman.shell(&format!("podman healthcheck run {container}")).code;
-        (code == Some(i32::from(!is_healthy))).then_some(())
-    });
+    wait_until(
+        &format!("the health of {container} is {is_healthy}"),
+        DEADLINE,
+        || {
+            let code = podman
+                .shell(&format!("podman healthcheck run {container}"))
+                .code;
+            (code == Some(i32::from(!is_healthy))).then_some(())
+        },
+    );
 }
 
 fn status(podman: &Podman<'_>, container: &str) -> Value {
     await_health(podman, container, true);
-    let printed = podman.shell(&format!("podman exec {container} hopmesh status --json")).ok();
+    let printed = podman
+        .shell(&format!("podman exec {container} hopmesh status --json"))
+        .ok();
     serde_json::from_str(&printed).expect("the status is JSON")
 }
 
 /// Podman kills a container that ignores SIGTERM, which gives another exit code.
 fn stop_cleanly(podman: &Podman<'_>, container: &str) {
-    let code = podman.shell(&format!("podman stop --time 30 {container} >&2; podman wait {container}")).ok();
+    let code = podman
+        .shell(&format!(
+            "podman stop --time 30 {container} >&2; podman wait {container}"
+        ))
+        .ok();
     assert_eq!(code.trim(), "0");
 }
 
 fn await_output(podman: &Podman<'_>, line: &str, expected: &str) {
-    wait_until(line, DEADLINE, || podman.shell(line).stdout.contains(expected).then_some(()));
+    wait_until(line, DEADLINE, || {
+        podman.shell(line).stdout.contains(expected).then_some(())
+    });
 }
 
 /// Fetches the page of the examples' service `web` from the founder.
@@ -63,7 +84,11 @@ fn await_example(founder: &Machine) {
     wait_until("the founder reaches web", DEADLINE, || {
         let found: Value = serde_json::from_str(&founder.hopmesh(&["ip", "web"]).stdout).ok()?;
         let url = format!("http://{}:8080", found["addresses"][0].as_str()?);
-        (founder.run(&["curl", "--noproxy", "*", "--max-time", "2", &url]).stdout == "hello\n").then_some(())
+        (founder
+            .run(&["curl", "--noproxy", "*", "--max-time", "2", &url])
+            .stdout
+            == "hello\n")
+            .then_some(())
     });
 }
 
@@ -76,14 +101,21 @@ fn the_image_of_each_architecture_is_small() {
         serde_json::from_str(&machine.run(&["sh", "-c", &extract]).ok()).unwrap()
     };
     let follow = |descriptor: &Value| {
-        read(&format!("blobs/{}", descriptor["digest"].as_str().unwrap().replace(':', "/")))
+        read(&format!(
+            "blobs/{}",
+            descriptor["digest"].as_str().unwrap().replace(':', "/")
+        ))
     };
     let index = follow(&read("index.json")["manifests"][0]);
     let mut architectures = vec![];
     for image in index["manifests"].as_array().unwrap() {
         let manifest = follow(image);
-        let size: u64 =
-            manifest["layers"].as_array().unwrap().iter().map(|layer| layer["size"].as_u64().unwrap()).sum();
+        let size: u64 = manifest["layers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|layer| layer["size"].as_u64().unwrap())
+            .sum();
         assert!(size <= SIZE_MAX, "{size} bytes for {image}");
         architectures.push(image["platform"]["architecture"].clone());
     }
@@ -96,18 +128,40 @@ fn with_a_tun_device_a_node_keeps_its_identity_until_it_is_revoked() {
     let [founder, host] = ["founder", "host"].map(|name| lab.machine(name));
     let _server = found_with_service(&founder);
     let podman = load(&host);
-    let options = format!("{TUN} --env HOPMESH_NODE_NAME=box --env HOPMESH_INVITE={}", founder.invite(&[]));
+    let options = format!(
+        "{TUN} --env HOPMESH_NODE_NAME=box --env HOPMESH_INVITE={}",
+        founder.invite(&[])
+    );
     start(&podman, &options, "");
     let first = status(&podman, "node");
-    assert_eq!((&first["node"]["name"], &first["is_userspace"]), (&"box".into(), &false.into()));
-    assert!(podman.shell("podman exec node nft list ruleset").ok().contains("hm-home"));
-    await_output(&podman, &format!("podman run --rm --network container:node busybox:1.37 {FETCH}"), "here");
+    assert_eq!(
+        (&first["node"]["name"], &first["is_userspace"]),
+        (&"box".into(), &false.into())
+    );
+    assert!(
+        podman
+            .shell("podman exec node nft list ruleset")
+            .ok()
+            .contains("hm-home")
+    );
+    await_output(
+        &podman,
+        &format!("podman run --rm --network container:node busybox:1.37 {FETCH}"),
+        "here",
+    );
     stop_cleanly(&podman, "node");
 
     // The invite is used up.
     start(&podman, &format!("{options} --read-only"), "");
     assert_eq!(status(&podman, "node")["node"]["id"], first["node"]["id"]);
-    founder.await_ping(first["node"]["addresses"][0].as_str().unwrap().parse().unwrap(), DEADLINE);
+    founder.await_ping(
+        first["node"]["addresses"][0]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap(),
+        DEADLINE,
+    );
     founder.json(&["revoke", "box"]);
     await_health(&podman, "node", false);
 }
@@ -122,7 +176,10 @@ fn a_container_that_was_killed_with_a_tun_device_starts_again_without_one() {
     let _ = podman.shell("podman kill node").ok();
     start(&podman, "", "up");
     let second = status(&podman, "node");
-    assert_eq!((&second["node"]["id"], &second["is_userspace"]), (&first["node"]["id"], &true.into()));
+    assert_eq!(
+        (&second["node"]["id"], &second["is_userspace"]),
+        (&first["node"]["id"], &true.into())
+    );
 }
 
 #[test]
@@ -133,13 +190,24 @@ fn without_privileges_a_node_joins_with_a_file_and_runs_in_userspace() {
     let podman = load(&host);
     std::fs::write(host.folder().join("invite"), founder.invite(&[])).unwrap();
     let confined = "--user 1234 --cap-drop ALL --read-only --read-only-tmpfs=false";
-    start(&podman, &format!("{confined} --volume ./invite:/invite --env HOPMESH_INVITE_FILE=/invite"), "");
+    start(
+        &podman,
+        &format!("{confined} --volume ./invite:/invite --env HOPMESH_INVITE_FILE=/invite"),
+        "",
+    );
     let first = status(&podman, "node");
     assert_eq!(first["is_userspace"], true);
     stop_cleanly(&podman, "node");
     start(&podman, confined, "");
     assert_eq!(status(&podman, "node")["node"]["id"], first["node"]["id"]);
-    founder.await_ping(first["node"]["addresses"][0].as_str().unwrap().parse().unwrap(), DEADLINE);
+    founder.await_ping(
+        first["node"]["addresses"][0]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap(),
+        DEADLINE,
+    );
 }
 
 #[test]
@@ -148,7 +216,10 @@ fn a_container_creates_a_network_only_on_request() {
     let host = lab.machine("host");
     let podman = load(&host);
     let refused = podman.shell("podman run --rm localhost/hopmesh");
-    assert!(refused.code == Some(2) && refused.stderr.contains("HOPMESH_INVITE"), "{refused:?}");
+    assert!(
+        refused.code == Some(2) && refused.stderr.contains("HOPMESH_INVITE"),
+        "{refused:?}"
+    );
     start(&podman, "--env HOPMESH_NETWORK=lab", "up");
     assert_eq!(status(&podman, "node")["network"]["name"], "lab");
 }
@@ -162,7 +233,11 @@ fn a_container_stops_while_it_waits_for_an_admin() {
     founder.stop();
     let podman = load(&host);
     start(&podman, &format!("--env HOPMESH_INVITE={invite}"), "");
-    await_output(&podman, "ls $(podman volume inspect --format {{.Mountpoint}} state)/node", "control.sock");
+    await_output(
+        &podman,
+        "ls $(podman volume inspect --format {{.Mountpoint}} state)/node",
+        "control.sock",
+    );
     stop_cleanly(&podman, "node");
 }
 
@@ -172,8 +247,14 @@ fn the_compose_file_publishes_a_server() {
     let [founder, host] = ["founder", "host"].map(|name| lab.machine(name));
     let _server = found_with_service(&founder);
     let podman = load(&host);
-    let compose = format!("docker-compose --project-name app --file {EXAMPLES}/compose.yaml up --detach");
-    let _ = podman.shell(&format!("{SERVE_API}; HOPMESH_INVITE={} {compose}", founder.invite(&[]))).ok();
+    let compose =
+        format!("docker-compose --project-name app --file {EXAMPLES}/compose.yaml up --detach");
+    let _ = podman
+        .shell(&format!(
+            "{SERVE_API}; HOPMESH_INVITE={} {compose}",
+            founder.invite(&[])
+        ))
+        .ok();
     assert_eq!(status(&podman, "app_hopmesh_1")["is_userspace"], false);
     await_example(&founder);
     await_output(&podman, &format!("podman exec app_web_1 {FETCH}"), "here");
@@ -186,11 +267,28 @@ fn the_kubernetes_manifest_runs_a_sidecar() {
     let _server = found_with_service(&founder);
     let podman = load(&host);
     // Podman 4.3 reads a secret of Kubernetes only in this form.
-    let secret = format!(r#"printf '{{"invite":"%s"}}' $(echo {} | base64 --wrap=0)"#, founder.invite(&[]));
-    let _ = podman.shell(&format!("{secret} | podman secret create hopmesh -")).ok();
-    let _ = podman.shell(&format!("podman kube play {EXAMPLES}/kubernetes.yaml")).ok();
+    let secret = format!(
+        r#"printf '{{"invite":"%s"}}' $(echo {} | base64 --wrap=0)"#,
+        founder.invite(&[])
+    );
+    let _ = podman
+        .shell(&format!("{secret} | podman secret create hopmesh -"))
+        .ok();
+    let _ = podman
+        .shell(&format!("podman kube play {EXAMPLES}/kubernetes.yaml"))
+        .ok();
     await_example(&founder);
     let container = |name: &str| format!("$(podman ps --quiet --filter 'name=.-{name}$')");
-    await_output(&podman, &format!("podman exec {} {FETCH}", container("web")), "here");
-    stop_cleanly(&podman, podman.shell(&format!("echo {}", container("hopmesh"))).ok().trim());
+    await_output(
+        &podman,
+        &format!("podman exec {} {FETCH}", container("web")),
+        "here",
+    );
+    stop_cleanly(
+        &podman,
+        podman
+            .shell(&format!("echo {}", container("hopmesh")))
+            .ok()
+            .trim(),
+    );
 }

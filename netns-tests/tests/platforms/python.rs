@@ -20,20 +20,35 @@ fn install(machine: &Machine, others: &[&str]) -> (String, String) {
         .expect("the wheel was built")
         .flatten()
         .map(|entry| entry.path());
-    let wheels: Vec<_> = built.filter(|path| path.extension().is_some_and(|it| it == "whl")).collect();
-    assert!(matches!(&wheels[..], [wheel] if wheel.to_string_lossy().contains("-abi3-")), "{wheels:?}");
+    let wheels: Vec<_> = built
+        .filter(|path| path.extension().is_some_and(|it| it == "whl"))
+        .collect();
+    assert!(
+        matches!(&wheels[..], [wheel] if wheel.to_string_lossy().contains("-abi3-")),
+        "{wheels:?}"
+    );
     run(Command::new("/usr/bin/python3").args(["-m", "venv", &format!("{folder}/venv")]));
-    run(Command::new(&python).args(["-m", "pip", "install"]).args(wheels).args(others));
-    let readme = fs::read_to_string(format!("{CHECKOUT}/python/README.md")).expect("the README exists");
-    let example =
-        readme.split("```").find_map(|part| part.strip_prefix("python\n")).expect("it has an example");
+    run(Command::new(&python)
+        .args(["-m", "pip", "install"])
+        .args(wheels)
+        .args(others));
+    let readme =
+        fs::read_to_string(format!("{CHECKOUT}/python/README.md")).expect("the README exists");
+    let example = readme
+        .split("```")
+        .find_map(|part| part.strip_prefix("python\n"))
+        .expect("it has an example");
     fs::write(format!("{folder}/example.py"), example).expect("the folder is writable");
     (folder, python)
 }
 
 fn run(command: &mut Command) {
     let done = command.output().expect("the program exists");
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&[done.stdout, done.stderr].concat()));
+    assert!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&[done.stdout, done.stderr].concat())
+    );
 }
 
 #[test]
@@ -45,20 +60,39 @@ fn the_example_of_the_readme_calls_and_serves_a_normal_node() {
     run(Command::new("chown").args(["nobody", &folder]));
     normal.up();
     let server = normal.start(&["python3", "-u", "-m", "http.server", "8080"]);
-    server.wait_stdout(DEADLINE, |text| text.find("Serving HTTP")).unwrap();
+    server
+        .wait_stdout(DEADLINE, |text| text.find("Serving HTTP"))
+        .unwrap();
     normal.json(&["publish", "web", "--port", "8080"]);
 
     let invite = format!("HOPMESH_INVITE={}", normal.invite(&[]));
-    let example = machine
-        .start(&[&as_nobody()[..], &["env", "-C", &folder, &invite, &python, "-u", "example.py"]].concat());
+    let example = machine.start(
+        &[
+            &as_nobody()[..],
+            &["env", "-C", &folder, &invite, &python, "-u", "example.py"],
+        ]
+        .concat(),
+    );
     let is_serving = example.wait_stdout(DEADLINE, |text| text.find("try: nc hello 7000"));
-    assert!(is_serving.is_some() && example.stdout().contains("200 OK"), "{}", example.stderr());
+    assert!(
+        is_serving.is_some() && example.stdout().contains("200 OK"),
+        "{}",
+        example.stderr()
+    );
     let address = wait_until("the normal node knows the service", DEADLINE, || {
         let listed = normal.json(&["services"]);
-        let hello = listed["services"].as_array()?.iter().find(|service| service["name"] == "hello")?;
-        hello["instances"][0]["addresses"][0].as_str().map(str::to_owned)
+        let hello = listed["services"]
+            .as_array()?
+            .iter()
+            .find(|service| service["name"] == "hello")?;
+        hello["instances"][0]["addresses"][0]
+            .as_str()
+            .map(str::to_owned)
     });
-    assert_eq!(normal.run(&["busybox", "nc", &address, "7000"]).ok().trim(), "hello, normal");
+    assert_eq!(
+        normal.run(&["busybox", "nc", &address, "7000"]).ok().trim(),
+        "hello, normal"
+    );
 }
 
 #[test]
@@ -72,7 +106,12 @@ fn the_package_passes_its_tests_and_has_correct_types() {
         &["mypy", "--strict", "example.py", &tests],
         &["mypy.stubtest", "hopmesh._native"],
     ] {
-        run(Command::new(&python).arg("-m").args(arguments).current_dir(&folder));
+        run(Command::new(&python)
+            .arg("-m")
+            .args(arguments)
+            .current_dir(&folder));
     }
-    let _output = machine.run(&[&python, "-B", "-m", "unittest", "discover", &tests]).ok();
+    let _output = machine
+        .run(&[&python, "-B", "-m", "unittest", "discover", &tests])
+        .ok();
 }

@@ -33,7 +33,8 @@ pub(super) fn programs(machine: &Machine, architecture: &str) -> [PathBuf; 2] {
 
 /// Creates a network with the service `files`, whose page at port 8000 contains `here`. Returns its server.
 pub(super) fn found_with_service(founder: &Machine) -> Process {
-    std::fs::write(founder.folder().join("index.html"), "here").expect("the test's folder must be writable");
+    std::fs::write(founder.folder().join("index.html"), "here")
+        .expect("the test's folder must be writable");
     let folder = founder.folder().display().to_string();
     let server = founder.start(&["busybox", "httpd", "-f", "-p", "8000", "-h", &folder]);
     founder.configure("[[service]]\nname = 'files'\nport = 8000\n");
@@ -45,9 +46,15 @@ pub(super) fn found_with_service(founder: &Machine) -> Process {
 fn the_signed_checksums_cover_all_files() {
     let lab = Lab::new();
     let machine = lab.machine("m");
-    in_release(&machine, "gpgv --keyring ./hopmesh.gpg SHA256SUMS.asc SHA256SUMS");
+    in_release(
+        &machine,
+        "gpgv --keyring ./hopmesh.gpg SHA256SUMS.asc SHA256SUMS",
+    );
     let checked = in_release(&machine, "sha256sum --check SHA256SUMS").replace(": OK", "");
-    assert_eq!(checked, in_release(&machine, "LC_ALL=C ls --ignore='SHA256SUMS*'"));
+    assert_eq!(
+        checked,
+        in_release(&machine, "LC_ALL=C ls --ignore='SHA256SUMS*'")
+    );
     for (kind, count) in [
         (".deb", 3 * package::all().len()),
         (".rpm", 3),
@@ -66,10 +73,24 @@ fn the_bill_of_materials_lists_what_ships_and_nothing_of_the_tests() {
     let text = std::fs::read(file(&lab.machine("m"), "*.cdx.json")).unwrap();
     let bill: serde_json::Value = serde_json::from_slice(&text).unwrap();
     let components = bill["components"].as_array().unwrap();
-    let urls: Vec<_> = components.iter().filter_map(|component| component["purl"].as_str()).collect();
-    let is_listed = |name: &str| urls.iter().any(|url| url.starts_with(&format!("pkg:{name}@")));
-    let crates = ["cargo/ring", "cargo/redb", "cargo/pyo3", "cargo/windows-service"];
-    for name in crates.into_iter().chain(["npm/preact", "deb/debian/nftables", "generic/musl"]) {
+    let urls: Vec<_> = components
+        .iter()
+        .filter_map(|component| component["purl"].as_str())
+        .collect();
+    let is_listed = |name: &str| {
+        urls.iter()
+            .any(|url| url.starts_with(&format!("pkg:{name}@")))
+    };
+    let crates = [
+        "cargo/ring",
+        "cargo/redb",
+        "cargo/pyo3",
+        "cargo/windows-service",
+    ];
+    for name in crates
+        .into_iter()
+        .chain(["npm/preact", "deb/debian/nftables", "generic/musl"])
+    {
         assert!(is_listed(name), "{name} is missing");
     }
     for name in ["cargo/hopmesh-sim", "cargo/regorus", "npm/esbuild"] {
@@ -82,7 +103,10 @@ fn archives_and_packages_contain_the_licences_of_their_libraries() {
     let lab = Lab::new();
     let machine = lab.machine("m");
     for (extract, library) in [
-        ("tar -xOf *-linux-armv7.tar.gz --wildcards '*/LICENSE-LIBRARIES'", "==== musl"),
+        (
+            "tar -xOf *-linux-armv7.tar.gz --wildcards '*/LICENSE-LIBRARIES'",
+            "==== musl",
+        ),
         (
             "dpkg-deb --fsys-tarfile hopmesh_*_amd64.deb | tar -xO --wildcards '*/LICENSE-LIBRARIES.gz' | gunzip",
             " redb-",
@@ -108,23 +132,42 @@ fn each_architecture_has_the_same_static_programs_in_all_formats() {
         ("armv7", "armhf", "armv7hl", "ARM"),
     ] {
         assert_eq!(
-            in_release(&machine, &format!("dpkg-deb --field hopmesh_*_{debian}.deb Architecture")).trim(),
+            in_release(
+                &machine,
+                &format!("dpkg-deb --field hopmesh_*_{debian}.deb Architecture")
+            )
+            .trim(),
             debian
         );
         assert_eq!(
-            in_release(&machine, &format!("rpm --query --queryformat '%{{ARCH}}' --package *.{rpm}.rpm")),
+            in_release(
+                &machine,
+                &format!("rpm --query --queryformat '%{{ARCH}}' --package *.{rpm}.rpm")
+            ),
             rpm
         );
-        let in_rpm = in_release(&machine, &format!("rpm --query --dump --package *.{rpm}.rpm"));
+        let in_rpm = in_release(
+            &machine,
+            &format!("rpm --query --dump --package *.{rpm}.rpm"),
+        );
         for program in programs(&machine, name) {
             let path = program.display();
-            let headers = in_release(&machine, &format!("readelf --file-header --program-headers {path}"));
-            assert!(headers.contains(&format!("{processor}\n")) && !headers.contains("INTERP"), "{headers}");
+            let headers = in_release(
+                &machine,
+                &format!("readelf --file-header --program-headers {path}"),
+            );
+            assert!(
+                headers.contains(&format!("{processor}\n")) && !headers.contains("INTERP"),
+                "{headers}"
+            );
             let extract = format!(
                 "dpkg-deb --fsys-tarfile hopmesh_*_{debian}.deb | tar -xO ./usr/bin/$(basename {path})"
             );
             in_release(&machine, &format!("{extract} | cmp - {path}"));
-            assert!(in_rpm.contains(&in_release(&machine, &format!("sha256sum {path}"))[..64]), "{in_rpm}");
+            assert!(
+                in_rpm.contains(&in_release(&machine, &format!("sha256sum {path}"))[..64]),
+                "{in_rpm}"
+            );
         }
     }
 }
@@ -134,7 +177,13 @@ fn join_and_fetch(booted: &Booted, founder: &Machine) {
     booted.shell(&format!("hopmesh join {}", founder.invite(&[])));
     booted.shell("systemctl is-active hopmesh@home");
     wait_until("the service is reached by name", DEADLINE, || {
-        let page = booted.run(&["curl", "--silent", "--max-time", "2", "http://files.home.internal:8000"]);
+        let page = booted.run(&[
+            "curl",
+            "--silent",
+            "--max-time",
+            "2",
+            "http://files.home.internal:8000",
+        ]);
         (page.stdout == "here").then_some(())
     });
 }
@@ -160,12 +209,19 @@ fn apt_installs_the_node_and_all_add_ons_from_the_repository() {
     let machine = lab.machine("debian");
     let booted = Booted::start(&machine);
     let _repository = add_repository(&booted, &machine, Path::new(DIST));
-    booted.shell(&format!("apt-get install --yes {} && hopmesh up", package::all().join(" ")));
+    booted.shell(&format!(
+        "apt-get install --yes {} && hopmesh up",
+        package::all().join(" ")
+    ));
     for package in package::all() {
         booted.shell(&format!("systemctl start {package}@home"));
     }
     booted.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");
-    assert!(booted.shell("hopmesh topic subscribe garden/t --count 1").contains("21.5"));
+    assert!(
+        booted
+            .shell("hopmesh topic subscribe garden/t --count 1")
+            .contains("21.5")
+    );
     booted.shell("hopmesh nsm status && hopmesh share list && hopmesh work list");
 }
 
@@ -175,7 +231,14 @@ fn rpm_installs_upgrades_and_removes_a_working_service() {
     let [founder, machine] = ["founder", "fedora"].map(|name| lab.machine(name));
     let _server = found_with_service(&founder);
     let booted = Booted::start(&machine);
-    let _ = machine.run(&["sh", "-ec", COPY_RPM, &booted.path("").display().to_string()]).ok();
+    let _ = machine
+        .run(&[
+            "sh",
+            "-ec",
+            COPY_RPM,
+            &booted.path("").display().to_string(),
+        ])
+        .ok();
     booted.put(&file(&machine, "*.x86_64.rpm"), "root/release.rpm");
     // The dependencies are in dpkg's database.
     let rpm = |arguments: &str| booted.shell(&format!("rpm --nodeps {arguments}"));
@@ -190,6 +253,10 @@ fn rpm_installs_upgrades_and_removes_a_working_service() {
 
     rpm("--erase hopmesh");
     assert_eq!(process().trim(), "0");
-    assert!(!booted.shell("ip link; nft list ruleset").contains("hm-home"));
+    assert!(
+        !booted
+            .shell("ip link; nft list ruleset")
+            .contains("hm-home")
+    );
     booted.shell("test ! -e /usr/bin/hopmeshd && test -e /var/lib/hopmesh/home/identity.state");
 }

@@ -13,13 +13,23 @@ use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../docs/guide/policy.md");
 /// The traffic that is tried for each cell of the table.
-const TRAFFIC: [&str; 7] = ["ping", "tcp/22", "tcp/443", "tcp/631", "tcp/3000", "udp/22", "udp/443"];
+const TRAFFIC: [&str; 7] = [
+    "ping", "tcp/22", "tcp/443", "tcp/631", "tcp/3000", "udp/22", "udp/443",
+];
 /// `serve ADDRESS…` answers all of [`TRAFFIC`]; `ADDRESS TRAFFIC…` prints the result for each kind of traffic.
 const PROBE: &str = include_str!("probe.py");
 
 /// The first block of code below a heading of the page.
 fn example(heading: &str) -> &'static str {
-    PAGE.split_once(heading).unwrap().1.split("```").nth(1).unwrap().split_once('\n').unwrap().1
+    PAGE.split_once(heading)
+        .unwrap()
+        .1
+        .split("```")
+        .nth(1)
+        .unwrap()
+        .split_once('\n')
+        .unwrap()
+        .1
 }
 
 fn rule(from: &str, to: &str) -> String {
@@ -27,7 +37,11 @@ fn rule(from: &str, to: &str) -> String {
 }
 
 fn deny_except(rules: &[(&str, &str)]) -> String {
-    rules.iter().fold("default = \"deny\"\n".to_owned(), |text, (from, to)| text + &rule(from, to))
+    rules
+        .iter()
+        .fold("default = \"deny\"\n".to_owned(), |text, (from, to)| {
+            text + &rule(from, to)
+        })
 }
 
 fn file(on: &Machine, name: &str, text: &str) -> String {
@@ -52,7 +66,11 @@ fn await_agreement(admin: &Machine, others: &[&Machine]) {
 fn can(on: &Machine, from: &str, to: &str) -> Value {
     let done = on.hopmesh(&["can", from, to]);
     let answer: Value = serde_json::from_str(&done.stdout).unwrap();
-    assert_eq!(done.code == Some(0), answer["is_allowed"] == true, "{done:?}");
+    assert_eq!(
+        done.code == Some(0),
+        answer["is_allowed"] == true,
+        "{done:?}"
+    );
     answer
 }
 
@@ -74,9 +92,15 @@ fn serve(on: &Machine, addresses: &[IpAddr]) -> Process {
 
 /// Whether each kind of traffic gets an answer. It must otherwise get ICMP "administratively prohibited".
 fn probe(from: &Machine, to: IpAddr, traffic: &[&str]) -> Vec<bool> {
-    let results = from.run(&[&["python3", "-S", "-c", PROBE, &to.to_string()], traffic].concat()).ok();
+    let results = from
+        .run(&[&["python3", "-S", "-c", PROBE, &to.to_string()], traffic].concat())
+        .ok();
     let is_open = |result| {
-        assert!(["open", "prohibited"].contains(&result), "{} → {to} {traffic:?}:\n{results}", from.name());
+        assert!(
+            ["open", "prohibited"].contains(&result),
+            "{} → {to} {traffic:?}:\n{results}",
+            from.name()
+        );
         result == "open"
     };
     results.lines().map(is_open).collect()
@@ -84,13 +108,23 @@ fn probe(from: &Machine, to: IpAddr, traffic: &[&str]) -> Vec<bool> {
 
 /// The cells of the table below the small company's policy: source, destination and allowed traffic.
 fn cells() -> Vec<(&'static str, &'static str, &'static str)> {
-    let lines =
-        PAGE.lines().skip_while(|line| !line.starts_with("| from | ana")).take_while(|line| !line.is_empty());
-    let rows: Vec<Vec<&str>> = lines.map(|line| line.split('|').skip(1).map(str::trim).collect()).collect();
+    let lines = PAGE
+        .lines()
+        .skip_while(|line| !line.starts_with("| from | ana"))
+        .take_while(|line| !line.is_empty());
+    let rows: Vec<Vec<&str>> = lines
+        .map(|line| line.split('|').skip(1).map(str::trim).collect())
+        .collect();
     let mut cells = vec![];
     for row in &rows[2..] {
         let from = row[0].split(' ').next().unwrap();
-        cells.extend(rows[0].iter().zip(row).skip(1).map(|(to, cell)| (from, *to, *cell)));
+        cells.extend(
+            rows[0]
+                .iter()
+                .zip(row)
+                .skip(1)
+                .map(|(to, cell)| (from, *to, *cell)),
+        );
     }
     cells.retain(|(.., cell)| !cell.is_empty());
     cells
@@ -107,7 +141,9 @@ fn connect_gateway(gateway: &Machine, users: [&Machine; 4], targets: &[IpAddr]) 
         wait_until("the exit is known", DEADLINE, || {
             (user.hopmesh(&["exit", "use", "gateway"]).code == Some(0)).then_some(())
         });
-        targets.iter().for_each(|target| user.await_ping(*target, DEADLINE));
+        targets
+            .iter()
+            .for_each(|target| user.await_ping(*target, DEADLINE));
     }
 }
 
@@ -129,26 +165,55 @@ fn the_small_company_allows_exactly_the_traffic_in_its_table() {
         (&printer, printer.underlay()),
         (&internet, public.clone()),
     ];
-    for (machine, tag) in [(&ben, "staff"), (&cleo, "contractor"), (&nas, "server"), (&gateway, "other")] {
-        all.push((machine, machine.join(&ana.invite(&["--tag", tag])).addresses().to_vec()));
+    for (machine, tag) in [
+        (&ben, "staff"),
+        (&cleo, "contractor"),
+        (&nas, "server"),
+        (&gateway, "other"),
+    ] {
+        all.push((
+            machine,
+            machine
+                .join(&ana.invite(&["--tag", tag]))
+                .addresses()
+                .to_vec(),
+        ));
     }
-    connect_gateway(&gateway, [&ana, &ben, &cleo, &nas], &[printer.underlay(), public].concat());
+    connect_gateway(
+        &gateway,
+        [&ana, &ben, &cleo, &nas],
+        &[printer.underlay(), public].concat(),
+    );
     let added = gateway.json(&["guest", "add", "phone", "--full-tunnel"]);
     let guest = Guest::up(&phone, added["configuration"].as_str().unwrap());
     phone.await_ping(all[0].1[1], DEADLINE);
     all.push((&phone, guest.addresses.clone()));
-    let _servers: Vec<Process> = all.iter().map(|(machine, addresses)| serve(machine, addresses)).collect();
+    let _servers: Vec<Process> = all
+        .iter()
+        .map(|(machine, addresses)| serve(machine, addresses))
+        .collect();
     nas.json(&["publish", "git", "--port", "3000"]);
     ana.json(&["tag", "ana", "it"]);
     ana.json(&["tag", "phone", "staff"]);
-    set(&ana, "access.toml", example("### Small company"), &[&ben, &cleo, &nas, &gateway]);
+    set(
+        &ana,
+        "access.toml",
+        example("### Small company"),
+        &[&ben, &cleo, &nas, &gateway],
+    );
     for node in [&ana, &ben, &cleo, &nas, &gateway] {
         let knows = |from: &str, to| can(node, from, to)["is_allowed"] == true;
         let is_ready = || knows("ana", "ben") && knows(&guest.addresses[0].to_string(), "git");
-        wait_until("tags, guest and service are known", DEADLINE, || is_ready().then_some(()));
+        wait_until("tags, guest and service are known", DEADLINE, || {
+            is_ready().then_some(())
+        });
     }
 
-    let find = |name: &str| all.iter().find(|(machine, _)| machine.name() == name).unwrap();
+    let find = |name: &str| {
+        all.iter()
+            .find(|(machine, _)| machine.name() == name)
+            .unwrap()
+    };
     assert_eq!(cells().len(), 40);
     for (from, to, cell) in cells() {
         let expected = TRAFFIC.map(|it| {
@@ -161,10 +226,21 @@ fn the_small_company_allows_exactly_the_traffic_in_its_table() {
                 "{from} → {to} at {address}: {TRAFFIC:?}"
             );
         }
-        let target = if to == "internet" { "exit:gateway".to_owned() } else { find(to).1[0].to_string() };
-        assert_eq!(can(&cleo, from, &format!("{target}:443"))["is_allowed"], expected[2], "{from} → {to}");
+        let target = if to == "internet" {
+            "exit:gateway".to_owned()
+        } else {
+            find(to).1[0].to_string()
+        };
+        assert_eq!(
+            can(&cleo, from, &format!("{target}:443"))["is_allowed"],
+            expected[2],
+            "{from} → {to}"
+        );
     }
-    assert_eq!(ben.json(&["why", "nas"])["access"][0], can(&cleo, "ben", "nas"));
+    assert_eq!(
+        ben.json(&["why", "nas"])["access"][0],
+        can(&cleo, "ben", "nas")
+    );
     assert!(nas.status()["drops"]["policy:access.toml"].as_u64() > Some(0));
 }
 
@@ -175,9 +251,21 @@ fn a_service_proxy_decides_for_its_target() {
     let printer = lab.machine("printer");
     let _server = serve(&printer, &printer.underlay());
     for (name, port) in [("print", "631"), ("shell", "22")] {
-        b.json(&["publish", name, "--port", port, "--to", &format!("{}:{port}", printer.underlay()[0])]);
+        b.json(&[
+            "publish",
+            name,
+            "--port",
+            port,
+            "--to",
+            &format!("{}:{port}", printer.underlay()[0]),
+        ]);
     }
-    set(&a, "access.toml", &deny_except(&[("node:a", "service:print")]), &[&b]);
+    set(
+        &a,
+        "access.toml",
+        &deny_except(&[("node:a", "service:print")]),
+        &[&b],
+    );
     wait_until("the service is known", DEADLINE, || {
         (can(&b, "a", "print")["is_allowed"] == true).then_some(())
     });
@@ -198,22 +286,40 @@ fn a_change_ends_only_the_connections_that_it_forbids() {
     let listener = b.enter(|| TcpListener::bind((up.v6, 22))).unwrap();
     let mut client = a.enter(|| TcpStream::connect((up.v6, 22))).unwrap();
     let (mut server, _) = listener.accept().unwrap();
-    [&client, &server].iter().for_each(|stream| stream.set_read_timeout(Some(DEADLINE)).unwrap());
+    [&client, &server]
+        .iter()
+        .for_each(|stream| stream.set_read_timeout(Some(DEADLINE)).unwrap());
     let sink = b.enter(|| TcpListener::bind((up.v4, 5201))).unwrap();
     let mut upload = a.start(&["python3", "-u", "-c", UPLOAD, &up.v4.to_string()]);
     let (mut received, _) = sink.accept().unwrap();
     std::thread::spawn(move || std::io::copy(&mut received, &mut std::io::sink()));
     for ports in ["tcp/22,5201", "tcp", "tcp/22,5000-6000"] {
-        set(&a, "access.toml", &deny_except(&[("node:a", &format!("node:b {ports}"))]), &[&b]);
+        set(
+            &a,
+            "access.toml",
+            &deny_except(&[("node:a", &format!("node:b {ports}"))]),
+            &[&b],
+        );
         let reports = |text: &str| text.matches("sent").count();
         let before = reports(&upload.stdout());
         assert!(
-            upload.wait_stdout(DEADLINE, |text| (reports(text) > before + 2).then_some(())).is_some()
+            upload
+                .wait_stdout(DEADLINE, |text| (reports(text) > before + 2).then_some(()))
+                .is_some()
                 && upload.runs()
         );
     }
-    assert!([&a, &b].iter().all(|node| node.status()["drops"]["policy:access.toml"].is_null()));
-    set(&a, "access.toml", &deny_except(&[("node:a", "node:b tcp/22,32768-65535")]), &[&b]);
+    assert!(
+        [&a, &b]
+            .iter()
+            .all(|node| node.status()["drops"]["policy:access.toml"].is_null())
+    );
+    set(
+        &a,
+        "access.toml",
+        &deny_except(&[("node:a", "node:b tcp/22,32768-65535")]),
+        &[&b],
+    );
     // Without a reset, TCP would retransmit for a quarter of an hour.
     assert_ne!(upload.done(DEADLINE).code, Some(0));
     hashed_transfer(&a, &b, up.v4.into(), 1 << 22);
@@ -221,11 +327,21 @@ fn a_change_ends_only_the_connections_that_it_forbids() {
     client.read_exact(&mut [0]).unwrap();
     set(&a, "access.toml", &deny_except(&[]), &[&b]);
     client.write_all(b"y").unwrap();
-    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
-    server.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
+    assert_eq!(
+        client.read(&mut [0]).unwrap_err().kind(),
+        ErrorKind::ConnectionReset
+    );
+    server
+        .set_read_timeout(Some(Duration::from_millis(1)))
+        .unwrap();
     assert!(server.read(&mut [0]).is_err());
     // No rule can lock an admin out, and a long document fits into a request.
-    set(&a, "access.toml", &format!("default = 'allow'\n{}", "# A comment.\n".repeat(10_000)), &[&b]);
+    set(
+        &a,
+        "access.toml",
+        &format!("default = 'allow'\n{}", "# A comment.\n".repeat(10_000)),
+        &[&b],
+    );
     a.must_ping(up.v4.into());
 }
 
@@ -235,23 +351,48 @@ fn two_admins_lose_nothing_at_the_same_time_or_in_a_partition() {
     let [a, b, c] = ["a", "b", "c"].map(|name| lab.machine(name));
     a.up();
     b.join(&a.invite(&["--role", "admin"]));
-    set(&a, "access.toml", &deny_except(&[("node:a", "tag:server tcp/22")]), &[&b]);
+    set(
+        &a,
+        "access.toml",
+        &deny_except(&[("node:a", "tag:server tcp/22")]),
+        &[&b],
+    );
     let up = c.join(&a.invite(&["--tag", "server"]));
     let _server = serve(&c, &up.addresses());
-    let open = || probe(&a, up.v4.into(), &["tcp/22", "tcp/443", "tcp/631", "tcp/3000"]);
+    let open = || {
+        probe(
+            &a,
+            up.v4.into(),
+            &["tcp/22", "tcp/443", "tcp/631", "tcp/3000"],
+        )
+    };
     a.await_ping(up.v4.into(), DEADLINE);
     assert_eq!(open(), [true, false, false, false]);
     let edit = |admin: &Machine, script: &str| {
-        admin.launch(&["env", &format!("VISUAL={script}")], &["policy", "edit"], None)
+        admin.launch(
+            &["env", &format!("VISUAL={script}")],
+            &["policy", "edit"],
+            None,
+        )
     };
-    let append = |port: u16| format!("printf '{}' >>", rule("node:a", &format!("tag:server tcp/{port}")));
+    let append = |port: u16| {
+        format!(
+            "printf '{}' >>",
+            rule("node:a", &format!("tag:server tcp/{port}"))
+        )
+    };
 
     let saved = a.folder().join("saved");
     let slow = edit(
         &a,
-        &format!("echo editing; until [ -e {} ]; do sleep 0.1; done; {}", saved.display(), append(443)),
+        &format!(
+            "echo editing; until [ -e {} ]; do sleep 0.1; done; {}",
+            saved.display(),
+            append(443)
+        ),
     );
-    slow.wait_stdout(DEADLINE, |text| text.contains("editing").then_some(())).unwrap();
+    slow.wait_stdout(DEADLINE, |text| text.contains("editing").then_some(()))
+        .unwrap();
     let _ = edit(&b, &append(631)).done(DEADLINE).ok();
     await_agreement(&a, &[&b]);
     fs::write(saved, "").unwrap();
@@ -268,24 +409,45 @@ fn two_admins_lose_nothing_at_the_same_time_or_in_a_partition() {
     await_agreement(&a, &[&b, &c]);
     assert_eq!(open(), [false, true, true, true]);
     let log = c.json(&["policy", "log"]);
-    let is_removal = |version: &&Value| version["changes"][0] == "- allow node:a → tag:server tcp/22";
-    assert_eq!(log["versions"].as_array().unwrap().iter().find(is_removal).unwrap()["author"], "b");
+    let is_removal =
+        |version: &&Value| version["changes"][0] == "- allow node:a → tag:server tcp/22";
+    assert_eq!(
+        log["versions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(is_removal)
+            .unwrap()["author"],
+        "b"
+    );
 
     let failing = deny_except(&[]) + "[[expect]]\nfrom = 'node:a'\nto = 'node:c'\nis = 'allowed'\n";
     let refused = a.hopmesh(&["policy", "set", &file(&a, "failing.toml", &failing)]);
-    assert!(refused.code == Some(1) && refused.stdout.contains("line 2 expects"), "{refused:?}");
-    c.refused(&["policy", "set", &file(&c, "mine.toml", "default = 'allow'")], &["only an admin"]);
+    assert!(
+        refused.code == Some(1) && refused.stdout.contains("line 2 expects"),
+        "{refused:?}"
+    );
+    c.refused(
+        &["policy", "set", &file(&c, "mine.toml", "default = 'allow'")],
+        &["only an admin"],
+    );
     assert_eq!(a.json(&["policy", "log"]), log);
 }
 
 /// The example from the introduction of the Open Policy Agent's documentation, as the crate `regorus` ships it.
 fn sample_of_opa() -> String {
     // xtask has saved the output of `cargo metadata`. After sudo, root may have no cargo.
-    let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/nextest/packages.json");
+    let packages = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../target/nextest/packages.json"
+    );
     let metadata: Value =
         serde_json::from_slice(&fs::read(packages).expect("run `cargo xtask test`")).unwrap();
-    let regorus =
-        metadata["packages"].as_array().unwrap().iter().find(|package| package["name"] == "regorus");
+    let regorus = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|package| package["name"] == "regorus");
     let manifest = Path::new(regorus.unwrap()["manifest_path"].as_str().unwrap());
     fs::read_to_string(manifest.with_file_name("examples/server/allowed_server.rego")).unwrap()
 }
@@ -312,10 +474,19 @@ fn rego_adds_rules_and_denies_when_it_fails() {
     set(&a, "teams.rego", &adapter, &[&b]);
     assert_eq!(open(), [true, true]);
     a.json(&["tag", "b", "telnet"]);
-    wait_until("the new tag applies", DEADLINE, || (open() == [false, false]).then_some(()));
+    wait_until("the new tag applies", DEADLINE, || {
+        (open() == [false, false]).then_some(())
+    });
 
-    let broken = a.hopmesh(&["policy", "set", &file(&a, "teams.rego", "package hopmesh\nallow if {")]);
-    assert!(broken.code == Some(2) && broken.stderr.contains("teams.rego:2"), "{broken:?}");
+    let broken = a.hopmesh(&[
+        "policy",
+        "set",
+        &file(&a, "teams.rego", "package hopmesh\nallow if {"),
+    ]);
+    assert!(
+        broken.code == Some(2) && broken.stderr.contains("teams.rego:2"),
+        "{broken:?}"
+    );
     for (body, words) in [
         ("1 / 0 == 1", "divide by zero"),
         ("count(numbers.range(1, 1000000000)) > 0", "128 MiB"),
@@ -331,7 +502,10 @@ fn rego_adds_rules_and_denies_when_it_fails() {
             &[&b],
         );
         let answer = can(&a, "a", "b:22");
-        assert!(answer["is_allowed"] == false && answer["details"].to_string().contains(words), "{answer}");
+        assert!(
+            answer["is_allowed"] == false && answer["details"].to_string().contains(words),
+            "{answer}"
+        );
         assert_eq!(open(), [false, false]);
     }
 }
@@ -341,22 +515,48 @@ fn a_program_follows_the_grants_of_a_machine() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));
     a.up();
-    let [python, socket] = [Python::API.interpreter().unwrap(), a.state_dir().join("control.sock")]
-        .map(|it| it.display().to_string());
+    let [python, socket] = [
+        Python::API.interpreter().unwrap(),
+        a.state_dir().join("control.sock"),
+    ]
+    .map(|it| it.display().to_string());
     let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto");
-    let watch = |machine| a.start(&[&python, "-c", include_str!("grants.py"), protos, &socket, machine]);
+    let watch = |machine| {
+        a.start(&[
+            &python,
+            "-c",
+            include_str!("grants.py"),
+            protos,
+            &socket,
+            machine,
+        ])
+    };
     let shows = |watcher: &Process, line: &str| {
-        let found =
-            watcher.wait_stdout(3 * DEADLINE, |text| (text.lines().last() == Some(line)).then_some(()));
-        assert!(found.is_some(), "{line}\n{}{}", watcher.stdout(), watcher.stderr());
+        let found = watcher.wait_stdout(3 * DEADLINE, |text| {
+            (text.lines().last() == Some(line)).then_some(())
+        });
+        assert!(
+            found.is_some(),
+            "{line}\n{}{}",
+            watcher.stdout(),
+            watcher.stderr()
+        );
     };
     let by_name = watch("b");
     shows(&by_name, "NOT_FOUND");
     let address = b.join(&a.invite(&[])).v4;
-    shows(&by_name, &format!("{address} channel:# offer:# publish:# subscribe:# wire:#"));
+    shows(
+        &by_name,
+        &format!("{address} channel:# offer:# publish:# subscribe:# wire:#"),
+    );
     let status = b.json(&["status"]);
     let by_id = watch(status["node"]["id"].as_str().unwrap());
-    set(&a, "access.toml", &deny_except(&[("tag:blue uid/0", "wire:*")]), &[&b]);
+    set(
+        &a,
+        "access.toml",
+        &deny_except(&[("tag:blue uid/0", "wire:*")]),
+        &[&b],
+    );
     shows(&by_id, &address.to_string());
     let before = by_id.stdout();
     a.json(&["publish", "unrelated", "--port", "80"]);
@@ -367,7 +567,10 @@ fn a_program_follows_the_grants_of_a_machine() {
         before.lines().count() + 1,
         "one change must cause one message"
     );
-    assert_eq!(["b uid/0", "b"].map(|from| can(&a, from, "wire:db")["is_allowed"] == true), [true, false]);
+    assert_eq!(
+        ["b uid/0", "b"].map(|from| can(&a, from, "wire:db")["is_allowed"] == true),
+        [true, false]
+    );
     assert_eq!(probe(&a, address.into(), &["tcp/7883"]), [false]);
 
     set(&a, "teams.rego", example("### Grants in Rego"), &[&b]);
@@ -375,12 +578,25 @@ fn a_program_follows_the_grants_of_a_machine() {
         &by_id,
         &format!("{address} channel:backup@0 publish:teams/blue/# subscribe:teams/blue/# wire:#@0"),
     );
-    assert_eq!(can(&a, "b", "topic:teams/blue/News")["document"], "teams.rego");
+    assert_eq!(
+        can(&a, "b", "topic:teams/blue/News")["document"],
+        "teams.rego"
+    );
     assert_eq!(can(&a, "a", "b:7883")["is_allowed"], true);
-    let _link = b.start(&["python3", "-m", "http.server", "7883", "--directory", protos]);
+    let _link = b.start(&[
+        "python3",
+        "-m",
+        "http.server",
+        "7883",
+        "--directory",
+        protos,
+    ]);
     let url = format!("http://{address}:7883/");
     wait_until("the link port is open", DEADLINE, || {
-        (a.run(&["curl", "--noproxy", "*", "--max-time", "2", &url]).code == Some(0)).then_some(())
+        (a.run(&["curl", "--noproxy", "*", "--max-time", "2", &url])
+            .code
+            == Some(0))
+        .then_some(())
     });
     a.json(&["revoke", "b"]);
     shows(&by_id, "NOT_FOUND");

@@ -31,21 +31,30 @@ exec usr/sbin/avahi-daemon --no-drop-root --no-chroot --no-rlimits"#;
 fn switch_on(admin: &Machine, others: &[&Machine]) {
     assert_eq!(admin.json(&["broadcast", "on"])["is_on"], true);
     for machine in others {
-        let takes_part = || (machine.status()["network"]["takes_part_in_broadcast"] == true).then_some(());
+        let takes_part =
+            || (machine.status()["network"]["takes_part_in_broadcast"] == true).then_some(());
         wait_until("the setting has arrived", DEADLINE, takes_part);
     }
 }
 
 fn socket(machine: &Machine, address: Ipv4Addr, port: u16) -> UdpSocket {
-    let socket = machine.enter(|| UdpSocket::bind((address, port))).expect("the port must be free");
-    socket.set_broadcast(true).expect("a socket must accept the option");
-    socket.set_read_timeout(Some(DEADLINE)).expect("a socket must accept the option");
+    let socket = machine
+        .enter(|| UdpSocket::bind((address, port)))
+        .expect("the port must be free");
+    socket
+        .set_broadcast(true)
+        .expect("a socket must accept the option");
+    socket
+        .set_read_timeout(Some(DEADLINE))
+        .expect("a socket must accept the option");
     socket
 }
 
 fn assert_arrives(sender: &UdpSocket, to: Ipv4Addr, server: &UdpSocket) {
     let text = to.to_string().into_bytes();
-    sender.send_to(&text, (to, PORT)).expect("there must be a route");
+    sender
+        .send_to(&text, (to, PORT))
+        .expect("there must be a route");
     assert_eq!(hears(server), Some(text), "a datagram to {to} must arrive");
 }
 
@@ -58,16 +67,27 @@ fn datagrams_to_broadcast_addresses_and_groups_arrive() {
     let joined = b.join(&a.invite(&[]));
     a.must_ping(joined.v4.into());
     let server = socket(&b, Ipv4Addr::UNSPECIFIED, PORT);
-    server.join_multicast_v4(&GROUP, &joined.v4).expect("the interface must support multicast");
+    server
+        .join_multicast_v4(&GROUP, &joined.v4)
+        .expect("the interface must support multicast");
     let bound = socket(&a, up.v4, 0);
-    bound.send_to(b"while it is off", (Ipv4Addr::BROADCAST, PORT)).expect("there must be a route");
-    bound.send_to(b"unicast", (joined.v4, PORT)).expect("there must be a route");
+    bound
+        .send_to(b"while it is off", (Ipv4Addr::BROADCAST, PORT))
+        .expect("there must be a route");
+    bound
+        .send_to(b"unicast", (joined.v4, PORT))
+        .expect("there must be a route");
     assert_eq!(hears(&server), Some(b"unicast".to_vec()));
 
     switch_on(&a, &[&b]);
     let addresses = a.run(&["ip", "-4", "address", "show", &up.interface]).ok();
-    let directed = addresses.split_whitespace().skip_while(|word| *word != "brd").nth(1);
-    let directed = directed.and_then(|text| text.parse().ok()).expect("games need a broadcast address");
+    let directed = addresses
+        .split_whitespace()
+        .skip_while(|word| *word != "brd")
+        .nth(1);
+    let directed = directed
+        .and_then(|text| text.parse().ok())
+        .expect("games need a broadcast address");
     let unbound = socket(&a, Ipv4Addr::UNSPECIFIED, 0);
     assert_arrives(&unbound, directed, &server);
     assert_arrives(&bound, Ipv4Addr::BROADCAST, &server);
@@ -78,10 +98,16 @@ fn datagrams_to_broadcast_addresses_and_groups_arrive() {
     assert_arrives(&unbound, Ipv4Addr::BROADCAST, &server);
     assert_arrives(&unbound, GROUP, &server);
 
-    let has_route = || a.run(&["ip", "route", "show", "table", "all"]).ok().contains("224.0.0.0/4");
+    let has_route = || {
+        a.run(&["ip", "route", "show", "table", "all"])
+            .ok()
+            .contains("224.0.0.0/4")
+    };
     assert!(has_route());
     a.json(&["broadcast", "off"]);
-    wait_until("multicast returns to the local network", DEADLINE, || (!has_route()).then_some(()));
+    wait_until("multicast returns to the local network", DEADLINE, || {
+        (!has_route()).then_some(())
+    });
 }
 
 /// A running avahi-daemon.
@@ -95,11 +121,23 @@ impl Avahi {
         let folder = machine.folder().join("avahi");
         fs::create_dir(&folder).expect("the test's folder must be writable");
         let path = folder.to_str().expect("the path must be UTF-8");
-        let words = ["unshare", "--mount", "--propagation=private", "sh", "-ec", AVAHI];
+        let words = [
+            "unshare",
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-ec",
+            AVAHI,
+        ];
         let process = machine.start(&[&words[..], &[path, DOWNLOADS, machine.name()]].concat());
-        let started = process.wait_stderr(DEADLINE, |text| text.contains("startup complete").then_some(()));
+        let started = process.wait_stderr(DEADLINE, |text| {
+            text.contains("startup complete").then_some(())
+        });
         assert!(started.is_some(), "avahi must start: {}", process.stderr());
-        Self { process, socket: folder.join("run/avahi-daemon/socket") }
+        Self {
+            process,
+            socket: folder.join("run/avahi-daemon/socket"),
+        }
     }
 
     /// Asks for an address of a machine like libnss-mdns.
@@ -107,13 +145,25 @@ impl Avahi {
         let mut stream = UnixStream::connect(&self.socket).ok()?;
         writeln!(stream, "RESOLVE-HOSTNAME-{family} {name}.local").ok()?;
         let answer = BufReader::new(stream).lines().next()?.ok()?;
-        answer.strip_prefix('+')?.split_whitespace().last()?.parse().ok()
+        answer
+            .strip_prefix('+')?
+            .split_whitespace()
+            .last()?
+            .parse()
+            .ok()
     }
 
     fn assert_finds(&self, other: &Up) {
         for (family, address) in ["IPV4", "IPV6"].into_iter().zip(other.addresses()) {
-            let what = format!("avahi finds {} at {address}: {}", other.name, self.process.stderr());
-            wait_until(&what, DEADLINE, || self.resolve(family, &other.name).filter(|it| *it == address));
+            let what = format!(
+                "avahi finds {} at {address}: {}",
+                other.name,
+                self.process.stderr()
+            );
+            wait_until(&what, DEADLINE, || {
+                self.resolve(family, &other.name)
+                    .filter(|it| *it == address)
+            });
         }
     }
 }
@@ -122,14 +172,23 @@ impl Avahi {
 fn avahi_finds_three_machines_behind_nats() {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["x"]);
-    let routers = [NatKind::SymRandom, NatKind::SymRandom, NatKind::FullCone].map(|kind| internet.home(kind));
-    let machines = [routers[0].machine("a"), routers[1].machine("b"), routers[2].machine("c")];
-    let ups = machines.each_ref().map(|machine| machine.join(&anchor.invite(&[])));
+    let routers =
+        [NatKind::SymRandom, NatKind::SymRandom, NatKind::FullCone].map(|kind| internet.home(kind));
+    let machines = [
+        routers[0].machine("a"),
+        routers[1].machine("b"),
+        routers[2].machine("c"),
+    ];
+    let ups = machines
+        .each_ref()
+        .map(|machine| machine.join(&anchor.invite(&[])));
     switch_on(&anchor, &machines.each_ref());
     await_path(&machines[0], "b", Duration::from_secs(20), PathKind::is_via);
 
     let daemons = machines.each_ref().map(Avahi::start);
     for (daemon, own) in daemons.iter().zip(&ups) {
-        ups.iter().filter(|other| other.name != own.name).for_each(|other| daemon.assert_finds(other));
+        ups.iter()
+            .filter(|other| other.name != own.name)
+            .for_each(|other| daemon.assert_finds(other));
     }
 }

@@ -16,23 +16,51 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Captures all unencrypted traffic of a machine with mesh addresses.
 fn in_the_open<'a>(machine: &'a Machine, up: &Up) -> Capture<'a> {
     let network = &up.json["network"];
-    let range = |key: &str| network[key].as_str().expect("a network has ranges").to_owned();
-    machine.capture(&format!("ip net {} or ip6 net {}", range("ipv4_range"), range("ipv6_prefix")))
+    let range = |key: &str| {
+        network[key]
+            .as_str()
+            .expect("a network has ranges")
+            .to_owned()
+    };
+    machine.capture(&format!(
+        "ip net {} or ip6 net {}",
+        range("ipv4_range"),
+        range("ipv6_prefix")
+    ))
 }
 
 /// Checks that a capture contains only its end marker.
 fn is_empty(capture: Capture<'_>, machine: &Machine) {
     let path = machine.folder().join("open.pcap");
     fs::write(&path, capture.stop()).expect("the test's folder must be writable");
-    let read = ["tcpdump", "-n", "-r", path.to_str().expect("the path must be UTF-8"), "not udp port 4"];
+    let read = [
+        "tcpdump",
+        "-n",
+        "-r",
+        path.to_str().expect("the path must be UTF-8"),
+        "not udp port 4",
+    ];
     let leaks = machine.run(&read).stdout;
-    assert!(leaks.is_empty(), "these packets must not leave unencrypted:\n{leaks}");
+    assert!(
+        leaks.is_empty(),
+        "these packets must not leave unencrypted:\n{leaks}"
+    );
 }
 
 /// Sends some packets to each address and ignores the replies.
 fn send_to(machine: &Machine, addresses: &[IpAddr]) {
     for address in addresses {
-        let _lost = machine.run(&["ping", "-n", "-c", "5", "-i", "0.05", "-W", "1", &address.to_string()]);
+        let _lost = machine.run(&[
+            "ping",
+            "-n",
+            "-c",
+            "5",
+            "-i",
+            "0.05",
+            "-W",
+            "1",
+            &address.to_string(),
+        ]);
     }
 }
 
@@ -122,10 +150,19 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
     router.json(&["route", "advertise", subnet]);
     let state = |on: &Machine| -> Value {
         let listed = on.json(&["route", "list"]);
-        let routes = listed["routes"].as_array().expect("the field must be a list").clone();
-        routes.into_iter().find(|route| route["prefix"] == subnet).unwrap_or_default()["state"].clone()
+        let routes = listed["routes"]
+            .as_array()
+            .expect("the field must be a list")
+            .clone();
+        routes
+            .into_iter()
+            .find(|route| route["prefix"] == subnet)
+            .unwrap_or_default()["state"]
+            .clone()
     };
-    wait_until("the admin has received the offer", DEADLINE, || (!state(&founder).is_null()).then_some(()));
+    wait_until("the admin has received the offer", DEADLINE, || {
+        (!state(&founder).is_null()).then_some(())
+    });
     founder.json(&["route", "approve", "r", subnet]);
     let judged = wait_until("the subnet has a state", DEADLINE, || {
         Some(state(&member)).filter(|state| state == "active" || state == "rejected")
@@ -142,7 +179,9 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
     // Without a router for the subnet, packets are not sent at all.
     let capture = member.capture(&to_subnet);
     router.json(&["route", "withdraw", subnet]);
-    wait_until("the subnet has no router", DEADLINE, || (state(&member) == "pending-approval").then_some(()));
+    wait_until("the subnet has no router", DEADLINE, || {
+        (state(&member) == "pending-approval").then_some(())
+    });
     send_to(&member, &[address]);
     is_empty(capture, &member);
     founder.json(&["route", "reject", "r", subnet]);
@@ -150,7 +189,9 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
 
 /// Whether `from` can connect to a service at `address` and receive data.
 fn reaches(from: &Machine, listener: &TcpListener, address: SocketAddr) -> bool {
-    let Ok(mut stream) = from.enter(|| TcpStream::connect_timeout(&address, PATIENCE)) else { return false };
+    let Ok(mut stream) = from.enter(|| TcpStream::connect_timeout(&address, PATIENCE)) else {
+        return false;
+    };
     let (mut accepted, _) = listener.accept().expect("the client must connect");
     accepted.write_all(b"word").expect("the write must succeed");
     drop(accepted);
@@ -166,24 +207,42 @@ fn neighbours_cannot_reach_services_at_a_mesh_address() {
     let up = b.join(&a.invite(&[]));
     a.must_ping(up.v4.into());
     let underlay = b.underlay();
-    stranger.ip(&format!("route add {} via {}\nroute add {} via {}", up.v4, underlay[0], up.v6, underlay[1]));
+    stranger.ip(&format!(
+        "route add {} via {}\nroute add {} via {}",
+        up.v4, underlay[0], up.v6, underlay[1]
+    ));
     stranger.must_ping(underlay[0]);
     stranger.must_ping(underlay[1]);
     let is_closed = |how: &str| {
         for address in up.addresses() {
             let listener = b.enter(|| {
-                TcpListener::bind((address, 0)).expect("binding the machine's own address must succeed")
+                TcpListener::bind((address, 0))
+                    .expect("binding the machine's own address must succeed")
             });
-            let target = listener.local_addr().expect("the socket has a local address");
-            assert!(reaches(&a, &listener, target), "a member must reach {target}, {how}");
-            assert!(reaches(&b, &listener, target), "the machine itself must reach {target}, {how}");
-            assert!(!reaches(&stranger, &listener, target), "a stranger must not reach {target}, {how}");
+            let target = listener
+                .local_addr()
+                .expect("the socket has a local address");
+            assert!(
+                reaches(&a, &listener, target),
+                "a member must reach {target}, {how}"
+            );
+            assert!(
+                reaches(&b, &listener, target),
+                "the machine itself must reach {target}, {how}"
+            );
+            assert!(
+                !reaches(&stranger, &listener, target),
+                "a stranger must not reach {target}, {how}"
+            );
         }
     };
     is_closed("at first");
     let _ = b.run(&["nft", "flush", "ruleset"]).ok();
     wait_until("the rules are restored", DEADLINE, || {
-        b.run(&["nft", "list", "tables"]).ok().contains("hopmesh-home").then_some(())
+        b.run(&["nft", "list", "tables"])
+            .ok()
+            .contains("hopmesh-home")
+            .then_some(())
     });
     is_closed("after a firewall was loaded anew");
 }

@@ -3,7 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Internet, Lab, Machine, OwnEtc, Podman, Process, RESOLVER, Up, wait_until};
+use netns_tests::{
+    DEADLINE, Internet, Lab, Machine, OwnEtc, Podman, Process, RESOLVER, Up, wait_until,
+};
 
 /// The bridge and the rules of Docker 27 after `docker run -p 8080:80 -p 5353:53`.
 const DOCKER: &str = "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0
@@ -69,7 +71,8 @@ fn listen(machine: &Machine, port: u16) -> TcpListener {
 }
 
 fn connects(from: &Machine, ip: Ipv4Addr, port: u16) -> bool {
-    from.enter(|| TcpStream::connect_timeout(&(ip, port).into(), PATIENCE)).is_ok()
+    from.enter(|| TcpStream::connect_timeout(&(ip, port).into(), PATIENCE))
+        .is_ok()
 }
 
 fn must_connect(from: &Machine, ip: Ipv4Addr, port: u16) {
@@ -83,7 +86,12 @@ fn client_of(listener: &TcpListener) -> IpAddr {
 }
 
 fn await_rule(machine: &Machine, rule: &str) {
-    wait_until(rule, DEADLINE, || machine.shell("nft list ruleset").contains(rule).then_some(()));
+    wait_until(rule, DEADLINE, || {
+        machine
+            .shell("nft list ruleset")
+            .contains(rule)
+            .then_some(())
+    });
 }
 
 fn become_router(founder: &Machine) {
@@ -93,20 +101,35 @@ fn become_router(founder: &Machine) {
 }
 
 fn dig(from: &Machine, server: Ipv4Addr, query: &str) -> String {
-    from.run(&["sh", "-c", &format!("dig +short +time=1 +tries=1 @{server} {query}")]).stdout
+    from.run(&[
+        "sh",
+        "-c",
+        &format!("dig +short +time=1 +tries=1 @{server} {query}"),
+    ])
+    .stdout
 }
 
 fn must_resolve(from: &Machine, server: Ipv4Addr, query: &str, answer: &str) {
     let what = format!("{server} answers {query} with {answer}");
-    wait_until(&what, DEADLINE, || dig(from, server, query).contains(answer).then_some(()));
+    wait_until(&what, DEADLINE, || {
+        dig(from, server, query).contains(answer).then_some(())
+    });
 }
 
 /// Starts a name server on `resolver`, and a network on `founder`, which uses that server.
 fn up_with_resolver(founder: &Machine, resolver: &Machine) -> (Up, Process) {
     let server = resolver.start(&["python3", "-u", "-c", RESOLVER]);
-    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
-    let etc = OwnEtc::new(founder, &format!("nameserver {}\n", resolver.underlay4().expect("IPv4")));
-    (founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", founder.name()], None)), server)
+    server
+        .wait_stdout(DEADLINE, |text| text.contains("ready").then_some(()))
+        .expect("the server must start");
+    let etc = OwnEtc::new(
+        founder,
+        &format!("nameserver {}\n", resolver.underlay4().expect("IPv4")),
+    );
+    (
+        founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", founder.name()], None)),
+        server,
+    )
 }
 
 #[test]
@@ -123,7 +146,11 @@ fn a_router_and_an_exit_keep_their_containers_and_keep_neighbours_out() {
     let containers_work = || {
         let published = listen(&web, 80);
         must_connect(&member, own, 8080);
-        assert_eq!(client_of(&published), peer, "the container must see the member's address");
+        assert_eq!(
+            client_of(&published),
+            peer,
+            "the container must see the member's address"
+        );
         must_connect(&member, inside, 8080);
         must_connect(&host, own, 8080);
         must_connect(&web, peer, 9000);
@@ -138,13 +165,26 @@ fn a_router_and_an_exit_keep_their_containers_and_keep_neighbours_out() {
     // Docker's policy drops the traffic of the subnet until the owner allows it.
     host.shell("for side in -i -o; do iptables -I DOCKER-USER $side hm-home -j ACCEPT; done");
     member.must_ping(printer.underlay4().expect("IPv4").into());
-    printer.ip(&format!("route add {own} via {inside}\nroute add {peer} via {inside}"));
+    printer.ip(&format!(
+        "route add {own} via {inside}\nroute add {peer} via {inside}"
+    ));
     must_connect(&printer, inside, 9000);
-    assert!(!connects(&printer, own, 9000), "a neighbour must not reach the mesh address");
-    assert!(!connects(&printer, peer, 9000), "a neighbour must not reach a member");
+    assert!(
+        !connects(&printer, own, 9000),
+        "a neighbour must not reach the mesh address"
+    );
+    assert!(
+        !connects(&printer, peer, 9000),
+        "a neighbour must not reach a member"
+    );
     // NetworkManager shares a connection with such a rule.
-    host.shell("iptables -t nat -A POSTROUTING -s 192.168.9.0/24 ! -d 192.168.9.0/24 -j MASQUERADE");
-    assert!(!connects(&printer, peer, 9000), "a neighbour must not pose as the router");
+    host.shell(
+        "iptables -t nat -A POSTROUTING -s 192.168.9.0/24 ! -d 192.168.9.0/24 -j MASQUERADE",
+    );
+    assert!(
+        !connects(&printer, peer, 9000),
+        "a neighbour must not pose as the router"
+    );
 }
 
 #[test]
@@ -157,17 +197,28 @@ fn containers_resolve_mesh_names_without_a_setting_and_neighbours_do_not() {
     let local_server = resolver.underlay4().expect("IPv4");
     must_resolve(&web, local_server, "h.home.internal", &own.to_string());
     must_resolve(&web, local_server, "example.org", ANY_NAME);
-    assert!(!asked.stdout().contains("home.internal"), "mesh names must stay on the machine");
+    assert!(
+        !asked.stdout().contains("home.internal"),
+        "mesh names must stay on the machine"
+    );
 
     // With `--dns`, the node is the only server.
-    must_resolve(&web, own, "+tcp h.short-names.home.internal", &own.to_string());
+    must_resolve(
+        &web,
+        own,
+        "+tcp h.short-names.home.internal",
+        &own.to_string(),
+    );
     must_resolve(&web, own, "example.org", ANY_NAME);
     must_resolve(&web, own, "wiki.corp.internal", ANY_NAME);
 
     let outside = host.underlay4().expect("IPv4");
     resolver.ip(&format!("route add {own} via {outside}"));
     for server in [own, outside] {
-        assert!(!dig(&resolver, server, "+noshort h.home.internal").contains("status:"), "{server}");
+        assert!(
+            !dig(&resolver, server, "+noshort h.home.internal").contains("status:"),
+            "{server}"
+        );
     }
 }
 
@@ -180,7 +231,9 @@ fn containers_use_the_exit_of_their_host_and_never_leak() {
     let own = host.join(&exit.invite(&[])).v4;
     host.shell("sysctl -qw net.ipv4.conf.all.rp_filter=1");
     wait_until("the offer is known", DEADLINE, || {
-        host.hopmesh(&["exit", "use", "e"]).code.filter(|code| *code == 0)
+        host.hopmesh(&["exit", "use", "e"])
+            .code
+            .filter(|code| *code == 0)
     });
     let [web, other] = docker(&host);
     let _servers = [listen(&web, 80), listen(&web, 53), listen(&exit, 9000)];
@@ -199,25 +252,35 @@ fn containers_use_the_exit_of_their_host_and_never_leak() {
     host.stop();
     must_connect(&host, WEB, 80);
     must_connect(&other, WEB, 80);
-    assert!(!connects(&web, public, 80), "nothing may leak while the node is stopped");
+    assert!(
+        !connects(&web, public, 80),
+        "nothing may leak while the node is stopped"
+    );
     host.shell("while ip rule del pref 30001 2>/dev/null; do :; done");
-    assert!(!connects(&web, public, 80), "the nftables rules alone must prevent leaks");
+    assert!(
+        !connects(&web, public, 80),
+        "the nftables rules alone must prevent leaks"
+    );
 }
 
 #[test]
 fn kube_proxy_does_not_masquerade_the_datagrams_of_the_mesh() {
     let lab = Lab::new();
     let [host, neighbour] = ["h", "n"].map(|name| lab.machine(name));
-    let rule = "iptables -t nat -A POSTROUTING -m mark --mark 0x4000/0x4000 -j MASQUERADE --random-fully";
+    let rule =
+        "iptables -t nat -A POSTROUTING -m mark --mark 0x4000/0x4000 -j MASQUERADE --random-fully";
     host.shell(rule);
     host.up();
     await_rule(&host, "astray");
     let receiver = neighbour.enter(|| UdpSocket::bind("0.0.0.0:9").unwrap());
     let to = neighbour.underlay4().unwrap();
-    let marked =
-        "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.setsockopt(1, socket.SO_MARK, 0x484d)";
+    let marked = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.setsockopt(1, socket.SO_MARK, 0x484d)";
     let _ = host
-        .run(&["python3", "-c", &format!("{marked}; s.bind(('', 7777)); s.sendto(b'x', ('{to}', 9))")])
+        .run(&[
+            "python3",
+            "-c",
+            &format!("{marked}; s.bind(('', 7777)); s.sendto(b'x', ('{to}', 9))"),
+        ])
         .ok();
     receiver.set_read_timeout(Some(DEADLINE)).unwrap();
     assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.port(), 7777);
@@ -240,7 +303,11 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
     let limits = "--timeout 300 --cap-add NET_RAW";
     let network = "--publish 8080:80 --dns 192.168.9.53";
     let program = format!("--rootfs {} /busybox httpd -f", root.display());
-    let _ = podman.shell(&format!("podman run --detach --rm --name web {limits} {network} {program}")).ok();
+    let _ = podman
+        .shell(&format!(
+            "podman run --detach --rm --name web {limits} {network} {program}"
+        ))
+        .ok();
     let must_run = |line: &str| {
         wait_until(line, DEADLINE, || {
             let done = podman.shell(&format!("podman exec web /busybox {line}"));
@@ -258,19 +325,29 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
     printer.ip(&format!("route add {beyond} via {inside}"));
     let _server = listen(&member, 9000);
     host.shell("iptables -t nat -A POSTROUTING -s 192.168.9.0/24 -o eth0 -j MASQUERADE");
-    assert!(!connects(&printer, beyond, 9000), "the machine must not become a router for its neighbours");
+    assert!(
+        !connects(&printer, beyond, 9000),
+        "the machine must not become a router for its neighbours"
+    );
 
     host.stop();
     must_connect(&printer, inside, 8080);
     host.up();
     await_rule(&host, "192.168.9.0/24 masquerade");
     must_connect(&printer, inside, 8080);
-    assert!(!connects(&printer, beyond, 9000), "a restart must not forget who has turned on forwarding");
+    assert!(
+        !connects(&printer, beyond, 9000),
+        "a restart must not forget who has turned on forwarding"
+    );
 
     host.stop();
     host.shell("sysctl -qw net.ipv4.ip_forward=0");
     host.up();
     await_rule(&host, "192.168.9.0/24 masquerade");
     host.stop();
-    assert_eq!(host.shell("sysctl -n net.ipv4.ip_forward").trim(), "0", "the owner's setting must return");
+    assert_eq!(
+        host.shell("sysctl -n net.ipv4.ip_forward").trim(),
+        "0",
+        "the owner's setting must return"
+    );
 }

@@ -22,11 +22,16 @@ const BULK: usize = 8 << 20;
 /// Adds a guest and returns its wg-quick configuration.
 fn add(host: &Machine, args: &[&str]) -> String {
     let json = host.json(&[&["guest", "add"], args].concat());
-    json["configuration"].as_str().expect("`guest add --json` has `configuration`").to_owned()
+    json["configuration"]
+        .as_str()
+        .expect("`guest add --json` has `configuration`")
+        .to_owned()
 }
 
 fn answers(from: &Machine, to: IpAddr) -> bool {
-    from.run(&["ping", "-c", "1", "-W", "1", &to.to_string()]).code == Some(0)
+    from.run(&["ping", "-c", "1", "-W", "1", &to.to_string()])
+        .code
+        == Some(0)
 }
 
 /// Waits until a ping is answered.
@@ -38,7 +43,12 @@ fn reaches(from: &Machine, to: IpAddr, patience: Duration) {
 /// Looks up a name with the DNS server in the guest's configuration.
 fn look_up(guest: &Guest<'_>, name: &str, kind: &str) -> String {
     let server = format!("@{}", guest.dns[0]);
-    guest.machine().run(&["dig", "+short", "+time=1", "+tries=2", &server, name, kind]).ok().trim().to_owned()
+    guest
+        .machine()
+        .run(&["dig", "+short", "+time=1", "+tries=2", &server, name, kind])
+        .ok()
+        .trim()
+        .to_owned()
 }
 
 fn home(internet: &Internet, kind: NatKind) -> Router {
@@ -47,7 +57,10 @@ fn home(internet: &Internet, kind: NatKind) -> Router {
 
 /// The guest `name` in a list.
 fn guest<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
-    list["guests"].as_array()?.iter().find(|guest| guest["name"] == name)
+    list["guests"]
+        .as_array()?
+        .iter()
+        .find(|guest| guest["name"] == name)
 }
 
 #[test]
@@ -55,9 +68,13 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     let internet = Internet::new();
     let resolver = internet.public("resolver");
     let asked = resolver.start(&["python3", "-u", "-c", RESOLVER]);
-    asked.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
+    asked
+        .wait_stdout(DEADLINE, |text| text.contains("ready").then_some(()))
+        .expect("the server must start");
     let founder = internet.public("nas");
-    let address = resolver.underlay4().expect("the machine must have an IPv4 address");
+    let address = resolver
+        .underlay4()
+        .expect("the machine must have an IPv4 address");
     let etc = OwnEtc::new(&founder, &format!("nameserver {address}\n"));
     let up = founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
     // This node is not an admin, so an admin must assign the addresses of its guests.
@@ -68,7 +85,10 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     let bag = routers[1].machine("bag");
     let configuration = add(&host, &["phone"]);
     let phone = Guest::up(&pocket, &configuration);
-    let tablet = Guest::up(&bag, &add(&founder, &["tablet", "--address", &sibling(up.v4)]));
+    let tablet = Guest::up(
+        &bag,
+        &add(&founder, &["tablet", "--address", &sibling(up.v4)]),
+    );
 
     for to in up.addresses().into_iter().chain(joined.addresses()) {
         reaches(&pocket, to, DEADLINE);
@@ -79,10 +99,22 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
         reaches(&host, *to, PROPAGATION_TIMEOUT);
         reaches(&bag, *to, PROPAGATION_TIMEOUT);
     }
-    assert_eq!(tablet.addresses[0].to_string(), sibling(up.v4), "the guest must get the requested address");
+    assert_eq!(
+        tablet.addresses[0].to_string(),
+        sibling(up.v4),
+        "the guest must get the requested address"
+    );
     for name in ["phone.home.internal", "phone.host.home.internal"] {
-        assert_eq!(look_up(&phone, name, "A"), phone.addresses[0].to_string(), "{name}");
-        assert_eq!(look_up(&tablet, name, "AAAA"), phone.addresses[1].to_string(), "{name}");
+        assert_eq!(
+            look_up(&phone, name, "A"),
+            phone.addresses[0].to_string(),
+            "{name}"
+        );
+        assert_eq!(
+            look_up(&tablet, name, "AAAA"),
+            phone.addresses[1].to_string(),
+            "{name}"
+        );
     }
     // This is the guest's only DNS server, so it must forward queries for other names, but not for names of the mesh.
     assert_eq!(look_up(&tablet, "www.example.org", "A"), "203.0.113.7");
@@ -106,10 +138,16 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     }
 
     let listed = founder.json(&["peers"]);
-    assert_eq!(guest(&listed, "phone").expect("`peers` must list the guest")["host"], "host");
+    assert_eq!(
+        guest(&listed, "phone").expect("`peers` must list the guest")["host"],
+        "host"
+    );
     let own = host.json(&["guest", "list"]);
     let tunnel = guest(&own, "phone").expect("the host must list its guest");
-    assert!(tunnel["last_handshake_s"].is_number() && tunnel["rx_bytes"].as_u64() > Some(1000), "{own}");
+    assert!(
+        tunnel["last_handshake_s"].is_number() && tunnel["rx_bytes"].as_u64() > Some(1000),
+        "{own}"
+    );
 
     // The guest's NAT gets another address. The next packet informs the host.
     routers[0].renumber();
@@ -123,9 +161,14 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     reaches(&pocket, joined.v4.into(), ROAMING_TIMEOUT);
 
     let _ = host.json(&["guest", "remove", "phone"]);
-    assert!(!answers(&pocket, joined.v4.into()), "a removed guest must be unreachable at once");
+    assert!(
+        !answers(&pocket, joined.v4.into()),
+        "a removed guest must be unreachable at once"
+    );
     wait_until("no member knows the guest", PROPAGATION_TIMEOUT, || {
-        guest(&founder.json(&["guest", "list"]), "phone").is_none().then_some(())
+        guest(&founder.json(&["guest", "list"]), "phone")
+            .is_none()
+            .then_some(())
     });
     assert_eq!(look_up(&tablet, "phone.home.internal", "A"), "");
     assert!(!answers(&founder, phone.addresses[0]));
@@ -143,10 +186,14 @@ fn a_guest_is_reachable_behind_every_nat_that_allows_outgoing_udp() {
     let internet = Internet::new();
     let host = internet.public("host");
     let up = host.up();
-    let kinds = NatKind::ALL.into_iter().filter(|kind| *kind != NatKind::UdpBlocked);
+    let kinds = NatKind::ALL
+        .into_iter()
+        .filter(|kind| *kind != NatKind::UdpBlocked);
     let homes: Vec<Router> = kinds.map(|kind| home(&internet, kind)).collect();
-    let machines: Vec<Machine> =
-        homes.iter().map(|router| router.machine(&format!("{:?}", router.kind()))).collect();
+    let machines: Vec<Machine> = homes
+        .iter()
+        .map(|router| router.machine(&format!("{:?}", router.kind())))
+        .collect();
     let guests: Vec<Guest<'_>> = (machines.iter().enumerate())
         .map(|(number, machine)| Guest::up(machine, &add(&host, &[&format!("guest{number}")])))
         .collect();
@@ -168,16 +215,38 @@ fn guest_traffic_is_encrypted_on_every_wire() {
     let (host, _, other, joined) = lab.pair();
     let device = lab.machine("device");
     let phone = Guest::up(&device, &add(&host, &["phone"]));
-    let pattern: String = PING_PAYLOAD.iter().map(|byte| format!("{byte:02x}")).collect();
-    for (from, to) in [(&device, joined.addresses().to_vec()), (&other, phone.addresses.clone())] {
+    let pattern: String = PING_PAYLOAD
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    for (from, to) in [
+        (&device, joined.addresses().to_vec()),
+        (&other, phone.addresses.clone()),
+    ] {
         for to in to {
             reaches(from, to, DEADLINE);
             let wires = [&device, &host, &other].map(|machine| machine.capture("ip or ip6"));
-            let _said = from.run(&["ping", "-c", "3", "-i", "0.2", "-p", &pattern, &to.to_string()]).ok();
+            let _said = from
+                .run(&[
+                    "ping",
+                    "-c",
+                    "3",
+                    "-i",
+                    "0.2",
+                    "-p",
+                    &pattern,
+                    &to.to_string(),
+                ])
+                .ok();
             for wire in wires.map(netns_tests::Capture::stop) {
-                assert!(wire.len() > 3 * PING_PAYLOAD.len(), "the capture must contain the traffic");
                 assert!(
-                    !wire.windows(PING_PAYLOAD.len()).any(|window| window == PING_PAYLOAD),
+                    wire.len() > 3 * PING_PAYLOAD.len(),
+                    "the capture must contain the traffic"
+                );
+                assert!(
+                    !wire
+                        .windows(PING_PAYLOAD.len())
+                        .any(|window| window == PING_PAYLOAD),
                     "a ping to {to} must be encrypted"
                 );
             }
@@ -206,7 +275,11 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     let pid = host.pid();
     let memory = rss_kib(host.pid());
 
-    let flood = stranger.flood(SocketAddr::new(host.underlay()[0], up.port), initiation, FLOOD_PER_S);
+    let flood = stranger.flood(
+        SocketAddr::new(host.underlay()[0], up.port),
+        initiation,
+        FLOOD_PER_S,
+    );
     wait_until("the flood has arrived", DEADLINE, || {
         (host.status()["drops"]["guest"].as_u64()? > u64::from(FLOOD_PER_S)).then_some(())
     });
@@ -215,11 +288,20 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     let _tablet = Guest::up(&later, &second);
     reaches(&later, joined.v4.into(), DEADLINE);
     let datagrams = captured_udp(&capture.stop());
-    let got_cookie = datagrams.iter().any(|datagram| datagram.starts_with(&COOKIE_REPLY));
-    assert!(!datagrams.is_empty() && !got_cookie, "a new device must get its session without a cookie");
+    let got_cookie = datagrams
+        .iter()
+        .any(|datagram| datagram.starts_with(&COOKIE_REPLY));
+    assert!(
+        !datagrams.is_empty() && !got_cookie,
+        "a new device must get its session without a cookie"
+    );
     for ping in steady {
         let enough = |text: &str| (text.matches("bytes from").count() >= ANSWERS).then_some(());
-        assert!(ping.wait_stdout(DEADLINE, enough).is_some(), "{}", ping.stdout());
+        assert!(
+            ping.wait_stdout(DEADLINE, enough).is_some(),
+            "{}",
+            ping.stdout()
+        );
         let ping = stop_ping(ping);
         assert!(
             ping.lost().len() * 10 <= ping.received as usize,
@@ -231,8 +313,14 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
 
     assert!(host.runs() && host.pid() == pid);
     let grown = rss_kib(pid).saturating_sub(memory);
-    assert!(grown < GROWTH_KIB, "memory must stay bounded, but grew by {grown} KiB");
+    assert!(
+        grown < GROWTH_KIB,
+        "memory must stay bounded, but grew by {grown} KiB"
+    );
     let counted = host.status()["drops"]["guest"].as_u64().unwrap_or(0);
-    assert!(counted > 100, "replays must be counted, but the count is {counted}");
+    assert!(
+        counted > 100,
+        "replays must be counted, but the count is {counted}"
+    );
     reaches(&device, up.v6.into(), ROAMING_TIMEOUT);
 }

@@ -11,7 +11,10 @@ fn sends(machine: &Machine, to: impl Into<SocketAddr>) -> bool {
     let to = to.into();
     let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     machine.enter(|| {
-        UdpSocket::bind(any).expect("binding a free port must succeed").send_to(b"secret", to).is_ok()
+        UdpSocket::bind(any)
+            .expect("binding a free port must succeed")
+            .send_to(b"secret", to)
+            .is_ok()
     })
 }
 
@@ -24,24 +27,33 @@ fn reboot(machine: &Machine) {
 }
 
 fn remove_blocking_routes(machine: &Machine) {
-    machine.shell("for f in -4 -6; do while ip $f rule del pref 30001 2>/dev/null; do :; done; done");
+    machine
+        .shell("for f in -4 -6; do while ip $f rule del pref 30001 2>/dev/null; do :; done; done");
 }
 
 fn use_exit(user: &Machine, words: &[&str]) {
     wait_until("the offer is known", DEADLINE, || {
-        user.hopmesh(&[&["exit", "use"], words].concat()).code.filter(|code| *code == 0)
+        user.hopmesh(&[&["exit", "use"], words].concat())
+            .code
+            .filter(|code| *code == 0)
     });
 }
 
 #[test]
 fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     let internet = Internet::new();
-    let [exit, user, site] = ["e", "u", "site"].map(|name| internet.public_on(name, Underlay::Dual, None));
+    let [exit, user, site] =
+        ["e", "u", "site"].map(|name| internet.public_on(name, Underlay::Dual, None));
     user.ip(
         "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.5.2/24 dev lan0",
     );
     let printer = IpAddr::from([192, 168, 5, 9]);
-    let leaks = || site.underlay().into_iter().filter(|ip| sends(&user, (*ip, 9))).count();
+    let leaks = || {
+        site.underlay()
+            .into_iter()
+            .filter(|ip| sends(&user, (*ip, 9)))
+            .count()
+    };
     assert_eq!(leaks(), 2);
     let rules = user.shell("ip rule; ip -6 rule");
     let peer = exit.up();
@@ -51,7 +63,11 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     // The kernel makes this check for ARP requests. If it fails, the router can no longer reach this machine.
     user.shell("echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
     let router = user.shell("ip route show default | cut -d ' ' -f 3");
-    let arp = format!("ip route get {} from {} iif eth0", user.underlay4().unwrap(), router.trim());
+    let arp = format!(
+        "ip route get {} from {} iif eth0",
+        user.underlay4().unwrap(),
+        router.trim()
+    );
     use_exit(&user, &["e", "--allow-lan"]);
     user.shell(&arp);
     user.kill();
@@ -73,7 +89,11 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
         assert_eq!(leaks(), 2);
         fs::write(&file, &intact[..length]).unwrap();
         assert_eq!(user.json(&["close-exit"])["closed"], true);
-        assert_eq!(leaks(), 0, "nothing may leak at boot with a file of {length} bytes");
+        assert_eq!(
+            leaks(),
+            0,
+            "nothing may leak at boot with a file of {length} bytes"
+        );
         remove_blocking_routes(&user);
         assert_eq!(leaks(), 0, "the nftables rules alone must prevent leaks");
     }
@@ -81,7 +101,11 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     // The node starts, so that its owner can reach the machine and choose again.
     let own = user.up();
     exit.await_ping(own.v4.into(), DEADLINE);
-    assert!(user.status()["problems"].to_string().contains("exit.state is damaged"));
+    assert!(
+        user.status()["problems"]
+            .to_string()
+            .contains("exit.state is damaged")
+    );
     use_exit(&user, &["e"]);
     user.await_ping(peer.v4.into(), DEADLINE);
     assert!(!user.status()["problems"].to_string().contains("exit.state"));
@@ -112,7 +136,10 @@ fn exit_use_cuts_an_incoming_connection_only_when_forced() {
     let _through_mesh = exit.enter(|| TcpStream::connect((own.v4, 2222)).unwrap());
     let stream = owner.enter(|| TcpStream::connect((public, 443)).unwrap());
     let login = owner.enter(|| TcpStream::connect((public, 2222)).unwrap());
-    let warning = format!("incoming connection from {} to port 2222", owner.underlay4().unwrap());
+    let warning = format!(
+        "incoming connection from {} to port 2222",
+        owner.underlay4().unwrap()
+    );
     wait_until("the command warns", DEADLINE, || {
         let refused = server.hopmesh(&["exit", "use", "e"]);
         assert_ne!(refused.code, Some(0));
@@ -133,16 +160,25 @@ fn other_vpn(provider: &Machine) -> [String; 2] {
     let keys = || provider.shell("key=$(wg genkey); echo $key; echo $key | wg pubkey");
     let server = keys();
     let client = keys();
-    let [server, client] =
-        [&server, &client].map(|keys| keys.trim().split_once('\n').expect("the output must have two keys"));
-    let endpoint = provider.underlay4().expect("the machine must have an IPv4 address");
+    let [server, client] = [&server, &client].map(|keys| {
+        keys.trim()
+            .split_once('\n')
+            .expect("the output must have two keys")
+    });
+    let endpoint = provider
+        .underlay4()
+        .expect("the machine must have an IPv4 address");
     let interface = |key: &str, host: u8| {
         format!(
             "[Interface]\nPrivateKey = {key}\nAddress = 100.99.0.{host}/24\nMTU = 1420\nListenPort = 51820\n"
         )
     };
     [
-        format!("{}[Peer]\nPublicKey = {}\nAllowedIPs = 100.99.0.2/32\n", interface(server.0, 1), client.1),
+        format!(
+            "{}[Peer]\nPublicKey = {}\nAllowedIPs = 100.99.0.2/32\n",
+            interface(server.0, 1),
+            client.1
+        ),
         format!(
             "{}[Peer]\nPublicKey = {}\nEndpoint = {endpoint}:51820\nAllowedIPs = 0.0.0.0/0\n",
             interface(client.0, 2),
@@ -152,9 +188,16 @@ fn other_vpn(provider: &Machine) -> [String; 2] {
 }
 
 fn routes_check(machine: &Machine) -> String {
-    let report: serde_json::Value = serde_json::from_str(&machine.hopmesh(&["doctor"]).stdout).expect("JSON");
-    let mut checks = report["checks"].as_array().expect("the field must be a list").iter();
-    checks.find(|check| check["check"] == "routes").expect("the check of routes").to_string()
+    let report: serde_json::Value =
+        serde_json::from_str(&machine.hopmesh(&["doctor"]).stdout).expect("JSON");
+    let mut checks = report["checks"]
+        .as_array()
+        .expect("the field must be a list")
+        .iter();
+    checks
+        .find(|check| check["check"] == "routes")
+        .expect("the check of routes")
+        .to_string()
 }
 
 #[test]
@@ -192,7 +235,10 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     assert!(routes_check(&laptop).contains("\"ok\""));
     laptop.ip("rule add pref 5 to 192.168.9.0/24 lookup 51820");
     let check = routes_check(&laptop);
-    assert!(check.contains("\"failed\"") && check.contains("192.168.9.254"), "{check}");
+    assert!(
+        check.contains("\"failed\"") && check.contains("192.168.9.254"),
+        "{check}"
+    );
     assert!(!sends(&laptop, (nas, 9)));
     laptop.ip("rule del pref 5");
 
@@ -200,7 +246,13 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     router.json(&["exit", "offer"]);
     use_exit(&laptop, &["r"]);
     works();
-    laptop.await_ping(provider.underlay4().expect("the machine must have an IPv4 address").into(), DEADLINE);
+    laptop.await_ping(
+        provider
+            .underlay4()
+            .expect("the machine must have an IPv4 address")
+            .into(),
+        DEADLINE,
+    );
 }
 
 #[test]
@@ -210,7 +262,11 @@ fn the_nodes_rule_keeps_priority_over_a_vpn_that_reconnects_often() {
     a.up();
     let await_rule = |start: &str| {
         wait_until(start, DEADLINE, || {
-            a.shell("ip rule").lines().nth(1).filter(|rule| rule.starts_with(start)).map(drop)
+            a.shell("ip rule")
+                .lines()
+                .nth(1)
+                .filter(|rule| rule.starts_with(start))
+                .map(drop)
         });
     };
     for _ in 0..6 {
@@ -228,11 +284,24 @@ fn no_user_can_take_the_redirected_dns_port_of_a_killed_node() {
     a.up();
     a.kill();
     let rules = a.shell("nft list ruleset");
-    let ports: Vec<&str> = rules.lines().filter_map(|line| Some(line.split_once("dport set ")?.1)).collect();
+    let ports: Vec<&str> = rules
+        .lines()
+        .filter_map(|line| Some(line.split_once("dport set ")?.1))
+        .collect();
     assert!(!ports.is_empty(), "{rules}");
     for port in ports {
-        let bind = format!("import socket; socket.socket(type=socket.SOCK_DGRAM).bind(('', {port}))");
-        let attempt = a.run(&[&netns_tests::as_nobody()[..], &["/usr/bin/python3", "-c", &bind]].concat());
-        assert!(attempt.stderr.contains("PermissionError"), "{port}: {attempt:?}");
+        let bind =
+            format!("import socket; socket.socket(type=socket.SOCK_DGRAM).bind(('', {port}))");
+        let attempt = a.run(
+            &[
+                &netns_tests::as_nobody()[..],
+                &["/usr/bin/python3", "-c", &bind],
+            ]
+            .concat(),
+        );
+        assert!(
+            attempt.stderr.contains("PermissionError"),
+            "{port}: {attempt:?}"
+        );
     }
 }

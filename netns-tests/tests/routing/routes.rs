@@ -4,7 +4,9 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Lab, Machine, Office, PathKind, Up, await_path, hashed_transfer, wait_until};
+use netns_tests::{
+    DEADLINE, Lab, Machine, Office, PathKind, Up, await_path, hashed_transfer, wait_until,
+};
 use serde_json::Value;
 
 const OFFICE: &str = "192.168.9.0/24";
@@ -13,14 +15,22 @@ const OFFICE6: &str = "fd09:0:0:9::/64";
 /// The entry for a prefix in a node's list of routes.
 fn route(on: &Machine, prefix: &str) -> Value {
     let listed = on.json(&["route", "list"]);
-    let routes = listed["routes"].as_array().expect("the field must be a list");
-    routes.iter().find(|route| route["prefix"] == prefix).cloned().unwrap_or(Value::Null)
+    let routes = listed["routes"]
+        .as_array()
+        .expect("the field must be a list");
+    routes
+        .iter()
+        .find(|route| route["prefix"] == prefix)
+        .cloned()
+        .unwrap_or(Value::Null)
 }
 
 fn await_state(on: &Machine, prefix: &str, state: &str) -> Value {
-    wait_until(&format!("{prefix} is {state} on {}", on.name()), DEADLINE, || {
-        Some(route(on, prefix)).filter(|route| route["state"] == state)
-    })
+    wait_until(
+        &format!("{prefix} is {state} on {}", on.name()),
+        DEADLINE,
+        || Some(route(on, prefix)).filter(|route| route["state"] == state),
+    )
 }
 
 /// Lets a router advertise prefixes and the founder approve them.
@@ -56,11 +66,22 @@ fn ground() -> Fixture {
     founder.up();
     router.join(&founder.invite(&[]));
     let up = member.join(&founder.invite(&[]));
-    Fixture { founder, router, member, printer, office, lab, up }
+    Fixture {
+        founder,
+        router,
+        member,
+        printer,
+        office,
+        lab,
+        up,
+    }
 }
 
 fn addresses(printer: &Machine) -> [IpAddr; 2] {
-    [printer.underlay4().expect("IPv4").into(), printer.underlay6().expect("IPv6").into()]
+    [
+        printer.underlay4().expect("IPv4").into(),
+        printer.underlay6().expect("IPv6").into(),
+    ]
 }
 
 #[test]
@@ -80,7 +101,11 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
     router.join(&founder.invite(&[]));
     member.join(&founder.invite(&[]));
 
-    assert!(member.json(&["route", "list"])["routes"].as_array().is_some_and(Vec::is_empty));
+    assert!(
+        member.json(&["route", "list"])["routes"]
+            .as_array()
+            .is_some_and(Vec::is_empty)
+    );
     router.json(&["route", "advertise", OFFICE]);
     await_state(&member, OFFICE, "pending-approval");
     assert_eq!(
@@ -88,9 +113,18 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
         "0\n",
         "forwarding must still be off"
     );
-    serve(&founder, &router, &[(OFFICE, &[OFFICE]), (OFFICE6, &[OFFICE6])]);
+    serve(
+        &founder,
+        &router,
+        &[(OFFICE, &[OFFICE]), (OFFICE6, &[OFFICE6])],
+    );
     let refused = await_state(&founder, OFFICE, "rejected");
-    assert!(refused["reason"].as_str().is_some_and(|why| why.contains("routes.accept")), "{refused}");
+    assert!(
+        refused["reason"]
+            .as_str()
+            .is_some_and(|why| why.contains("routes.accept")),
+        "{refused}"
+    );
     await_state(&member, OFFICE6, "active");
     await_state(&member, OFFICE, "active");
 
@@ -117,14 +151,33 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
     }
     narrow(1500);
     // The router decrements the TTL, and reports an expired one from an address that members accept.
-    let expired =
-        member.run(&["ping", "-n", "-c", "1", "-t", "1", "-W", "5", &addresses(&printer)[0].to_string()]);
-    assert!(expired.stdout.contains("Time to live exceeded"), "{}{}", expired.stdout, expired.stderr);
+    let expired = member.run(&[
+        "ping",
+        "-n",
+        "-c",
+        "1",
+        "-t",
+        "1",
+        "-W",
+        "5",
+        &addresses(&printer)[0].to_string(),
+    ]);
+    assert!(
+        expired.stdout.contains("Time to live exceeded"),
+        "{}{}",
+        expired.stdout,
+        expired.stderr
+    );
     // The router must not forward other traffic, although forwarding is enabled in its kernel.
     printer.ip(&format!("route add 192.0.2.0/24 via {inside}"));
     let beyond = founder.underlay4().expect("IPv4").to_string();
     let stray = printer.run(&["ping", "-n", "-c", "2", "-i", "0.2", "-W", "1", &beyond]);
-    assert_ne!(stray.code, Some(0), "the router must not forward unsolicited traffic: {}", stray.stdout);
+    assert_ne!(
+        stray.code,
+        Some(0),
+        "the router must not forward unsolicited traffic: {}",
+        stray.stdout
+    );
 
     left_as_found(&founder, &router, &member, &printer, &found);
 }
@@ -135,17 +188,24 @@ const SECRET: &[u8] = b"printed for nobody else's eyes";
 /// Sends a page from a member to the printer through the address `target`, and checks that it arrives.
 fn printed(printer: &Machine, member: &Machine, target: IpAddr, page: &[u8]) {
     let own = addresses(printer)[usize::from(target.is_ipv6())];
-    let listener = printer
-        .enter(|| TcpListener::bind((own, 0)).expect("binding the machine's own address must succeed"));
-    let port = listener.local_addr().expect("the socket has a local address").port();
+    let listener = printer.enter(|| {
+        TcpListener::bind((own, 0)).expect("binding the machine's own address must succeed")
+    });
+    let port = listener
+        .local_addr()
+        .expect("the socket has a local address")
+        .port();
     let mut sender = member.enter(|| {
-        TcpStream::connect_timeout(&(target, port).into(), DEADLINE).expect("the target must be reachable")
+        TcpStream::connect_timeout(&(target, port).into(), DEADLINE)
+            .expect("the target must be reachable")
     });
     sender.write_all(page).expect("the write must succeed");
     drop(sender);
     let mut received = vec![];
     let (mut stream, _) = listener.accept().expect("the client must connect");
-    stream.read_to_end(&mut received).expect("the stream must end cleanly");
+    stream
+        .read_to_end(&mut received)
+        .expect("the stream must end cleanly");
     assert_eq!(received, page);
 }
 
@@ -159,7 +219,12 @@ fn left_as_found(
     let [address, _] = addresses(printer);
     let is_left = |machine: &Machine, found: &str, how: &str| {
         let now = machine.host_snapshot();
-        assert_eq!(difference(found, &now), "", "{} must be restored, {how}", machine.name());
+        assert_eq!(
+            difference(found, &now),
+            "",
+            "{} must be restored, {how}",
+            machine.name()
+        );
     };
     router.stop();
     member.stop();
@@ -191,13 +256,19 @@ fn left_as_found(
     router.json(&["route", "withdraw", OFFICE6]);
     founder.json(&["route", "reject", router.name(), OFFICE]);
     router.stop();
-    is_left(router, &found[0], "killed, and stopped after the next start");
+    is_left(
+        router,
+        &found[0],
+        "killed, and stopped after the next start",
+    );
 }
 
 /// The lines that only one of the two texts contains.
 fn difference(before: &str, after: &str) -> String {
     let lines = |text: &str, other: &str, mark: &str| -> String {
-        let alone = text.lines().filter(|line| !other.lines().any(|other| other == *line));
+        let alone = text
+            .lines()
+            .filter(|line| !other.lines().any(|other| other == *line));
         alone.map(|line| format!("{mark} {line}\n")).collect()
     };
     lines(before, after, "-") + &lines(after, before, "+")
@@ -207,7 +278,8 @@ fn difference(before: &str, after: &str) -> String {
 fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_them() {
     let lab = Lab::new();
     let [router, gateway] = ["r", "gateway"].map(|name| lab.machine(name));
-    let vlans = [("desks", 2), ("servers", 3)].map(|(name, third)| lab.office(name, [192, 168, third]));
+    let vlans =
+        [("desks", 2), ("servers", 3)].map(|(name, third)| lab.office(name, [192, 168, third]));
     let desk = lab.machine("desk");
     let server = vlans[1].machine("server");
     let (desk_address, _) = vlans[0].plug(&desk);
@@ -216,7 +288,9 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
     gateway.ip("link set eth1 down\nlink set eth1 name desks\nlink set desks up");
     let (server_gateway, _) = vlans[1].plug(&gateway);
     let _ = gateway.run(&["sysctl", "-w", "net.ipv4.ip_forward=1"]).ok();
-    let _ = desk.run(&["sysctl", "-w", "net.ipv4.conf.all.rp_filter=1"]).ok();
+    let _ = desk
+        .run(&["sysctl", "-w", "net.ipv4.conf.all.rp_filter=1"])
+        .ok();
     // Such a route may come from a DHCP server.
     desk.ip(&format!("route add 192.168.3.0/24 via {desk_gateway}"));
     server.ip(&format!("route add 192.168.2.0/24 via {server_gateway}"));
@@ -235,14 +309,25 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
     serve(&router, &router, &[(all, &[all])]);
     await_state(&desk, all, "active");
     assert_eq!(source_seen(&desk, &server, server_address), router_address);
-    assert_eq!(source_seen(&desk, &gateway, desk_gateway.into()), desk_address);
-    assert_eq!(source_seen(&server, &desk, desk_address.into()), server_address);
+    assert_eq!(
+        source_seen(&desk, &gateway, desk_gateway.into()),
+        desk_address
+    );
+    assert_eq!(
+        source_seen(&server, &desk, desk_address.into()),
+        server_address
+    );
 
     router.json(&["exit", "offer"]);
     wait_until("the offer is known", DEADLINE, || {
-        desk.hopmesh(&["exit", "use", "r", "--allow-lan"]).code.filter(|code| *code == 0)
+        desk.hopmesh(&["exit", "use", "r", "--allow-lan"])
+            .code
+            .filter(|code| *code == 0)
     });
-    assert_eq!(source_seen(&server, &desk, desk_address.into()), server_address);
+    assert_eq!(
+        source_seen(&server, &desk, desk_address.into()),
+        server_address
+    );
     desk.json(&["exit", "use", "none"]);
 
     desk.configure("[routes]\naccept = []\n");
@@ -253,7 +338,15 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
 
 #[test]
 fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
-    let Fixture { founder, router, member, printer, office, lab, up } = ground();
+    let Fixture {
+        founder,
+        router,
+        member,
+        printer,
+        office,
+        lab,
+        up,
+    } = ground();
     let [address, _] = addresses(&printer);
     serve(&founder, &router, &[(OFFICE, &[OFFICE])]);
     await_state(&member, OFFICE, "active");
@@ -262,7 +355,12 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     // immediately.
     member.ip("link add home type bridge\nlink set home up\naddr add 192.168.9.200/24 dev home");
     let refused = await_state(&member, OFFICE, "rejected");
-    assert!(refused["reason"].as_str().is_some_and(|why| why.contains("is connected")), "{refused}");
+    assert!(
+        refused["reason"]
+            .as_str()
+            .is_some_and(|why| why.contains("is connected")),
+        "{refused}"
+    );
     let problems = member.status()["problems"].to_string();
     assert!(problems.contains(OFFICE), "{problems}");
     let leads = |words: &[&str]| member.run(&[&["ip", "route", "get"], words].concat());
@@ -273,8 +371,11 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
 
     // An admin approves a subnet that contains the underlay address of a peer. Datagrams to the peer must keep their
     // old route, and replies must be accepted even with strict reverse path filtering.
-    let strict =
-        member.run(&["sh", "-c", "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 > $f; done"]);
+    let strict = member.run(&[
+        "sh",
+        "-c",
+        "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 > $f; done",
+    ]);
     assert_eq!(strict.code, Some(0));
     let far = lab.machine("far");
     far.roam();
@@ -292,9 +393,20 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     for _ in 0..3 {
         member.must_ping(beyond.v4.into());
     }
-    assert_eq!(netns_tests::peer(&member.status(), "far")["path"]["kind"], "direct");
-    assert_eq!(router.hopmesh(&["route", "advertise", "0.0.0.0/0"]).code, Some(2));
-    assert_eq!(founder.hopmesh(&["route", "approve", "r", "0.0.0.0/0"]).code, Some(2));
+    assert_eq!(
+        netns_tests::peer(&member.status(), "far")["path"]["kind"],
+        "direct"
+    );
+    assert_eq!(
+        router.hopmesh(&["route", "advertise", "0.0.0.0/0"]).code,
+        Some(2)
+    );
+    assert_eq!(
+        founder
+            .hopmesh(&["route", "approve", "r", "0.0.0.0/0"])
+            .code,
+        Some(2)
+    );
     let own = format!("{}/32", up.v4);
     assert_eq!(router.hopmesh(&["route", "advertise", &own]).code, Some(1));
     drop(office);
@@ -302,7 +414,15 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
 
 #[test]
 fn a_download_continues_when_its_router_is_killed() {
-    let Fixture { founder, router, member, printer, office, lab, up } = ground();
+    let Fixture {
+        founder,
+        router,
+        member,
+        printer,
+        office,
+        lab,
+        up,
+    } = ground();
     let second = lab.machine("s");
     let ways = [office.plug(&second).0, router_address(&router)];
     second.join(&founder.invite(&[]));
@@ -318,19 +438,28 @@ fn a_download_continues_when_its_router_is_killed() {
         (usable.count() == 2 && route["state"] == "active").then_some(route)
     });
     let is_first = taken["via"] == "r";
-    let (used, other, back) =
-        if is_first { (&router, &second, ways[0]) } else { (&second, &router, ways[1]) };
+    let (used, other, back) = if is_first {
+        (&router, &second, ways[0])
+    } else {
+        (&second, &router, ways[1])
+    };
     // The office sends all replies through the other router, so each router sees only one direction.
     printer.ip(&format!("route add {} via {back}", network_of(&up)));
     let [address, _] = addresses(&printer);
     member.must_ping(address);
-    let listener = printer
-        .enter(|| TcpListener::bind((address, 0)).expect("binding the machine's own address must succeed"));
-    let target = listener.local_addr().expect("the socket has a local address");
+    let listener = printer.enter(|| {
+        TcpListener::bind((address, 0)).expect("binding the machine's own address must succeed")
+    });
+    let target = listener
+        .local_addr()
+        .expect("the socket has a local address");
     let sender = std::thread::spawn(move || send_slowly(&listener));
-    let mut stream =
-        member.enter(|| TcpStream::connect_timeout(&target, DEADLINE).expect("the target must be reachable"));
-    stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+    let mut stream = member.enter(|| {
+        TcpStream::connect_timeout(&target, DEADLINE).expect("the target must be reachable")
+    });
+    stream
+        .set_read_timeout(Some(DEADLINE))
+        .expect("the timeout is not zero");
     let mut block = vec![0; 1 << 16];
     let mut received = 0;
     while received < SLOW_SIZE / 4 {
@@ -338,7 +467,10 @@ fn a_download_continues_when_its_router_is_killed() {
     }
     used.kill();
     loop {
-        match stream.read(&mut block).expect("the transfer must continue after its router is killed") {
+        match stream
+            .read(&mut block)
+            .expect("the transfer must continue after its router is killed")
+        {
             0 => break,
             size => received += size,
         }
@@ -354,21 +486,32 @@ const SLOW_SIZE: usize = 4_000_000;
 /// Sends data slowly enough for an event to happen during the transfer.
 fn send_slowly(listener: &TcpListener) {
     let (mut stream, _) = listener.accept().expect("the client must connect");
-    stream.set_write_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+    stream
+        .set_write_timeout(Some(DEADLINE))
+        .expect("the timeout is not zero");
     for _ in 0..40 {
-        stream.write_all(&[7; SLOW_SIZE / 40]).expect("the transfer must continue");
+        stream
+            .write_all(&[7; SLOW_SIZE / 40])
+            .expect("the transfer must continue");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 fn router_address(router: &Machine) -> Ipv4Addr {
-    let told = router.run(&["ip", "-4", "-o", "addr", "show", "dev", "eth1"]).ok();
-    let address = told.split_whitespace().find_map(|word| word.split_once('/')?.0.parse().ok());
+    let told = router
+        .run(&["ip", "-4", "-o", "addr", "show", "dev", "eth1"])
+        .ok();
+    let address = told
+        .split_whitespace()
+        .find_map(|word| word.split_once('/')?.0.parse().ok());
     address.expect("the machine must have an address in the office")
 }
 
 fn network_of(up: &Up) -> String {
-    up.json["network"]["ipv4_range"].as_str().expect("a network has a range").to_owned()
+    up.json["network"]["ipv4_range"]
+        .as_str()
+        .expect("a network has a range")
+        .to_owned()
 }
 
 #[test]
@@ -387,15 +530,28 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
             forwards_already(&router, &printer, inside, &founder);
         }
         router.join(&founder.invite(&[]));
-        serve(&founder, &router, &[(known_as, &[subnet, "--as", known_as])]);
+        serve(
+            &founder,
+            &router,
+            &[(known_as, &[subnet, "--as", known_as])],
+        );
         await_state(&member, known_as, "active");
         (router, printer, known_as, office)
     });
     let [north, south] = &offices;
-    assert_eq!(addresses(&north.1)[0], addresses(&south.1)[0], "both printers must have the same address");
+    assert_eq!(
+        addresses(&north.1)[0],
+        addresses(&south.1)[0],
+        "both printers must have the same address"
+    );
     for (router, printer, known_as, _) in &offices {
-        let IpAddr::V4(own) = addresses(printer)[0] else { panic!("IPv4 comes first") };
-        let prefix: Vec<u8> = known_as.split('.').filter_map(|part| part.parse().ok()).collect();
+        let IpAddr::V4(own) = addresses(printer)[0] else {
+            panic!("IPv4 comes first")
+        };
+        let prefix: Vec<u8> = known_as
+            .split('.')
+            .filter_map(|part| part.parse().ok())
+            .collect();
         let target = SocketAddr::from(([prefix[0], prefix[1], prefix[2], own.octets()[3]], 0)).ip();
         printed(printer, &member, target, known_as.as_bytes());
         let listed = route(&member, known_as);
@@ -407,14 +563,27 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
     // Names distinguish the printers, too, because each router publishes its own printer.
     for (router, printer, known_as, _) in &offices {
         let own = addresses(printer)[0];
-        let listener = printer
-            .enter(|| TcpListener::bind((own, 0)).expect("binding the machine's own address must succeed"));
-        let port = listener.local_addr().expect("the socket has a local address").port().to_string();
-        router.json(&["publish", printer.name(), "--port", &port, "--to", &format!("{own}:{port}")]);
+        let listener = printer.enter(|| {
+            TcpListener::bind((own, 0)).expect("binding the machine's own address must succeed")
+        });
+        let port = listener
+            .local_addr()
+            .expect("the socket has a local address")
+            .port()
+            .to_string();
+        router.json(&[
+            "publish",
+            printer.name(),
+            "--port",
+            &port,
+            "--to",
+            &format!("{own}:{port}"),
+        ]);
         let resolved = wait_until("the printer's name is known", DEADLINE, || {
             let done = member.hopmesh(&["resolve", printer.name()]);
-            (done.code == Some(0))
-                .then(|| serde_json::from_str::<Value>(&done.stdout).expect("the output must be JSON"))
+            (done.code == Some(0)).then(|| {
+                serde_json::from_str::<Value>(&done.stdout).expect("the output must be JSON")
+            })
         });
         let mesh: IpAddr = resolved["instances"][0]["addresses"][0]
             .as_str()
@@ -422,9 +591,12 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
             .parse()
             .unwrap();
         let mut sender = member.enter(|| {
-            TcpStream::connect((mesh, port.parse().unwrap())).expect("the proxy must accept the connection")
+            TcpStream::connect((mesh, port.parse().unwrap()))
+                .expect("the proxy must accept the connection")
         });
-        sender.write_all(known_as.as_bytes()).expect("the write must succeed");
+        sender
+            .write_all(known_as.as_bytes())
+            .expect("the write must succeed");
         drop(sender);
         // Health checks connect without sending data.
         let received = listener.incoming().find_map(|stream| {
@@ -446,8 +618,13 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
 
 /// Makes a machine a router between its office and the lab, independently of the mesh.
 fn forwards_already(router: &Machine, printer: &Machine, inside: Ipv4Addr, outside: &Machine) {
-    let _ = router.run(&["sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"]).ok();
+    let _ = router
+        .run(&["sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"])
+        .ok();
     printer.ip(&format!("route add 192.0.2.0/24 via {inside}"));
-    outside.ip(&format!("route add 192.168.1.0/24 via {}", router.underlay4().expect("IPv4")));
+    outside.ip(&format!(
+        "route add 192.168.1.0/24 via {}",
+        router.underlay4().expect("IPv4")
+    ));
     printer.must_ping(outside.underlay4().expect("IPv4").into());
 }

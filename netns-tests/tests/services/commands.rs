@@ -25,11 +25,21 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
 fn resolve(machine: &Machine, arguments: &[&str]) -> Option<Vec<Value>> {
     let done = machine.hopmesh(&[&["resolve"], arguments].concat());
     let answer: Value = serde_json::from_str(&done.stdout).expect("JSON, whatever the end");
-    (done.code == Some(0)).then(|| answer["instances"].as_array().expect("the field must be a list").clone())
+    (done.code == Some(0)).then(|| {
+        answer["instances"]
+            .as_array()
+            .expect("the field must be a list")
+            .clone()
+    })
 }
 
 /// Waits until `machine` finds `count` instances.
-fn await_instances(machine: &Machine, arguments: &[&str], count: usize, patience: Duration) -> Vec<Value> {
+fn await_instances(
+    machine: &Machine,
+    arguments: &[&str],
+    count: usize,
+    patience: Duration,
+) -> Vec<Value> {
     let what = format!("{} finds {count} of {arguments:?}", machine.name());
     wait_until(&what, patience, || {
         Some(resolve(machine, arguments).unwrap_or_default()).filter(|found| found.len() == count)
@@ -44,7 +54,15 @@ fn error_of(machine: &Machine, arguments: &[&str]) -> String {
 
 /// Starts a web server on all addresses of a machine, and waits until it answers.
 fn serve(machine: &Machine, port: &str) -> Process {
-    let server = machine.start(&["python3", "-u", "-m", "http.server", port, "--bind", "0.0.0.0"]);
+    let server = machine.start(&[
+        "python3",
+        "-u",
+        "-m",
+        "http.server",
+        port,
+        "--bind",
+        "0.0.0.0",
+    ]);
     server
         .wait_stdout(DEADLINE, |text| text.contains("Serving HTTP").then_some(()))
         .expect("the server must start");
@@ -53,7 +71,9 @@ fn serve(machine: &Machine, port: &str) -> Process {
 
 /// The changes that `watch --json` has printed.
 fn changes(text: &str) -> Vec<Value> {
-    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    text.lines()
+        .filter_map(|line| serde_json::from_str(line).ok())
+        .collect()
 }
 
 /// Waits until `watch` prints this change of an instance on `node`, with this health.
@@ -62,8 +82,14 @@ fn told(watch: &Process, change: &str, node: &str, healthy: bool, patience: Dura
         let instance = &value["instance"];
         value["change"] == change && instance["node"] == node && instance["is_healthy"] == healthy
     };
-    let found = watch.wait_stdout(patience, |text| changes(text).iter().any(wanted).then_some(()));
-    assert!(found.is_some(), "expected {change} of {node}, healthy {healthy}, in\n{}", watch.stdout());
+    let found = watch.wait_stdout(patience, |text| {
+        changes(text).iter().any(wanted).then_some(())
+    });
+    assert!(
+        found.is_some(),
+        "expected {change} of {node}, healthy {healthy}, in\n{}",
+        watch.stdout()
+    );
 }
 
 #[test]
@@ -72,7 +98,9 @@ fn a_published_service_is_found_on_all_machines() {
     let [(a, at_a), (b, at_b), (c, _)] = three(&lab);
     let watch = c.launch(&[], &["watch", "web"], None);
     let present = |text: &str| text.contains("\"present\"").then_some(());
-    watch.wait_stdout(DEADLINE, present).expect("the watch must report an empty list at once");
+    watch
+        .wait_stdout(DEADLINE, present)
+        .expect("the watch must report an empty list at once");
 
     let said = a.json(&[
         "publish",
@@ -91,24 +119,44 @@ fn a_published_service_is_found_on_all_machines() {
     // If b had not received the service's record yet, it would claim the name for itself.
     await_instances(&b, &["web"], 1, DEADLINE);
     wait_until("b may publish under the name", DEADLINE, || {
-        let done = b.hopmesh(&["publish", "web", "--port", "8081", "--health", "none", "--version", "2"]);
+        let done = b.hopmesh(&[
+            "publish",
+            "web",
+            "--port",
+            "8081",
+            "--health",
+            "none",
+            "--version",
+            "2",
+        ]);
         (done.code == Some(0)).then_some(())
     });
     told(&watch, "added", "b", true, DEADLINE);
     let found = await_instances(&c, &["web"], 2, DEADLINE);
     let nodes: Vec<_> = found
         .iter()
-        .map(|instance| instance["node"].as_str().expect("the instance must name its node"))
+        .map(|instance| {
+            instance["node"]
+                .as_str()
+                .expect("the instance must name its node")
+        })
         .collect();
     assert!(nodes.contains(&"a") && nodes.contains(&"b"), "{nodes:?}");
     let [only] = &await_instances(&c, &["web", "--label", "zone=eu"], 1, DEADLINE)[..] else {
         unreachable!()
     };
-    assert_eq!((&only["node"], &only["port"], &only["version"]), (&"a".into(), &8080.into(), &Value::Null));
+    assert_eq!(
+        (&only["node"], &only["port"], &only["version"]),
+        (&"a".into(), &8080.into(), &Value::Null)
+    );
     assert_eq!(only["addresses"][0], at_a.v4.to_string());
-    let [only] = &await_instances(&c, &["web", "--version", "2"], 1, DEADLINE)[..] else { unreachable!() };
+    let [only] = &await_instances(&c, &["web", "--version", "2"], 1, DEADLINE)[..] else {
+        unreachable!()
+    };
     assert_eq!(only["addresses"][1], at_b.v6.to_string());
-    let [nearest, _] = &await_instances(&b, &["web", "--nearest"], 2, DEADLINE)[..] else { unreachable!() };
+    let [nearest, _] = &await_instances(&b, &["web", "--nearest"], 2, DEADLINE)[..] else {
+        unreachable!()
+    };
     assert_eq!(
         (&nearest["node"], &nearest["rtt_ms"]),
         (&"b".into(), &0.0.into()),
@@ -141,8 +189,13 @@ fn a_published_service_is_found_on_all_machines() {
 
     assert_eq!(a.json(&["unpublish", "web"])["withdrawn"], 1);
     told(&watch, "removed", "a", true, DEADLINE);
-    let [left] = &await_instances(&c, &["web"], 1, DEADLINE)[..] else { unreachable!() };
-    assert_eq!(left["node"], "b", "the other publisher of the name must remain");
+    let [left] = &await_instances(&c, &["web"], 1, DEADLINE)[..] else {
+        unreachable!()
+    };
+    assert_eq!(
+        left["node"], "b",
+        "the other publisher of the name must remain"
+    );
 }
 
 #[test]
@@ -153,7 +206,14 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
     let _ = b.json(&["publish", "plain", "--port", "9", "--health", "none"]);
     let server = serve(&a, "8080");
     let _ = a.json(&["publish", "web", "--port", "8080", "--health", "http:/"]);
-    let _ = a.json(&["publish", "lost", "--port", "8080", "--health", "http:/not-there"]);
+    let _ = a.json(&[
+        "publish",
+        "lost",
+        "--port",
+        "8080",
+        "--health",
+        "http:/not-there",
+    ]);
     await_instances(&b, &["web"], 1, DEADLINE);
     assert!(
         server.stderr().contains("GET / HTTP/1.1\" 200"),
@@ -161,14 +221,18 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
         server.stderr()
     );
     wait_until("a 404 makes the instance unhealthy", DEADLINE, || {
-        error_of(&b, &["resolve", "lost"]).contains("lost has no healthy instance").then_some(())
+        error_of(&b, &["resolve", "lost"])
+            .contains("lost has no healthy instance")
+            .then_some(())
     });
 
     let stopped = Instant::now();
     drop(server);
     told(&watch, "changed", "a", false, UNHEALTHY);
     let took = stopped.elapsed();
-    wait_until("b knows it as well", DEADLINE, || resolve(&b, &["web"]).is_none().then_some(()));
+    wait_until("b knows it as well", DEADLINE, || {
+        resolve(&b, &["web"]).is_none().then_some(())
+    });
     eprintln!("unhealthy everywhere after {took:?}");
     assert_eq!(
         resolve(&b, &["plain"]).map(|found| found.len()),
@@ -184,21 +248,35 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
 fn services_expire_after_a_crash_and_survive_a_restart() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, _)] = three(&lab);
-    let _ = a.json(&["publish", "web", "--port", "8080", "--health", "none", "--ttl", "10s"]);
+    let _ = a.json(&[
+        "publish", "web", "--port", "8080", "--health", "none", "--ttl", "10s",
+    ]);
     await_instances(&b, &["web"], 1, DEADLINE);
     await_instances(&c, &["web"], 1, DEADLINE);
 
     a.kill();
     let killed = Instant::now();
     let patience = Duration::from_secs(10) + DEADLINE;
-    wait_until("the instance has expired", patience, || resolve(&b, &["web"]).is_none().then_some(()));
-    eprintln!("forgotten after {:?} with a time to live of 10 s", killed.elapsed());
-    assert!(error_of(&b, &["resolve", "web"]).contains("web has no instances"), "the name must still exist");
+    wait_until("the instance has expired", patience, || {
+        resolve(&b, &["web"]).is_none().then_some(())
+    });
+    eprintln!(
+        "forgotten after {:?} with a time to live of 10 s",
+        killed.elapsed()
+    );
+    assert!(
+        error_of(&b, &["resolve", "web"]).contains("web has no instances"),
+        "the name must still exist"
+    );
 
     let _ = a.up();
     await_instances(&b, &["web"], 1, DEADLINE);
     await_instances(&c, &["web"], 1, DEADLINE);
-    let owner = || a.json(&["services"])["services"][0]["owner"].as_str().map(str::to_owned);
+    let owner = || {
+        a.json(&["services"])["services"][0]["owner"]
+            .as_str()
+            .map(str::to_owned)
+    };
     assert_eq!(wait_until("a has its name again", DEADLINE, owner), "a");
 }
 
@@ -213,15 +291,21 @@ fn services_in_the_configuration_are_published_until_removed() {
     let up = a.up();
     let problem = &a.status()["problems"][0];
     assert!(
-        problem.as_str().is_some_and(|text| text.contains("Service web from the configuration")),
+        problem
+            .as_str()
+            .is_some_and(|text| text.contains("Service web from the configuration")),
         "{problem}"
     );
     b.join(&a.invite(&[]));
     a.stop();
     // Now a knows the node b.
     a.up();
-    let [web] = &await_instances(&b, &["web", "--version", "2", "--label", "zone=eu"], 1, DEADLINE)[..]
-    else {
+    let [web] = &await_instances(
+        &b,
+        &["web", "--version", "2", "--label", "zone=eu"],
+        1,
+        DEADLINE,
+    )[..] else {
         unreachable!()
     };
     assert_eq!(web["addresses"][0], up.v4.to_string());
@@ -233,14 +317,22 @@ fn services_in_the_configuration_are_published_until_removed() {
     a.configure("");
     a.up();
     await_instances(&b, &["run-time"], 1, DEADLINE);
-    wait_until("the removed service is gone", DEADLINE, || resolve(&b, &["web"]).is_none().then_some(()));
+    wait_until("the removed service is gone", DEADLINE, || {
+        resolve(&b, &["web"]).is_none().then_some(())
+    });
 
     a.stop();
     a.configure("[[service]]\nname = 'run-time'\nport = 10\n");
     a.up();
     wait_until("the configuration takes precedence", DEADLINE, || {
-        resolve(&b, &["run-time"])?.first().filter(|found| found["port"] == 10).map(|_| ())
+        resolve(&b, &["run-time"])?
+            .first()
+            .filter(|found| found["port"] == 10)
+            .map(|_| ())
     });
     let gone = a.json(&["unpublish", "run-time"]);
-    assert_eq!((&gone["withdrawn"], &gone["is_configured"]), (&1.into(), &true.into()));
+    assert_eq!(
+        (&gone["withdrawn"], &gone["is_configured"]),
+        (&1.into(), &true.into())
+    );
 }

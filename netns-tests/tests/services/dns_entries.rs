@@ -6,18 +6,43 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 /// Starts dnsmasq at all addresses of a machine. It resolves the names below `domain` to `address`.
 fn dnsmasq(machine: &Machine, etc: &[&str], domain: &str, address: &str) -> Process {
     let rule = format!("--address=/{domain}/{address}");
-    let server = machine
-        .start(&[etc, &["dnsmasq", "-d", "-u", "root", "-C", "/dev/null", "--no-hosts", &rule]].concat());
-    server.wait_stderr(DEADLINE, |text| text.contains("started").then_some(())).expect("dnsmasq must start");
+    let server = machine.start(
+        &[
+            etc,
+            &[
+                "dnsmasq",
+                "-d",
+                "-u",
+                "root",
+                "-C",
+                "/dev/null",
+                "--no-hosts",
+                &rule,
+            ],
+        ]
+        .concat(),
+    );
+    server
+        .wait_stderr(DEADLINE, |text| text.contains("started").then_some(()))
+        .expect("dnsmasq must start");
     server
 }
 
 /// Waits until a command prints the word `expected`.
 fn await_answer(machine: &Machine, etc: &OwnEtc, command: &str, expected: &str) {
     let words: Vec<&str> = etc.wrap().into_iter().chain(command.split(' ')).collect();
-    wait_until(&format!("`{command}` on {} prints {expected}", machine.name()), DEADLINE, || {
-        machine.run(&words).stdout.split_whitespace().any(|word| word == expected).then_some(())
-    });
+    wait_until(
+        &format!("`{command}` on {} prints {expected}", machine.name()),
+        DEADLINE,
+        || {
+            machine
+                .run(&words)
+                .stdout
+                .split_whitespace()
+                .any(|word| word == expected)
+                .then_some(())
+        },
+    );
 }
 
 #[test]
@@ -25,8 +50,16 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
     let lab = Lab::new();
     let [admin, laptop, pihole, provider] =
         ["admin", "laptop", "pihole", "provider"].map(|name| lab.machine(name));
-    let resolv_conf = format!("nameserver {}\n", provider.underlay4().expect("the lab has IPv4"));
-    let _provider = dnsmasq(&provider, &OwnEtc::new(&provider, "").wrap(), "example", "203.0.113.1");
+    let resolv_conf = format!(
+        "nameserver {}\n",
+        provider.underlay4().expect("the lab has IPv4")
+    );
+    let _provider = dnsmasq(
+        &provider,
+        &OwnEtc::new(&provider, "").wrap(),
+        "example",
+        "203.0.113.1",
+    );
     admin.up();
     let [etc, pihole_etc] = [&laptop, &pihole].map(|machine| {
         let etc = OwnEtc::new(machine, &resolv_conf);
@@ -39,7 +72,12 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
     let office = lab.office("office", [192, 168, 9]);
     office.plug(&admin);
     let server = office.machine("server");
-    let _office = dnsmasq(&server, &OwnEtc::new(&server, "").wrap(), "corp.example", "192.168.9.77");
+    let _office = dnsmasq(
+        &server,
+        &OwnEtc::new(&server, "").wrap(),
+        "corp.example",
+        "192.168.9.77",
+    );
     admin.json(&["route", "advertise", "192.168.9.0/24"]);
     admin.json(&["route", "approve", "admin", "192.168.9.0/24"]);
 
@@ -68,8 +106,16 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
         await_answer(&laptop, &etc, command, expected);
     }
     let listed = pihole.json(&["dns"]).to_string();
-    assert!(listed.contains("this machine is the name server"), "{listed}");
-    assert!(laptop.hopmesh(&["dns", "remove", "printer"]).stdout.contains("only an admin"));
+    assert!(
+        listed.contains("this machine is the name server"),
+        "{listed}"
+    );
+    assert!(
+        laptop
+            .hopmesh(&["dns", "remove", "printer"])
+            .stdout
+            .contains("only an admin")
+    );
 
     admin.stop();
     laptop.configure_resolver("[dns]\naccept = 'zone'\n");
@@ -92,10 +138,21 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
 fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
     let lab = Lab::new();
     let [nas, router] = ["nas", "router"].map(|name| lab.machine(name));
-    let options = ["-d", "-u", "root", "-C", "/dev/null", "--no-hosts", "--no-resolv", "--local=/#/"];
+    let options = [
+        "-d",
+        "-u",
+        "root",
+        "-C",
+        "/dev/null",
+        "--no-hosts",
+        "--no-resolv",
+        "--local=/#/",
+    ];
     let record = "--host-record=desktop,office.home.internal,203.0.113.9";
     let server = router.start(&[&["dnsmasq", record], &options[..]].concat());
-    server.wait_stderr(DEADLINE, |text| text.contains("started").then_some(())).expect("dnsmasq must start");
+    server
+        .wait_stderr(DEADLINE, |text| text.contains("started").then_some(()))
+        .expect("dnsmasq must start");
     let local_server = router.underlay4().expect("the lab has IPv4");
     let etc = OwnEtc::new(&nas, &format!("search lan\nnameserver {local_server}\n"));
     nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
@@ -106,7 +163,9 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/look-up.c");
     let program = nas.folder().join("look-up").display().to_string();
     for compiler in [&["gcc"][..], &["musl-gcc", "-static"]] {
-        let _ = nas.run(&[compiler, &["-o", &program, source]].concat()).ok();
+        let _ = nas
+            .run(&[compiler, &["-o", &program, source]].concat())
+            .ok();
         for (name, address) in [
             ("printer", "192.168.9.21"),
             ("desktop", "203.0.113.9"),
@@ -118,7 +177,12 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
         }
     }
     // A program that chooses its server reaches it.
-    await_answer(&nas, &etc, &format!("host -t A office.home.internal {local_server}"), "203.0.113.9");
+    await_answer(
+        &nas,
+        &etc,
+        &format!("host -t A office.home.internal {local_server}"),
+        "203.0.113.9",
+    );
 }
 
 #[test]
@@ -132,14 +196,29 @@ fn the_other_rules_apply_if_nft_rejects_those_for_musl() {
     let old_nft = with_mount(&format!(
         "cp /usr/sbin/nft {folder} && chmod +x {folder}/old-nft && mount --bind {folder}/old-nft /usr/sbin/nft"
     ));
-    let wrap: Vec<&str> = old_nft.iter().map(String::as_str).chain(etc.wrap()).collect();
+    let wrap: Vec<&str> = old_nft
+        .iter()
+        .map(String::as_str)
+        .chain(etc.wrap())
+        .collect();
     nas.adopt(nas.launch(&wrap, &["up", "--node-name", "nas"], None));
     nas.json(&["dns", "add", "printer", "A", "192.168.9.21"]);
-    await_answer(&nas, &etc, "getent ahostsv4 printer.home.internal", "192.168.9.21");
+    await_answer(
+        &nas,
+        &etc,
+        "getent ahostsv4 printer.home.internal",
+        "192.168.9.21",
+    );
     let rules = nas.run(&["nft", "list", "ruleset"]).stdout;
-    assert!(rules.contains("chain asked") && !rules.contains("chain names"), "{rules}");
+    assert!(
+        rules.contains("chain asked") && !rules.contains("chain names"),
+        "{rules}"
+    );
     let problems = &nas.status()["problems"];
-    assert!(problems[0].to_string().contains("Programs with musl") && problems[1].is_null(), "{problems}");
+    assert!(
+        problems[0].to_string().contains("Programs with musl") && problems[1].is_null(),
+        "{problems}"
+    );
 }
 
 #[test]
@@ -149,7 +228,10 @@ fn a_killed_node_refuses_queries_so_that_programs_try_the_next_server_at_once() 
     let etc = OwnEtc::new(&nas, "nameserver 192.0.2.53\n");
     nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
     wait_until("the node sets its rules", DEADLINE, || {
-        nas.run(&["nft", "list", "ruleset"]).stdout.contains("chain names").then_some(())
+        nas.run(&["nft", "list", "ruleset"])
+            .stdout
+            .contains("chain names")
+            .then_some(())
     });
     nas.kill();
     await_answer(&nas, &etc, "dig +time=1 +tries=1 www.example", "refused");
@@ -164,7 +246,9 @@ fn resolv_conf_keeps_its_selinux_label() {
     let path = nas.folder().join("etc/resolv.conf");
     setxattr(&path, "security.selinux", LABEL, XattrFlags::empty()).unwrap();
     nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
-    wait_until("the node adds its lines", DEADLINE, || etc.resolv_conf().contains("hopmesh").then_some(()));
+    wait_until("the node adds its lines", DEADLINE, || {
+        etc.resolv_conf().contains("hopmesh").then_some(())
+    });
     let mut label = [0; LABEL.len()];
     getxattr(&path, "security.selinux", &mut label).unwrap();
     assert_eq!(label, LABEL);
@@ -176,7 +260,11 @@ fn an_open_network_gets_no_search_domain_and_no_entries() {
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
     a.adopt(a.launch(&etc.wrap(), &["up", "--open", "--node-name", "a"], None));
-    assert!(etc.resolv_conf().contains("nameserver 127.77.") && !etc.resolv_conf().contains("search"));
-    let added = a.json(&["dns", "add", "bank.example", "A", "192.0.2.9"]).to_string();
+    assert!(
+        etc.resolv_conf().contains("nameserver 127.77.") && !etc.resolv_conf().contains("search")
+    );
+    let added = a
+        .json(&["dns", "add", "bank.example", "A", "192.0.2.9"])
+        .to_string();
     assert!(added.contains("an open network needs"), "{added}");
 }

@@ -19,14 +19,24 @@ openssl x509 -req -in request -CA $2.crt -CAkey $2.der -CAkeyform DER -set_seria
 cat leaf admin.crt key >$1.pem"#;
 
 fn application(machine: &Machine, arguments: &[&str]) -> Process {
-    let python = ["/usr/bin/python3", "-c", include_str!("https/application.py")];
+    let python = [
+        "/usr/bin/python3",
+        "-c",
+        include_str!("https/application.py"),
+    ];
     let process = machine.start(&[&python, arguments].concat());
     await_output(&process, "listening");
     process
 }
 
 fn await_output(process: &Process, text: &str) {
-    assert!(process.wait_stdout(DEADLINE, |output| output.find(text)).is_some(), "{}", process.stderr());
+    assert!(
+        process
+            .wait_stdout(DEADLINE, |output| output.find(text))
+            .is_some(),
+        "{}",
+        process.stderr()
+    );
 }
 
 /// Runs a command that waits for an admin.
@@ -42,43 +52,91 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     let (a, _, b, server) = lab.pair();
     let c = lab.machine("c");
     let client = c.join(&a.invite(&[]));
-    let desktop =
-        Desktop::new(&c, &format!("{} app.home.internal app\n{} wiki.home.internal\n", server.v4, server.v6));
+    let desktop = Desktop::new(
+        &c,
+        &format!(
+            "{} app.home.internal app\n{} wiki.home.internal\n",
+            server.v4, server.v6
+        ),
+    );
     let (app, _wiki) = (application(&b, &["3000"]), application(&b, &["3001"]));
 
     let nginx = b.enter(|| TcpListener::bind("0.0.0.0:443").expect("the port is free"));
     let refused = b.hopmesh(&["publish", "app", "--port", "3000", "--https"]);
-    assert!(refused.stderr.contains("--https-port"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("--https-port"),
+        "{}",
+        refused.stderr
+    );
     drop(nginx);
     // The node's own streams on port 443 are no obstacle.
-    b.configure(&format!("[stream]\nurl = 'wss://{}'\n", b.underlay4().unwrap()));
+    b.configure(&format!(
+        "[stream]\nurl = 'wss://{}'\n",
+        b.underlay4().unwrap()
+    ));
     b.json(&["reload"]);
     let published = patiently(&b, "publish app --port 3000 --https");
-    assert!(published["url"] == APP && published["warning"].is_null(), "{published}");
+    assert!(
+        published["url"] == APP && published["warning"].is_null(),
+        "{published}"
+    );
     c.await_ping(server.v4.into(), DEADLINE);
-    assert_eq!(desktop.curl(APP).code, Some(60), "the CA must not be trusted without `hopmesh trust`");
+    assert_eq!(
+        desktop.curl(APP).code,
+        Some(60),
+        "the CA must not be trusted without `hopmesh trust`"
+    );
     let _ = desktop.trust(&[]).ok();
-    assert_eq!(desktop.curl("https://app").code, Some(60), "a short name must get a certificate error");
+    assert_eq!(
+        desktop.curl("https://app").code,
+        Some(60),
+        "a short name must get a certificate error"
+    );
     let page = desktop.curl(APP).ok();
     let origin = format!("X-Forwarded-For: {}\n", client.v4);
-    for line in ["port 3000", "Hopmesh-Caller: c\n", "X-Forwarded-Proto: https\n", &origin] {
+    for line in [
+        "port 3000",
+        "Hopmesh-Caller: c\n",
+        "X-Forwarded-Proto: https\n",
+        &origin,
+    ] {
         assert!(page.contains(line), "{page}");
     }
-    let _ =
-        desktop.start(&["/usr/bin/python3", "-c", include_str!("https/forger.py")]).done(4 * DEADLINE).ok();
+    let _ = desktop
+        .start(&["/usr/bin/python3", "-c", include_str!("https/forger.py")])
+        .done(4 * DEADLINE)
+        .ok();
     assert!(!app.stdout().contains("forged"), "{}", app.stdout());
 
     // A second service shares the port. It has to wait for an admin.
     a.stop();
     let waiting = patiently(&b, "publish wiki --port 3001 --https");
-    assert!(waiting["warning"].to_string().contains("no admin is online"), "{waiting}");
-    assert!(b.status()["problems"].to_string().contains("wiki.home.internal has no certificate yet"));
-    assert_ne!(b.hopmesh(&["resolve", "wiki"]).code, Some(0), "it must be unhealthy without a certificate");
+    assert!(
+        waiting["warning"]
+            .to_string()
+            .contains("no admin is online"),
+        "{waiting}"
+    );
+    assert!(
+        b.status()["problems"]
+            .to_string()
+            .contains("wiki.home.internal has no certificate yet")
+    );
+    assert_ne!(
+        b.hopmesh(&["resolve", "wiki"]).code,
+        Some(0),
+        "it must be unhealthy without a certificate"
+    );
     a.up();
     wait_until("wiki is healthy", 4 * DEADLINE, || {
         (c.hopmesh(&["resolve", "wiki"]).code == Some(0)).then_some(())
     });
-    assert!(desktop.curl("https://wiki.home.internal").ok().contains("port 3001"));
+    assert!(
+        desktop
+            .curl("https://wiki.home.internal")
+            .ok()
+            .contains("port 3001")
+    );
 
     a.stop();
     b.stop();
@@ -87,9 +145,18 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     let stream = desktop.start(&["curl", "-sSN", &format!("{APP}/stream")]);
     await_output(&stream, "first event");
     b.json(&["unpublish", "app"]);
-    assert_ne!(stream.done(DEADLINE).code, Some(0), "an interrupted download must fail");
+    assert_ne!(
+        stream.done(DEADLINE).code,
+        Some(0),
+        "an interrupted download must fail"
+    );
     assert_ne!(desktop.curl(APP).code, Some(0));
-    assert!(desktop.curl("https://wiki.home.internal").ok().contains("Hopmesh-Caller: c\n"));
+    assert!(
+        desktop
+            .curl("https://wiki.home.internal")
+            .ok()
+            .contains("Hopmesh-Caller: c\n")
+    );
 }
 
 #[test]
@@ -97,15 +164,21 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let up = a.up();
-    let hosts =
-        format!("{} app.home.internal\n127.0.0.1 a.home.internal bank.example myhome.internal\n", up.v4);
+    let hosts = format!(
+        "{} app.home.internal\n127.0.0.1 a.home.internal bank.example myhome.internal\n",
+        up.v4
+    );
     let desktop = Desktop::new(&a, &hosts);
     let path = |name: &str| a.folder().join(name).display().to_string();
     let before = desktop.stores();
     let _ = desktop.trust(&["--export", "ca.crt"]).ok();
     assert_eq!(desktop.stores(), before);
     let _ = (desktop.trust(&[]).ok(), desktop.trust(&[]).ok());
-    assert_eq!(desktop.stores().matches("Hopmesh network home").count(), 1, "Firefox must have the CA once");
+    assert_eq!(
+        desktop.stores().matches("Hopmesh network home").count(),
+        1,
+        "Firefox must have the CA once"
+    );
     assert_eq!(
         desktop.shell("find /srv/ada ! -user ada").ok(),
         "",
@@ -115,12 +188,20 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
     patiently(&a, "publish app --port 3000 --https");
     let [chain, key] = write_certificate(&a);
     fs::write(path("own.pem"), format!("{chain}{key}")).unwrap();
-    let mut servers = vec![application(&a, &["3000"]), application(&a, &["4000", &path("own.pem")])];
+    let mut servers = vec![
+        application(&a, &["3000"]),
+        application(&a, &["4000", &path("own.pem")]),
+    ];
 
     // A thief has the founder's keys. The first certificate shows that only the names make the others fail.
-    fs::write(path("admin.crt"), &chain[chain.rfind("-----BEGIN").unwrap()..]).unwrap();
+    fs::write(
+        path("admin.crt"),
+        &chain[chain.rfind("-----BEGIN").unwrap()..],
+    )
+    .unwrap();
     let read = |name| state_content(&a, name);
-    let [of_ca, of_admin] = hostile::certificate_keys(&read("identity"), &read("network"), "home.internal");
+    let [of_ca, of_admin] =
+        hostile::certificate_keys(&read("identity"), &read("network"), "home.internal");
     fs::write(path("ca.der"), of_ca).unwrap();
     fs::write(path("admin.der"), of_admin).unwrap();
     let mut urls = vec![APP.to_owned(), "https://a.home.internal:4000".to_owned()];
@@ -132,9 +213,14 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
         ("4005", "ca", "DNS:bank.example"),
         ("4006", "ca", "IP:127.0.0.1"),
     ] {
-        let _ = a.run(&["sh", "-ec", FORGE, &path(""), port, issuer, name]).ok();
+        let _ = a
+            .run(&["sh", "-ec", FORGE, &path(""), port, issuer, name])
+            .ok();
         servers.push(application(&a, &[port, &path(&format!("{port}.pem"))]));
-        urls.push(format!("https://{}:{port}", name.split_once(':').unwrap().1));
+        urls.push(format!(
+            "https://{}:{port}",
+            name.split_once(':').unwrap().1
+        ));
     }
     let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
     let pages = desktop.chromium(&urls);
@@ -148,7 +234,11 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
     }
     for url in &urls[3..] {
         let refused = desktop.curl(url);
-        assert!(refused.stderr.contains("subtree violation"), "{url}: {}", refused.stderr);
+        assert!(
+            refused.stderr.contains("subtree violation"),
+            "{url}: {}",
+            refused.stderr
+        );
     }
 
     a.stop();
@@ -157,21 +247,34 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
     assert_eq!(desktop.curl(urls[1]).code, Some(60));
 
     // Firefox with a primary password, and no terminal to ask for it.
-    let protect =
-        "echo >old; echo secret >new; certutil -W -f old -@ new -d sql:/srv/ada/.mozilla/firefox/main";
+    let protect = "echo >old; echo secret >new; certutil -W -f old -@ new -d sql:/srv/ada/.mozilla/firefox/main";
     a.up();
     let _ = desktop.shell(protect).ok();
     let locked = desktop.trust(&[]);
-    assert!(locked.code == Some(1) && locked.stdout.contains("primary password"), "{}", locked.stdout);
-    assert!(!desktop.stores().contains("Hopmesh network home"), "a failure must leave no entry in Firefox");
+    assert!(
+        locked.code == Some(1) && locked.stdout.contains("primary password"),
+        "{}",
+        locked.stdout
+    );
+    assert!(
+        !desktop.stores().contains("Hopmesh network home"),
+        "a failure must leave no entry in Firefox"
+    );
 }
 
 /// Runs `hopmesh cert` for the machine's own name, and returns the chain and the key.
 fn write_certificate(machine: &Machine) -> [String; 2] {
     let command = format!("cert --dir {}/tls", machine.folder().display());
     let written = patiently(machine, &command);
-    let files = ["certificate_file", "key_file"].map(|field| written[field].as_str().expect("a path"));
-    let mode = || fs::metadata(files[1]).expect("the file was written").permissions().mode() & 0o777;
+    let files =
+        ["certificate_file", "key_file"].map(|field| written[field].as_str().expect("a path"));
+    let mode = || {
+        fs::metadata(files[1])
+            .expect("the file was written")
+            .permissions()
+            .mode()
+            & 0o777
+    };
     assert_eq!(mode(), 0o600);
     assert_eq!(patiently(machine, &command)["is_changed"], false);
     fs::write(files[1], "an earlier key").expect("the file is ours");
@@ -184,6 +287,7 @@ fn write_certificate(machine: &Machine) -> [String; 2] {
 /// The content of a state file, without the frame that `src/store/frame.rs` describes.
 fn state_content(machine: &Machine, name: &str) -> Vec<u8> {
     let frame_length = "HOPMESH1".len() + 1 + name.len() + 4 + 32;
-    let file = fs::read(machine.state_dir().join(format!("{name}.state"))).expect("the file must exist");
+    let file =
+        fs::read(machine.state_dir().join(format!("{name}.state"))).expect("the file must exist");
     file[frame_length..].to_vec()
 }

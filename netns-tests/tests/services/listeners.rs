@@ -3,22 +3,43 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, wait_until, without_nftables};
+use netns_tests::{
+    DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, wait_until, without_nftables,
+};
 
 /// Waits until `machine` sees the only instance of a service with this health.
 fn await_health(machine: &Machine, name: &str, is_healthy: bool) {
-    wait_until(&format!("{name} has the health {is_healthy}"), DEADLINE, || {
-        let listed = machine.json(&["services"]);
-        let service = listed["services"].as_array()?.iter().find(|service| service["name"] == name)?;
-        (service["instances"][0]["is_healthy"] == is_healthy).then_some(())
-    });
+    wait_until(
+        &format!("{name} has the health {is_healthy}"),
+        DEADLINE,
+        || {
+            let listed = machine.json(&["services"]);
+            let service = listed["services"]
+                .as_array()?
+                .iter()
+                .find(|service| service["name"] == name)?;
+            (service["instances"][0]["is_healthy"] == is_healthy).then_some(())
+        },
+    );
 }
 
 /// Starts a web server, which fails if its address is in use.
 fn serve(machine: &Machine, address: &str) -> Process {
-    let server = machine.start(&["python3", "-u", "-m", "http.server", "3000", "--bind", address]);
+    let server = machine.start(&[
+        "python3",
+        "-u",
+        "-m",
+        "http.server",
+        "3000",
+        "--bind",
+        address,
+    ]);
     let started = server.wait_stdout(DEADLINE, |text| text.find("Serving HTTP"));
-    assert!(started.is_some(), "the server must start at {address}: {}", server.stderr());
+    assert!(
+        started.is_some(),
+        "the server must start at {address}: {}",
+        server.stderr()
+    );
     server
 }
 
@@ -29,36 +50,61 @@ fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
     let etc = OwnEtc::new(&b, &format!("nameserver {}\n", joined.v4));
     let wget = |host: &str| {
         let url = format!("http://{host}.home.internal:3000/");
-        let words = [&etc.wrap()[..], &["busybox", "wget", "-Y", "off", "-O", "/dev/null", &url]].concat();
+        let words = [
+            &etc.wrap()[..],
+            &["busybox", "wget", "-Y", "off", "-O", "/dev/null", &url],
+        ]
+        .concat();
         wait_until(&format!("wget reaches {host}"), DEADLINE, || {
             b.run(&words).code.filter(|code| *code == 0)
         });
     };
     let reply = a.json(&["publish", "app", "--port", "3000"]);
     assert_eq!(reply["dns_name"], "app.home.internal");
-    assert!(reply["warning"].as_str().unwrap().starts_with("Nothing listens"), "{reply}");
-    assert!(reply["warning"].as_str().unwrap().contains("look local"), "{reply}");
+    assert!(
+        reply["warning"]
+            .as_str()
+            .unwrap()
+            .starts_with("Nothing listens"),
+        "{reply}"
+    );
+    assert!(
+        reply["warning"].as_str().unwrap().contains("look local"),
+        "{reply}"
+    );
     await_health(&b, "app", false);
     wait_until("status reports the missing server", DEADLINE, || {
-        a.status()["problems"].to_string().find("Service app is unhealthy (nothing listens")
+        a.status()["problems"]
+            .to_string()
+            .find("Service app is unhealthy (nothing listens")
     });
 
     for loopback in ["::1", "127.0.0.1"] {
         let _server = serve(&a, loopback);
         wget("app");
         let reply = a.json(&["publish", "alias", "--port", "3000"]);
-        assert!(reply["warning"].as_str().unwrap().contains("look local"), "{reply}");
+        assert!(
+            reply["warning"].as_str().unwrap().contains("look local"),
+            "{reply}"
+        );
         wget("alias");
     }
     let server = serve(&a, "0.0.0.0");
     wait_until("the proxy has closed", DEADLINE, || {
-        a.status()["proxied_services"].as_array()?.is_empty().then_some(())
+        a.status()["proxied_services"]
+            .as_array()?
+            .is_empty()
+            .then_some(())
     });
     wget("app");
     wget("a");
     assert!(!a.status()["problems"].to_string().contains("unhealthy"));
     let caller = server.wait_stderr(DEADLINE, |log| log.find(&format!("{} - -", joined.v4)));
-    assert!(caller.is_some(), "requests must come from b, not from a proxy: {}", server.stderr());
+    assert!(
+        caller.is_some(),
+        "requests must come from b, not from a proxy: {}",
+        server.stderr()
+    );
     drop(server);
     await_health(&b, "app", false);
 }
@@ -79,7 +125,9 @@ fn the_proxy_never_holds_the_published_port_and_hides_its_own() {
         }
     }
 
-    let rules = a.run(&["nft", "list", "chain", "inet", "hopmesh-home", "requests"]).ok();
+    let rules = a
+        .run(&["nft", "list", "chain", "inet", "hopmesh-home", "requests"])
+        .ok();
     let (_, rest) = rules.split_once("udp dport 3000 udp dport set ").unwrap();
     let hidden: u16 = rest.split(' ').next().unwrap().parse().unwrap();
     let sockets = a.run(&["ss", "-Hlun", &format!("sport = :{hidden}")]).ok();
@@ -107,12 +155,31 @@ fn another_user_cannot_take_over_a_proxied_port() {
     let own = a.up().v4.to_string();
     let _server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
     a.json(&["publish", "app", "--port", "3000"]);
-    let words = ["/usr/bin/python3", "-Iu", "-m", "http.server", "3000", "--bind", &own];
+    let words = [
+        "/usr/bin/python3",
+        "-Iu",
+        "-m",
+        "http.server",
+        "3000",
+        "--bind",
+        &own,
+    ];
     let thief = a.start(&[&as_nobody()[..], &words].concat());
-    assert!(thief.wait_stdout(DEADLINE, |text| text.find("Serving HTTP")).is_some(), "{}", thief.stderr());
+    assert!(
+        thief
+            .wait_stdout(DEADLINE, |text| text.find("Serving HTTP"))
+            .is_some(),
+        "{}",
+        thief.stderr()
+    );
     // This reads the list of sockets again.
     let reply = a.json(&["publish", "app", "--port", "3000"]);
-    assert!(reply["warning"].to_string().contains("so Hopmesh proxies to it"), "{reply}");
+    assert!(
+        reply["warning"]
+            .to_string()
+            .contains("so Hopmesh proxies to it"),
+        "{reply}"
+    );
 }
 
 #[test]
@@ -122,9 +189,15 @@ fn without_nftables_status_explains_why_a_loopback_server_is_not_proxied() {
     a.adopt(a.launch(&without_nftables(), &["up", "--node-name", "a"], None));
     let _server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
     let reply = a.json(&["publish", "app", "--port", "3000"]);
-    assert!(reply["warning"].as_str().unwrap().contains("cannot proxy"), "{reply}");
+    assert!(
+        reply["warning"].as_str().unwrap().contains("cannot proxy"),
+        "{reply}"
+    );
     let problems = a.status()["problems"].to_string();
-    assert!(problems.contains("127.0.0.1:3000: that needs nftables"), "{problems}");
+    assert!(
+        problems.contains("127.0.0.1:3000: that needs nftables"),
+        "{problems}"
+    );
     await_health(&a, "app", false);
     a.json(&["publish", "app", "--port", "3000", "--to", "127.0.0.1:3000"]);
     await_health(&a, "app", true);
@@ -148,7 +221,9 @@ fn a_proxied_connection_outlives_the_servers_listening_socket() {
     drop((client, server));
     let _container = a.enter(|| TcpListener::bind("0.0.0.0:3001")).unwrap();
     let rule = format!("ip daddr {0} tcp dport 3000 dnat to {0}:3001", up.v4);
-    let table = format!("table ip engine {{ chain out {{ type nat hook output priority -100; {rule}; }}; }}");
+    let table = format!(
+        "table ip engine {{ chain out {{ type nat hook output priority -100; {rule}; }}; }}"
+    );
     let _ = a.run(&["nft", &table]).ok();
     await_health(&a, "once", true);
 }
@@ -175,7 +250,8 @@ fn a_udp_service_is_healthy_only_while_its_port_is_bound() {
 fn a_configured_service_is_not_proxied_without_consent() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    let _servers = ["127.0.0.1:80", "127.0.0.1:81"].map(|at| a.enter(|| TcpListener::bind(at)).unwrap());
+    let _servers =
+        ["127.0.0.1:80", "127.0.0.1:81"].map(|at| a.enter(|| TcpListener::bind(at)).unwrap());
     a.configure(
         "[[service]]\nname = 'old'\nport = 80\n[[service]]\nname = 'new'\nport = 81\nproxy_loopback = true\n",
     );

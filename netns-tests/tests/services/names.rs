@@ -6,7 +6,11 @@ use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, wait_until};
 fn dig(machine: &Machine, server: &str, name: &str, kind: &str) -> Vec<String> {
     let at = format!("@{server}");
     let done = machine.run(&["dig", "+short", "+time=1", "+tries=1", &at, name, kind]);
-    done.stdout.lines().filter(|line| !line.starts_with(';')).map(str::to_owned).collect()
+    done.stdout
+        .lines()
+        .filter(|line| !line.starts_with(';'))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
@@ -31,25 +35,46 @@ fn machines_and_services_have_names() {
         .iter()
         .filter_map(|text| text.as_str())
         .collect();
-    let loopback = listen.iter().find_map(|text| text.strip_prefix("127.")?.strip_suffix(":53"));
-    let loopback = format!("127.{}", loopback.expect("a loopback address of the network's own"));
-    assert_eq!(dig(&a, &loopback, "b.home.internal", "A"), [joined.v4.to_string()]);
+    let loopback = listen
+        .iter()
+        .find_map(|text| text.strip_prefix("127.")?.strip_suffix(":53"));
+    let loopback = format!(
+        "127.{}",
+        loopback.expect("a loopback address of the network's own")
+    );
+    assert_eq!(
+        dig(&a, &loopback, "b.home.internal", "A"),
+        [joined.v4.to_string()]
+    );
 
     let _ = b.json(&["publish", "web", "--port", "8080", "--health", "none"]);
     wait_until("a answers web", DEADLINE, || {
         (dig(&a, &own, "web.home.internal", "A") == [joined.v4.to_string()]).then_some(())
     });
     let service = dig(&a, &own, "_web._tcp.home.internal", "SRV");
-    assert!(service.iter().any(|line| line.contains(" 8080 ")), "{service:?}");
+    assert!(
+        service.iter().any(|line| line.contains(" 8080 ")),
+        "{service:?}"
+    );
     let _ = b.json(&["unpublish", "web"]);
     wait_until("web is withdrawn", DEADLINE, || {
-        dig(&a, &own, "web.home.internal", "A").is_empty().then_some(())
+        dig(&a, &own, "web.home.internal", "A")
+            .is_empty()
+            .then_some(())
     });
 
     a.stop();
     a.configure("[dns]\nsuffix = 'mesh.example'\nlisten = ['127.0.0.1:5353']\n");
     a.up();
-    let done = a.run(&["dig", "+short", "@127.0.0.1", "-p", "5353", "b.home.mesh.example", "A"]);
+    let done = a.run(&[
+        "dig",
+        "+short",
+        "@127.0.0.1",
+        "-p",
+        "5353",
+        "b.home.mesh.example",
+        "A",
+    ]);
     assert_eq!(done.stdout.trim(), joined.v4.to_string(), "{done:?}");
     a.stop();
     a.configure("[dns]\nenabled = false\n");
@@ -68,10 +93,17 @@ fn the_hosts_resolver_is_configured_and_restored() {
 
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     assert!(resolv().contains("nameserver 127.77."), "{}", resolv());
-    assert!(resolv().ends_with(BEFORE), "the previous servers must remain: {}", resolv());
-    let host = a.status()["dns"]["host_resolver"].as_str().map(str::to_owned);
     assert!(
-        host.as_deref().is_some_and(|host| host.contains("are resolved by /etc/resolv.conf")),
+        resolv().ends_with(BEFORE),
+        "the previous servers must remain: {}",
+        resolv()
+    );
+    let host = a.status()["dns"]["host_resolver"]
+        .as_str()
+        .map(str::to_owned);
+    assert!(
+        host.as_deref()
+            .is_some_and(|host| host.contains("are resolved by /etc/resolv.conf")),
         "{host:?}"
     );
     a.stop();
@@ -79,7 +111,11 @@ fn the_hosts_resolver_is_configured_and_restored() {
 
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     a.kill();
-    assert_ne!(resolv(), BEFORE, "the killed node's change must still be there");
+    assert_ne!(
+        resolv(),
+        BEFORE,
+        "the killed node's change must still be there"
+    );
     let _ = a.launch(&wrap, &["restore-host"], None).done(DEADLINE).ok();
     assert_eq!(resolv(), BEFORE);
 }
@@ -89,23 +125,39 @@ fn any_program_can_reserve_a_name_for_the_hosts_of_its_replicas() {
     let lab = Lab::new();
     let (admin, _, member, _) = lab.pair();
     let may_publish = |machine: &Machine, name: &str| {
-        let is_published =
-            machine.hopmesh(&["publish", name, "--port", "80", "--health", "none"]).code == Some(0);
+        let is_published = machine
+            .hopmesh(&["publish", name, "--port", "80", "--health", "none"])
+            .code
+            == Some(0);
         let _withdrawn = machine.hopmesh(&["unpublish", name]);
         is_published
     };
-    let put =
-        |machine: &Machine, record: &str, value: &str| drop(machine.json(&["record", "put", record, value]));
+    let put = |machine: &Machine, record: &str, value: &str| {
+        drop(machine.json(&["record", "put", record, value]))
+    };
 
     // Without a policy, only admins have the grants `deploy` and `host`.
     put(&member, "jobs/.reserve/0", r#"{"name": "db"}"#);
-    put(&admin, "jobs/.reserve/0", r#"{"name": "web", "has_replicas": true, "generation": 1}"#);
+    put(
+        &admin,
+        "jobs/.reserve/0",
+        r#"{"name": "web", "has_replicas": true, "generation": 1}"#,
+    );
     wait_until("the replicas' names are reserved", DEADLINE, || {
         (!may_publish(&member, "web-0")).then_some(())
     });
     assert!(!may_publish(&member, "web"));
-    assert!(may_publish(&member, "db"), "a request without a grant must not count");
+    assert!(
+        may_publish(&member, "db"),
+        "a request without a grant must not count"
+    );
 
-    put(&admin, "jobs/.reserve/0", r#"{"name": "web", "generation": 2, "is_deleted": true}"#);
-    wait_until("the name is free", DEADLINE, || may_publish(&member, "web").then_some(()));
+    put(
+        &admin,
+        "jobs/.reserve/0",
+        r#"{"name": "web", "generation": 2, "is_deleted": true}"#,
+    );
+    wait_until("the name is free", DEADLINE, || {
+        may_publish(&member, "web").then_some(())
+    });
 }

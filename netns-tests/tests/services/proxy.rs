@@ -19,10 +19,15 @@ const AGENT: u16 = 1161;
 /// A printer with only IPv4. It reads a complete page before it answers, and echoes datagrams.
 fn printer(lab: &Lab) -> (Machine, Ipv4Addr) {
     let printer = lab.machine_on("printer", Underlay::V4);
-    let own = printer.underlay4().expect("the machine must have an IPv4 address");
+    let own = printer
+        .underlay4()
+        .expect("the machine must have an IPv4 address");
     let (pages, agent) = printer.enter(|| {
         let pages = TcpListener::bind((own, PRINTS)).expect("the port is free");
-        (pages, UdpSocket::bind((own, AGENT)).expect("the port is free"))
+        (
+            pages,
+            UdpSocket::bind((own, AGENT)).expect("the port is free"),
+        )
     });
     std::thread::spawn(move || {
         for page in pages.incoming().flatten() {
@@ -69,7 +74,11 @@ fn echo(from: &Machine, to: SocketAddr) -> io::Result<Vec<u8>> {
 }
 
 fn echo_within(patience: Duration, from: &Machine, to: SocketAddr) -> io::Result<Vec<u8>> {
-    let any: IpAddr = if to.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
+    let any: IpAddr = if to.is_ipv4() {
+        [0, 0, 0, 0].into()
+    } else {
+        [0u16; 8].into()
+    };
     let socket = from.enter(|| UdpSocket::bind((any, 0)))?;
     socket.connect(to)?;
     socket.set_read_timeout(Some(patience))?;
@@ -93,19 +102,32 @@ fn resolved(machine: &Machine, name: &str) -> Option<Value> {
 fn dig(machine: &Machine, server: Ipv4Addr, name: &str, kind: &str) -> Vec<IpAddr> {
     let at = format!("@{server}");
     let done = machine.run(&["dig", "+short", "+time=1", "+tries=1", &at, name, kind]);
-    done.stdout.lines().filter_map(|line| line.parse().ok()).collect()
+    done.stdout
+        .lines()
+        .filter_map(|line| line.parse().ok())
+        .collect()
 }
 
 /// Checks that a machine on the local network gets no answer, even if it has a route to the mesh addresses.
 fn nothing_is_open_to_the_office(office: &Machine, a: &Machine, up: &Up) {
-    let v4 = a.underlay4().expect("the machine must have an IPv4 address");
-    let v6 = a.underlay6().expect("the machine must have an IPv6 address");
-    office.ip(&format!("route add {} via {v4}\nroute add {} via {v6}", up.v4, up.v6));
+    let v4 = a
+        .underlay4()
+        .expect("the machine must have an IPv4 address");
+    let v6 = a
+        .underlay6()
+        .expect("the machine must have an IPv6 address");
+    office.ip(&format!(
+        "route add {} via {v4}\nroute add {} via {v6}",
+        up.v4, up.v6
+    ));
     office.must_ping(v4.into());
     office.must_ping(v6.into());
     for place in at(up, PORT) {
         let connected = office.enter(|| TcpStream::connect_timeout(&place, SILENCE));
-        assert!(connected.is_err_and(|error| error.kind() == ErrorKind::TimedOut), "{place}");
+        assert!(
+            connected.is_err_and(|error| error.kind() == ErrorKind::TimedOut),
+            "{place}"
+        );
     }
     for place in at(up, SNMP) {
         assert!(echo_within(SILENCE, office, place).is_err(), "{place}");
@@ -126,11 +148,23 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     let _ = a.json(&["publish", "scanner", "--port", "6566", "--to", &lost]);
     let refused = |arguments: &[&str], words: &str| {
         let done = a.hopmesh(arguments);
-        assert!(done.code != Some(0) && done.stderr.contains(words), "{done:?}");
+        assert!(
+            done.code != Some(0) && done.stderr.contains(words),
+            "{done:?}"
+        );
     };
-    refused(&[&publish[..], &[&format!("{}:80", joined.v4)]].concat(), "is a machine of the network");
-    refused(&[&publish[..], &["224.0.0.251:5353"]].concat(), "is not the address of a single machine");
-    refused(&["publish", "other", "--port", &port, "--to", &to], &format!("ss -lnp sport = :{PORT}"));
+    refused(
+        &[&publish[..], &[&format!("{}:80", joined.v4)]].concat(),
+        "is a machine of the network",
+    );
+    refused(
+        &[&publish[..], &["224.0.0.251:5353"]].concat(),
+        "is not the address of a single machine",
+    );
+    refused(
+        &["publish", "other", "--port", &port, "--to", &to],
+        &format!("ss -lnp sport = :{PORT}"),
+    );
 
     let found = wait_until("the printer is found", DEADLINE, || resolved(&b, "printer"));
     assert_eq!(found["instances"][0]["port"], PORT);
@@ -144,15 +178,25 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
             assert_eq!(page, "printed a page", "{place}");
         }
     }
-    assert!(resolved(&b, "scanner").is_none(), "a service that was never healthy must not resolve");
+    assert!(
+        resolved(&b, "scanner").is_none(),
+        "a service that was never healthy must not resolve"
+    );
     let error = prints(&b, at(&up, 6566)[0]).expect_err("the connection must fail");
     // The error depends on which call meets the reset.
-    let resets = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe, ErrorKind::NotConnected];
+    let resets = [
+        ErrorKind::ConnectionReset,
+        ErrorKind::BrokenPipe,
+        ErrorKind::NotConnected,
+    ];
     assert!(resets.contains(&error.kind()), "{error}");
 
     let instance = |of: &Machine| of.json(&["services"])["services"][0]["instances"][0].clone();
     assert_eq!(instance(&a)["to"], to.as_str());
-    assert_eq!((&instance(&b)["node"], &instance(&b)["to"]), (&"a".into(), &Value::Null));
+    assert_eq!(
+        (&instance(&b)["node"], &instance(&b)["to"]),
+        (&"a".into(), &Value::Null)
+    );
     assert_eq!(a.status()["proxied_services"][0]["proxied"], 4);
     assert!(a.status()["proxied_services"][1]["unreachable"].as_u64() > Some(0));
 
@@ -165,21 +209,36 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     let up = a.up();
     b.must_ping(up.v4.into());
     for place in at(&up, SNMP) {
-        assert_eq!(echo(&b, place).expect("the UDP service must answer"), b"toner?", "{place}");
+        assert_eq!(
+            echo(&b, place).expect("the UDP service must answer"),
+            b"toner?",
+            "{place}"
+        );
     }
     nothing_is_open_to_the_office(&lab.machine("office"), &a, &up);
     let [x, y, z, _] = up.v4.octets();
-    let moved = Up { v4: Ipv4Addr::new(x, y, z, 201), ..up };
+    let moved = Up {
+        v4: Ipv4Addr::new(x, y, z, 201),
+        ..up
+    };
     let _ = a.json(&["assign", "a", &moved.v4.to_string()]);
-    wait_until("it prints at its new address", DEADLINE, || prints(&b, at(&moved, PORT)[0]).ok());
+    wait_until("it prints at its new address", DEADLINE, || {
+        prints(&b, at(&moved, PORT)[0]).ok()
+    });
 
     let mut open = connect(&b, at(&moved, PORT)[1]).expect("the service must still be reachable");
-    open.set_read_timeout(Some(Duration::from_millis(10))).expect("the timeout is not zero");
-    let error = open.read(&mut [0]).expect_err("the idle connection must have no data");
+    open.set_read_timeout(Some(Duration::from_millis(10)))
+        .expect("the timeout is not zero");
+    let error = open
+        .read(&mut [0])
+        .expect_err("the idle connection must have no data");
     assert_eq!(error.kind(), ErrorKind::WouldBlock);
-    open.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+    open.set_read_timeout(Some(DEADLINE))
+        .expect("the timeout is not zero");
     let _ = a.json(&["unpublish", "printer"]);
-    let error = open.read(&mut [0]).expect_err("the connection must be closed");
+    let error = open
+        .read(&mut [0])
+        .expect_err("the connection must be closed");
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     for place in at(&moved, PORT) {
         let error = connect(&b, place).expect_err("the port must be closed after `unpublish`");

@@ -45,21 +45,37 @@ impl Round {
             .map(|(who, end)| (who, end == "ok"))
             .collect();
         let (_, by_name) = requests.pop()?;
-        let answers = requests.into_iter().filter_map(|(who, end)| Some((who.parse().ok()?, end))).collect();
-        Some(Self { status: status.to_owned(), answers, by_name })
+        let answers = requests
+            .into_iter()
+            .filter_map(|(who, end)| Some((who.parse().ok()?, end)))
+            .collect();
+        Some(Self {
+            status: status.to_owned(),
+            answers,
+            by_name,
+        })
     }
 }
 
 /// The rounds so far. An incomplete last line is ignored.
 fn rounds(text: &str) -> Vec<Round> {
-    let whole = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-    whole.map(|line| Round::read(line).unwrap_or_else(|| panic!("no round of a client: {line:?}"))).collect()
+    let whole = text
+        .split_inclusive('\n')
+        .filter_map(|line| line.strip_suffix('\n'));
+    whole
+        .map(|line| Round::read(line).unwrap_or_else(|| panic!("no round of a client: {line:?}")))
+        .collect()
 }
 
 /// Waits for a round that `fits`, after the first `after` rounds, and returns its number.
 fn await_round(client: &Process, what: &str, after: usize, fits: impl Fn(&Round) -> bool) -> usize {
     let found = client.wait_stdout(DETECTED, |text| {
-        rounds(text).iter().enumerate().skip(after).find(|(_, round)| fits(round)).map(|(number, _)| number)
+        rounds(text)
+            .iter()
+            .enumerate()
+            .skip(after)
+            .find(|(_, round)| fits(round))
+            .map(|(number, _)| number)
     });
     found.unwrap_or_else(|| panic!("not seen by the client: {what}\n{}", client.stdout()))
 }
@@ -83,7 +99,11 @@ fn nginx(machine: &Machine, up: &Up) -> Process {
     fs::write(&path, conf).expect("the test's folder must be writable");
     let nginx = machine.start(&["nginx", "-p", folder, "-c", &path]);
     let listens = |text: &str| text.contains("event method").then_some(());
-    assert!(nginx.wait_stderr(DEADLINE, listens).is_some(), "nginx does not start: {}", nginx.stderr());
+    assert!(
+        nginx.wait_stderr(DEADLINE, listens).is_some(),
+        "nginx does not start: {}",
+        nginx.stderr()
+    );
     nginx
 }
 
@@ -97,8 +117,21 @@ fn servers(lab: &Lab) -> Vec<(Machine, Up, Process)> {
             Some((first, ..)) => machine.join(&first.invite(&[])),
         };
         let server = nginx(&machine, &up);
-        let publish = ["publish", "web", "--port", "80", "--health", "http:/", "--allow-publisher", "any"];
-        let own = if servers.is_empty() { &publish[..] } else { &publish[..6] };
+        let publish = [
+            "publish",
+            "web",
+            "--port",
+            "80",
+            "--health",
+            "http:/",
+            "--allow-publisher",
+            "any",
+        ];
+        let own = if servers.is_empty() {
+            &publish[..]
+        } else {
+            &publish[..6]
+        };
         wait_until(&format!("{name} may publish web"), DEADLINE, || {
             (machine.hopmesh(own).code == Some(0)).then_some(())
         });
@@ -115,20 +148,41 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
     let etc = OwnEtc::new(&machine, "nameserver 192.0.2.53\n");
     let wrap = etc.wrap();
     let join = ["join", &servers[0].0.invite(&[]), "--node-name", "client"];
-    let own = machine.adopt(machine.launch(&wrap, &join, None)).v4.to_string();
+    let own = machine
+        .adopt(machine.launch(&wrap, &join, None))
+        .v4
+        .to_string();
 
     // Use only the name, as a user would. The host's resolver queries the daemon.
     let page = wait_until("the name resolves to a server", DEADLINE, || {
-        let done = machine.run(&[&wrap[..], &["curl", "--silent", "http://web.home.internal/"]].concat());
+        let done = machine.run(
+            &[
+                &wrap[..],
+                &["curl", "--silent", "http://web.home.internal/"],
+            ]
+            .concat(),
+        );
         (done.code == Some(0)).then_some(done.stdout)
     });
     assert!(["a\n", "b\n", "c\n"].contains(&page.as_str()), "{page:?}");
 
-    wait_until("the client's DNS server returns all three", DEADLINE, || {
-        let at = format!("@{own}");
-        let done = machine.run(&["dig", "+short", "+time=5", "+tries=1", &at, "web.home.internal", "A"]);
-        (done.stdout.lines().count() == servers.len()).then_some(())
-    });
+    wait_until(
+        "the client's DNS server returns all three",
+        DEADLINE,
+        || {
+            let at = format!("@{own}");
+            let done = machine.run(&[
+                "dig",
+                "+short",
+                "+time=5",
+                "+tries=1",
+                &at,
+                "web.home.internal",
+                "A",
+            ]);
+            (done.stdout.lines().count() == servers.len()).then_some(())
+        },
+    );
     let client = machine.start(&[&wrap[..], &["sh", "-c", CLIENT, &own]].concat());
     let mut begun = await_round(&client, "all three", 0, |round| round.answers.len() == 3);
     let mut undetected: Vec<(Ipv4Addr, Range<usize>)> = Vec::new();
@@ -143,9 +197,16 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
         await_round(&client, "more rounds", left + ROUNDS_AWAY, |_| true);
         let again = rounds(&client.stdout()).len();
         *server = nginx(machine, up);
-        begun = await_round(&client, &format!("{name} is back"), again, |round| round.answers.len() == 3);
+        begun = await_round(&client, &format!("{name} is back"), again, |round| {
+            round.answers.len() == 3
+        });
     }
-    await_round(&client, "rounds after the last one", begun + ROUNDS_AWAY, |_| true);
+    await_round(
+        &client,
+        "rounds after the last one",
+        begun + ROUNDS_AWAY,
+        |_| true,
+    );
     check(&rounds(&client.stdout()), &undetected);
 }
 
@@ -153,16 +214,31 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
 fn check(rounds: &[Round], undetected: &[(Ipv4Addr, Range<usize>)]) {
     for (number, round) in rounds.iter().enumerate() {
         let said = || format!("round {number}: {round:?}, undetected {undetected:?}");
-        assert!(round.status == "NOERROR" && !round.answers.is_empty(), "{}", said());
-        let excused = undetected.iter().find(|(_, when)| when.contains(&number)).map(|(who, _)| *who);
+        assert!(
+            round.status == "NOERROR" && !round.answers.is_empty(),
+            "{}",
+            said()
+        );
+        let excused = undetected
+            .iter()
+            .find(|(_, when)| when.contains(&number))
+            .map(|(who, _)| *who);
         for (who, succeeded) in &round.answers {
             assert!(*succeeded || excused == Some(*who), "{}", said());
         }
         assert!(round.by_name || excused.is_some(), "{}", said());
     }
     for (who, when) in undetected {
-        let failed = rounds[when.clone()].iter().any(|round| round.answers.get(who) == Some(&false));
-        assert!(failed, "the client must notice that {who} was stopped: {undetected:?}");
+        let failed = rounds[when.clone()]
+            .iter()
+            .any(|round| round.answers.get(who) == Some(&false));
+        assert!(
+            failed,
+            "the client must notice that {who} was stopped: {undetected:?}"
+        );
     }
-    eprintln!("{} rounds, stopped and not yet detected in {undetected:?}", rounds.len());
+    eprintln!(
+        "{} rounds, stopped and not yet detected in {undetected:?}",
+        rounds.len()
+    );
 }

@@ -32,13 +32,32 @@ fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
 
 fn nginx(machine: &Machine) -> Process {
     fs::write(machine.folder().join("nginx.conf"), NGINX).unwrap();
-    let nginx = machine.start(&["nginx", "-p", machine.folder().to_str().unwrap(), "-c", "nginx.conf"]);
-    assert!(nginx.wait_stderr(DEADLINE, |log| log.find("event method")).is_some(), "{}", nginx.stderr());
+    let nginx = machine.start(&[
+        "nginx",
+        "-p",
+        machine.folder().to_str().unwrap(),
+        "-c",
+        "nginx.conf",
+    ]);
+    assert!(
+        nginx
+            .wait_stderr(DEADLINE, |log| log.find("event method"))
+            .is_some(),
+        "{}",
+        nginx.stderr()
+    );
     nginx
 }
 
 fn curl(from: &Machine, address: IpAddr, port: u16) -> String {
-    from.run(&["curl", "-sS", "--noproxy", "*", &format!("http://{}", SocketAddr::new(address, port))]).ok()
+    from.run(&[
+        "curl",
+        "-sS",
+        "--noproxy",
+        "*",
+        &format!("http://{}", SocketAddr::new(address, port)),
+    ])
+    .ok()
 }
 
 fn await_healthy(on: &Machine, name: &str) {
@@ -49,14 +68,18 @@ fn await_healthy(on: &Machine, name: &str) {
 
 pub(super) fn connect(from: &Machine, to: impl Into<SocketAddr>) -> Result<TcpStream, ErrorKind> {
     let to = to.into();
-    let stream = from.enter(|| TcpStream::connect_timeout(&to, DEADLINE)).map_err(|error| error.kind())?;
+    let stream = from
+        .enter(|| TcpStream::connect_timeout(&to, DEADLINE))
+        .map_err(|error| error.kind())?;
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     Ok(stream)
 }
 
 /// Exchanges datagrams between `from` and `server`, which it reaches at `to`. Returns the source that the server sees.
 pub(super) fn exchange_datagrams(from: &Machine, to: SocketAddr, server: &UdpSocket) -> SocketAddr {
-    let client = from.enter(|| UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })).unwrap();
+    let client = from
+        .enter(|| UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }))
+        .unwrap();
     for socket in [&client, server] {
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
     }
@@ -65,7 +88,10 @@ pub(super) fn exchange_datagrams(from: &Machine, to: SocketAddr, server: &UdpSoc
     client.send_to(&datagram, to).unwrap();
     let (length, source) = server.recv_from(&mut datagram).unwrap();
     server.send_to(&datagram[..length], source).unwrap();
-    assert_eq!(client.recv_from(&mut datagram).unwrap(), (datagram.len(), to));
+    assert_eq!(
+        client.recv_from(&mut datagram).unwrap(),
+        (datagram.len(), to)
+    );
     source
 }
 
@@ -76,10 +102,20 @@ fn only_published_ports_of_a_userspace_node_are_open() {
     u.json(&["ping", "a"]);
     let _private = u.enter(|| TcpListener::bind("[::]:5432")).unwrap();
     let reply = u.json(&["publish", "web", "--port", "80"]);
-    assert!(reply["warning"].to_string().contains("Nothing listens"), "{reply}");
+    assert!(
+        reply["warning"].to_string().contains("Nothing listens"),
+        "{reply}"
+    );
     for address in joined.addresses() {
-        assert_eq!(connect(&a, (address, 5432)).err(), Some(ErrorKind::ConnectionRefused));
-        assert_eq!(connect(&a, (address, 80)).err(), Some(ErrorKind::ConnectionRefused), "it has no server");
+        assert_eq!(
+            connect(&a, (address, 5432)).err(),
+            Some(ErrorKind::ConnectionRefused)
+        );
+        assert_eq!(
+            connect(&a, (address, 80)).err(),
+            Some(ErrorKind::ConnectionRefused),
+            "it has no server"
+        );
     }
 
     let web = u.enter(|| TcpListener::bind("127.0.0.1:80")).unwrap();
@@ -91,18 +127,38 @@ fn only_published_ports_of_a_userspace_node_are_open() {
         let mut client = connect(&a, (address, 80)).unwrap();
         client.write_all(b"x").unwrap();
         // A health check may have connected first.
-        let is_client = |mut server: &TcpStream| server.read(&mut [0]).is_ok_and(|length| length == 1);
-        let server = web.incoming().flatten().find(|server| is_client(server)).unwrap();
+        let is_client =
+            |mut server: &TcpStream| server.read(&mut [0]).is_ok_and(|length| length == 1);
+        let server = web
+            .incoming()
+            .flatten()
+            .find(|server| is_client(server))
+            .unwrap();
         let source = server.peer_addr().unwrap().to_string();
         assert_eq!(u.json(&["whois", &source])["node"], "a");
-        assert_eq!(u.json(&["whois", &source, "--server", "127.0.0.1:80", "--protocol", "tcp"])["node"], "a");
-        u.refused(&["whois", &source, "--server", "127.0.0.1:81"], &["no open connection"]);
+        assert_eq!(
+            u.json(&[
+                "whois",
+                &source,
+                "--server",
+                "127.0.0.1:80",
+                "--protocol",
+                "tcp"
+            ])["node"],
+            "a"
+        );
+        u.refused(
+            &["whois", &source, "--server", "127.0.0.1:81"],
+            &["no open connection"],
+        );
         let source = exchange_datagrams(&a, (address, 7000).into(), &game);
         assert_eq!(u.json(&["whois", &source.to_string()])["node"], "a");
     }
 
     u.json(&["unpublish", "web"]);
-    wait_until("the port is closed", DEADLINE, || connect(&a, (joined.v4, 80)).err());
+    wait_until("the port is closed", DEADLINE, || {
+        connect(&a, (joined.v4, 80)).err()
+    });
 }
 
 #[test]
@@ -115,9 +171,15 @@ fn another_user_cannot_take_over_a_published_port() {
     drop(server);
     let script = "import socket, time; s = socket.create_server(('', 3000)); print('ready', flush=True); time.sleep(600)";
     let thief = u.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", script]].concat());
-    thief.wait_stdout(DEADLINE, |text| text.find("ready")).unwrap();
-    wait_until("the port is closed", DEADLINE, || connect(&a, (joined.v4, 3000)).err());
-    wait_until("app is unhealthy", DEADLINE, || u.status()["problems"].to_string().find("unhealthy"));
+    thief
+        .wait_stdout(DEADLINE, |text| text.find("ready"))
+        .unwrap();
+    wait_until("the port is closed", DEADLINE, || {
+        connect(&a, (joined.v4, 3000)).err()
+    });
+    wait_until("app is unhealthy", DEADLINE, || {
+        u.status()["problems"].to_string().find("unhealthy")
+    });
 }
 
 #[test]
@@ -125,11 +187,29 @@ fn the_policy_applies_to_a_userspace_node() {
     let lab = Lab::new();
     let (a, _, u, joined) = pair(&lab);
     let _server = u.enter(|| TcpListener::bind("127.0.0.1:5000")).unwrap();
-    u.json(&["publish", "allowed", "--port", "80", "--to", "127.0.0.1:5000"]);
-    u.json(&["publish", "denied", "--port", "81", "--to", "127.0.0.1:5000"]);
+    u.json(&[
+        "publish",
+        "allowed",
+        "--port",
+        "80",
+        "--to",
+        "127.0.0.1:5000",
+    ]);
+    u.json(&[
+        "publish",
+        "denied",
+        "--port",
+        "81",
+        "--to",
+        "127.0.0.1:5000",
+    ]);
     connect(&a, (joined.v4, 81)).unwrap();
     let policy = a.folder().join("policy.toml");
-    fs::write(&policy, "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = 'node:u tcp/80'\n").unwrap();
+    fs::write(
+        &policy,
+        "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = 'node:u tcp/80'\n",
+    )
+    .unwrap();
     a.json(&["policy", "set", policy.to_str().unwrap()]);
     wait_until("u has the policy", DEADLINE, || {
         (u.json(&["policy", "log"]) == a.json(&["policy", "log"])).then_some(())
@@ -144,13 +224,24 @@ fn nginx_learns_the_caller_from_the_proxy_protocol_and_from_https() {
     let (a, founder, u, joined) = pair(&lab);
     let servers = [nginx(&a), nginx(&u)];
     for (machine, name) in [(&a, "kernel"), (&u, "user")] {
-        machine.json(&["publish", name, "--port", "8080", "--proxy-protocol", "--health", "http:/"]);
+        machine.json(&[
+            "publish",
+            name,
+            "--port",
+            "8080",
+            "--proxy-protocol",
+            "--health",
+            "http:/",
+        ]);
         await_healthy(machine, name);
     }
     u.stop();
     u.up_userspace();
     a.await_ping(joined.v4.into(), DEADLINE);
-    u.refused(&["publish", "plain", "--port", "8080"], &["--proxy-protocol"]);
+    u.refused(
+        &["publish", "plain", "--port", "8080"],
+        &["--proxy-protocol"],
+    );
     for (own, address) in founder.addresses().into_iter().zip(joined.addresses()) {
         assert_eq!(curl(&a, address, 8080), format!("{own} 8080"));
         assert_eq!(curl(&a, own, 8080), format!("{own} 8080"));
@@ -159,10 +250,21 @@ fn nginx_learns_the_caller_from_the_proxy_protocol_and_from_https() {
         assert!(!server.stderr().contains("[error]"), "{}", server.stderr());
     }
 
-    let _ = u.launch(&[], &["publish", "app", "--port", "8081", "--https"], None).done(4 * DEADLINE).ok();
+    let _ = u
+        .launch(&[], &["publish", "app", "--port", "8081", "--https"], None)
+        .done(4 * DEADLINE)
+        .ok();
     await_healthy(&a, "app");
     let resolve = format!("app.home.internal:443:{}", joined.v4);
-    let page = a.run(&["curl", "-sSk", "--noproxy", "*", "--resolve", &resolve, "https://app.home.internal"]);
+    let page = a.run(&[
+        "curl",
+        "-sSk",
+        "--noproxy",
+        "*",
+        "--resolve",
+        &resolve,
+        "https://app.home.internal",
+    ]);
     assert_eq!(page.ok(), "hello a");
 }
 
@@ -173,7 +275,12 @@ fn one_peer_keeps_a_thousand_connections_to_a_userspace_node() {
     let (a, _, u, joined) = pair(&lab);
     let listener = u.enter(|| TcpListener::bind("127.0.0.1:5000")).unwrap();
     u.json(&["publish", "db", "--port", "5000"]);
-    let open = |_| (connect(&a, (joined.v4, 5000)).unwrap(), listener.accept().unwrap().0);
+    let open = |_| {
+        (
+            connect(&a, (joined.v4, 5000)).unwrap(),
+            listener.accept().unwrap().0,
+        )
+    };
     let mut pairs: Vec<_> = (0..CONNECTIONS).map(open).collect();
     let mut message = [7; 20_000];
     for (client, server) in &mut pairs {

@@ -85,20 +85,34 @@ time.sleep(600)
 "#;
 
 const WAYS: [&str; 5] = ["socks", "socks-udp", "http", "forward", "forward-udp"];
-pub(super) const OTHER_USER: [&str; 6] =
-    ["setpriv", "--reuid", "60001", "--regid", "60001", "--clear-groups"];
+pub(super) const OTHER_USER: [&str; 6] = [
+    "setpriv",
+    "--reuid",
+    "60001",
+    "--regid",
+    "60001",
+    "--clear-groups",
+];
 
 fn echo(machine: &Machine) -> Process {
     let server = machine.start(&["python3", "-c", ECHO]);
-    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
+    server
+        .wait_stdout(DEADLINE, |text| text.contains("ready").then_some(()))
+        .expect("the server must start");
     server
 }
 
 /// Forwards port 7007 for both protocols.
 fn forward(machine: &Machine, options: &[&str]) -> [Process; 2] {
     [&[][..], &["--udp"]].map(|protocol| {
-        let run = machine.launch(&[], &[&["forward", "7007", "a:7"], protocol, options].concat(), None);
-        let is_open = run.wait_stdout(DEADLINE, |text| text.contains("127.0.0.1:7007").then_some(()));
+        let run = machine.launch(
+            &[],
+            &[&["forward", "7007", "a:7"], protocol, options].concat(),
+            None,
+        );
+        let is_open = run.wait_stdout(DEADLINE, |text| {
+            text.contains("127.0.0.1:7007").then_some(())
+        });
         assert!(is_open.is_some(), "{}", run.stderr());
         run
     })
@@ -107,8 +121,15 @@ fn forward(machine: &Machine, options: &[&str]) -> [Process; 2] {
 /// Checks the answer that a user gets from `host`. Without a `source`, the user must be refused.
 fn expect(machine: &Machine, user: [&str; 6], (way, host): (&str, &str), source: Option<String>) {
     let attempts = if source.is_some() { "20" } else { "1" };
-    let answer =
-        machine.run(&[&user[..], &["/usr/bin/python3", "-c", CLIENT, way, host, attempts]].concat()).ok();
+    let answer = machine
+        .run(
+            &[
+                &user[..],
+                &["/usr/bin/python3", "-c", CLIENT, way, host, attempts],
+            ]
+            .concat(),
+        )
+        .ok();
     assert_eq!(
         answer.trim(),
         source.map_or("refused".to_owned(), |source| format!("{source} hi")),
@@ -129,10 +150,25 @@ fn other_users_need_permission_and_never_reach_this_machine() {
         expect(&b, as_nobody(), (way, "a"), own.clone());
         expect(&b, OTHER_USER, (way, "a"), None);
     }
-    expect(&b, as_nobody(), ("socks", "localhost"), Some("127.0.0.1".to_owned()));
-    let page =
-        b.run_as_nobody(&["curl", "-s", "-w", "%{http_code}", "-H", "Host: a:7", "http://127.0.0.1:1080/"]);
-    assert!(page.ok().ends_with("400"), "a request that a web page can send must not be forwarded");
+    expect(
+        &b,
+        as_nobody(),
+        ("socks", "localhost"),
+        Some("127.0.0.1".to_owned()),
+    );
+    let page = b.run_as_nobody(&[
+        "curl",
+        "-s",
+        "-w",
+        "%{http_code}",
+        "-H",
+        "Host: a:7",
+        "http://127.0.0.1:1080/",
+    ]);
+    assert!(
+        page.ok().ends_with("400"),
+        "a request that a web page can send must not be forwarded"
+    );
 
     drop(private);
     b.configure("[proxy]\nallow = ['60001']\n");
@@ -141,7 +177,12 @@ fn other_users_need_permission_and_never_reach_this_machine() {
     for way in WAYS {
         expect(&b, OTHER_USER, (way, "a"), own.clone());
     }
-    for host in ["localhost", "0.0.0.0", "::ffff:127.0.0.1", &b.underlay4().unwrap().to_string()] {
+    for host in [
+        "localhost",
+        "0.0.0.0",
+        "::ffff:127.0.0.1",
+        &b.underlay4().unwrap().to_string(),
+    ] {
         expect(&b, OTHER_USER, ("socks", host), None);
     }
     expect(&b, OTHER_USER, ("socks-udp", "127.0.0.1"), None);
@@ -156,7 +197,9 @@ fn a_busy_udp_flow_follows_its_target_to_a_new_address() {
     let _server = echo(&a);
     let _ports = forward(&b, &[]);
     let client = b.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
-    client.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    client
+        .set_read_timeout(Some(Duration::from_millis(200)))
+        .unwrap();
     let await_echo = |word: &str| {
         wait_until(word, DEADLINE, || {
             let mut answer = [0; 64];
@@ -168,7 +211,9 @@ fn a_busy_udp_flow_follows_its_target_to_a_new_address() {
     await_echo("before");
     let moved = format!("{first}.{second}.0.60");
     a.json(&["assign", "a", &moved]);
-    wait_until("b knows the new address", DEADLINE, || b.hopmesh(&["ip", "a"]).stdout.find(&moved));
+    wait_until("b knows the new address", DEADLINE, || {
+        b.hopmesh(&["ip", "a"]).stdout.find(&moved)
+    });
     await_echo("after");
 }
 
@@ -184,13 +229,24 @@ fn a_killed_node_resets_its_connections_and_forward_resumes_after_its_restart() 
     let download = b.launch(&[], &["nc", "a", "8"], Some(b""));
     let (mut accepted, _) = listener.accept().unwrap();
     accepted.write_all(b"a part").unwrap();
-    download.wait_stdout(DEADLINE, |text| text.find("a part")).unwrap();
+    download
+        .wait_stdout(DEADLINE, |text| text.find("a part"))
+        .unwrap();
     b.kill();
-    assert_eq!(download.done(DEADLINE).code, Some(1), "a part must not look like the whole");
+    assert_eq!(
+        download.done(DEADLINE).code,
+        Some(1),
+        "a part must not look like the whole"
+    );
     b.run_node(&["up"]);
     for (port, way) in ports.iter().zip(["forward", "forward-udp"]) {
-        port.wait_stdout(DEADLINE, |text| text.match_indices("127.0.0.1:7007").nth(1).map(drop)).unwrap();
-        wait_until("b knows a", DEADLINE, || b.hopmesh(&["ping", "a"]).code.filter(|code| *code == 0));
+        port.wait_stdout(DEADLINE, |text| {
+            text.match_indices("127.0.0.1:7007").nth(1).map(drop)
+        })
+        .unwrap();
+        wait_until("b knows a", DEADLINE, || {
+            b.hopmesh(&["ping", "a"]).code.filter(|code| *code == 0)
+        });
         expect(&b, as_nobody(), (way, "a"), Some(own.clone()));
     }
 }
@@ -203,10 +259,17 @@ fn a_forged_source_does_not_make_a_datagram_the_owners() {
     let target = a.enter(|| UdpSocket::bind("127.0.0.1:7")).unwrap();
     target.set_read_timeout(Some(DEADLINE)).unwrap();
     let port = a.launch(&[], &["forward", "--udp", "7007", "127.0.0.1:7"], None);
-    port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007")).unwrap();
+    port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007"))
+        .unwrap();
     let _of_root = a.enter(|| UdpSocket::bind("127.0.0.1:7008")).unwrap();
     let forger = a.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", FORGER, "7008"]].concat());
-    assert!(forger.wait_stdout(DEADLINE, |text| text.find("sent")).is_some(), "{}", forger.stderr());
+    assert!(
+        forger
+            .wait_stdout(DEADLINE, |text| text.find("sent"))
+            .is_some(),
+        "{}",
+        forger.stderr()
+    );
     let honest = a.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
     honest.send_to(b"honest", "127.0.0.1:7007").unwrap();
     let mut first = [0; 6];
@@ -223,14 +286,34 @@ fn sharing_the_proxys_port_makes_nobody_its_owner() {
     let joined = b.join_userspace(&a.invite(&[]));
     a.await_ping(joined.v4.into(), DEADLINE);
     let status = |from: &Machine, proxy: &str| {
-        let curl = ["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--noproxy", "", "-x"];
-        from.run(&[&curl[..], &[proxy, "http://127.0.0.1:9/"]].concat()).stdout
+        let curl = [
+            "curl",
+            "-s",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            "--noproxy",
+            "",
+            "-x",
+        ];
+        from.run(&[&curl[..], &[proxy, "http://127.0.0.1:9/"]].concat())
+            .stdout
     };
-    assert_eq!(status(&b, "http://127.0.0.1:1080"), "502", "the owner reaches the closed port");
+    assert_eq!(
+        status(&b, "http://127.0.0.1:1080"),
+        "502",
+        "the owner reaches the closed port"
+    );
     b.json(&["publish", "proxy", "--port", "1080"]);
     assert_eq!(status(&a, &format!("http://{}:1080", joined.v4)), "403");
-    let port = b.launch(&[], &["forward", "--allow", "everyone", "7007", "localhost:1080"], None);
-    port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007")).unwrap();
+    let port = b.launch(
+        &[],
+        &["forward", "--allow", "everyone", "7007", "localhost:1080"],
+        None,
+    );
+    port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007"))
+        .unwrap();
     assert_eq!(status(&b, "http://127.0.0.1:7007"), "000");
 }
 
@@ -239,7 +322,9 @@ fn nc_of_another_user_does_not_bypass_a_node_in_userspace() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.run_node(&["up", "--userspace"]);
-    let _ = a.run(&["chmod", "a+x", &a.state_dir().to_string_lossy()]).ok();
+    let _ = a
+        .run(&["chmod", "a+x", &a.state_dir().to_string_lossy()])
+        .ok();
     a.install(&as_nobody().map(str::to_owned), &a.public_binary());
     assert_eq!(a.status()["is_userspace"], true);
     a.refused(&["nc", "127.0.0.1", "9"], &["may not control"]);
@@ -258,11 +343,16 @@ fn forward_nc_and_a_configured_proxy_work_with_a_tun_device() {
         expect(&b, as_nobody(), (way, "a"), Some(joined.v4.to_string()));
     }
     assert_eq!(
-        b.launch(&[], &["nc", "a", "7"], Some(b"hi")).done(DEADLINE).ok(),
+        b.launch(&[], &["nc", "a", "7"], Some(b"hi"))
+            .done(DEADLINE)
+            .ok(),
         format!("{} hi", joined.v4)
     );
     refused(b.hopmesh(&["nc", "a", "8"]), &["a:8", "refused"]);
-    refused(b.hopmesh(&["nc", "absent.home.internal", "7"]), &["no known address"]);
+    refused(
+        b.hopmesh(&["nc", "absent.home.internal", "7"]),
+        &["no known address"],
+    );
 }
 
 #[test]
@@ -275,7 +365,17 @@ fn the_proxy_follows_the_admins_records_and_name_servers() {
     let own = b.join_userspace(&a.invite(&[])).v4.to_string();
     let _echo = echo(&a);
     let record = format!("--host-record=nas.office.example,{server}");
-    let _names = a.start(&["dnsmasq", "--no-daemon", "-C", "/dev/null", "-R", "-z", "-a", &server, &record]);
+    let _names = a.start(&[
+        "dnsmasq",
+        "--no-daemon",
+        "-C",
+        "/dev/null",
+        "-R",
+        "-z",
+        "-a",
+        &server,
+        &record,
+    ]);
     a.json(&["dns", "add", "git.example.org", "CNAME", "a"]);
     a.json(&["dns", "forward", "office.example", "a"]);
     for name in ["nas.office.example", "git.example.org"] {
@@ -298,7 +398,9 @@ fn nothing_bypasses_an_exit_neither_earlier_connections_nor_those_to_the_gateway
     let earlier = b.launch(&[], &["nc", &target, "8"], Some(b""));
     let _accepted = listener.accept().unwrap();
     wait_until("the exit is known", DEADLINE, || {
-        b.hopmesh(&["exit", "use", "a"]).code.filter(|code| *code == 0)
+        b.hopmesh(&["exit", "use", "a"])
+            .code
+            .filter(|code| *code == 0)
     });
     refused(earlier.done(DEADLINE), &["lost"]);
     for way in ["socks", "socks-udp"] {
@@ -311,10 +413,20 @@ fn an_exit_carries_the_proxys_connections_and_names() {
     let lab = Lab::new();
     let [a, b, outside] = ["a", "b", "outside"].map(|name| lab.machine(name));
     let _server = echo(&outside);
-    let [of_a, of_b, target] = [&a, &b, &outside].map(|machine| machine.underlay4().unwrap().to_string());
+    let [of_a, of_b, target] =
+        [&a, &b, &outside].map(|machine| machine.underlay4().unwrap().to_string());
     let record = format!("--host-record=far.example,{target}");
-    let _names =
-        a.start(&["dnsmasq", "--no-daemon", "-C", "/dev/null", "-R", "-z", "-a", "127.0.0.1", &record]);
+    let _names = a.start(&[
+        "dnsmasq",
+        "--no-daemon",
+        "-C",
+        "/dev/null",
+        "-R",
+        "-z",
+        "-a",
+        "127.0.0.1",
+        &record,
+    ]);
     let etc = OwnEtc::new(&a, "nameserver 127.0.0.1\n");
     a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
     a.json(&["exit", "offer"]);

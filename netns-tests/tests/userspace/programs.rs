@@ -29,11 +29,19 @@ fn serve_ssh_and(machine: &Machine, script: &str) -> Process {
     let folder = machine.folder().display().to_string();
     let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
     let isolated = ["unshare", "--mount", "--ipc", "--pid", "--kill-child"];
-    machine.start(&[&isolated[..], &["sh", "-ec", &format!("{SSHD}\n{script}"), &folder, packages]].concat())
+    machine.start(
+        &[
+            &isolated[..],
+            &["sh", "-ec", &format!("{SSHD}\n{script}"), &folder, packages],
+        ]
+        .concat(),
+    )
 }
 
 fn await_port(machine: &Machine, address: IpAddr, port: u16) {
-    wait_until("the server listens", DEADLINE, || machine.enter(|| TcpStream::connect((address, port)).ok()));
+    wait_until("the server listens", DEADLINE, || {
+        machine.enter(|| TcpStream::connect((address, port)).ok())
+    });
 }
 
 #[test]
@@ -45,42 +53,74 @@ fn curl_ssh_git_and_psql_work_without_root() {
     let servers = serve_ssh_and(&a, SERVERS);
     let up = a.up();
     let joined = b.join_userspace(&a.invite(&[]));
-    let is_ready = servers.wait_stderr(DEADLINE, |log| log.contains("ready to accept").then_some(()));
+    let is_ready = servers.wait_stderr(DEADLINE, |log| {
+        log.contains("ready to accept").then_some(())
+    });
     assert!(is_ready.is_some(), "{}", servers.stderr());
     a.json(&["publish", "db", "--port", "5432"]);
-    wait_until("b knows the service", DEADLINE, || b.hopmesh(&["ip", "db"]).code.filter(|code| *code == 0));
+    wait_until("b knows the service", DEADLINE, || {
+        b.hopmesh(&["ip", "db"]).code.filter(|code| *code == 0)
+    });
     await_port(&a, up.v4.into(), 80);
     await_port(&a, up.v4.into(), 22);
 
     for proxy in ["socks5h://127.0.0.1:1080", "http://127.0.0.1:1080"] {
-        for host in ["a", "db.home.internal", &up.v4.to_string(), &a.underlay4().unwrap().to_string()] {
+        for host in [
+            "a",
+            "db.home.internal",
+            &up.v4.to_string(),
+            &a.underlay4().unwrap().to_string(),
+        ] {
             let url = format!("http://{host}/page");
             assert_eq!(
-                b.run_as_nobody(&["curl", "-fsS", "--noproxy", "", "-x", proxy, &url]).ok(),
+                b.run_as_nobody(&["curl", "-fsS", "--noproxy", "", "-x", proxy, &url])
+                    .ok(),
                 "hello\n"
             );
         }
     }
-    let tunnelled = ["curl", "-fsS", "--proxytunnel", "-x", "http://127.0.0.1:1080", "http://a/page"];
+    let tunnelled = [
+        "curl",
+        "-fsS",
+        "--proxytunnel",
+        "-x",
+        "http://127.0.0.1:1080",
+        "http://a/page",
+    ];
     assert_eq!(b.run_as_nobody(&tunnelled).ok(), "hello\n");
 
-    let hopmesh = format!("{}/hopmesh --state-dir {}", b.folder().display(), b.state_dir().display());
+    let hopmesh = format!(
+        "{}/hopmesh --state-dir {}",
+        b.folder().display(),
+        b.state_dir().display()
+    );
     // ssh runs a ProxyCommand with the user's shell, which `nobody` lacks.
     let shell = |script: &str| {
         let ssh = format!(
             "ssh -F none -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o 'ProxyCommand={hopmesh} nc %h %p'"
         );
-        let environment = ["env", "SHELL=/bin/sh", "HOME=/nonexistent", &format!("GIT_SSH_COMMAND={ssh}")];
-        b.run(&[&as_nobody()[..], &environment, &["sh", "-ec", script]].concat()).ok()
+        let environment = [
+            "env",
+            "SHELL=/bin/sh",
+            "HOME=/nonexistent",
+            &format!("GIT_SSH_COMMAND={ssh}"),
+        ];
+        b.run(&[&as_nobody()[..], &environment, &["sh", "-ec", script]].concat())
+            .ok()
     };
     let login = shell(r#"eval "$GIT_SSH_COMMAND" admin@a printenv SSH_CLIENT"#);
     assert!(login.starts_with(&format!("{} ", joined.v4)), "{login}");
-    let clone =
-        format!("cd {folder}/client && git clone -q admin@a:{folder}/repository && cat repository/page");
+    let clone = format!(
+        "cd {folder}/client && git clone -q admin@a:{folder}/repository && cat repository/page"
+    );
     assert_eq!(shell(&clone), "hello\n");
 
     let forward = b.launch(&[], &["forward", "15432", "db:5432"], None);
-    forward.wait_stdout(DEADLINE, |text| text.contains("127.0.0.1:15432").then_some(())).unwrap();
+    forward
+        .wait_stdout(DEADLINE, |text| {
+            text.contains("127.0.0.1:15432").then_some(())
+        })
+        .unwrap();
     let query = "psql -At -h 127.0.0.1 -p 15432 -U nobody postgres -c 'select inet_client_addr()'";
     assert_eq!(shell(query).trim(), joined.v4.to_string());
 }
@@ -97,10 +137,22 @@ fn a_login_to_a_userspace_node_can_ask_who_is_calling() {
     b.json(&["publish", "ssh", "--port", "22"]);
     await_port(&a, joined.v4.into(), 22);
     let folder = b.folder().display();
-    let ssh =
-        format!("ssh -F none -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null");
-    let whois = format!("{folder}/hopmesh --state-dir {} --json whois $1:$2", b.state_dir().display());
-    let login =
-        a.run(&["sh", "-c", &format!("{ssh} admin@{} 'set -- $SSH_CLIENT; {whois}'", joined.v4)]).ok();
-    assert_eq!(serde_json::from_str::<serde_json::Value>(&login).unwrap()["node"], "a");
+    let ssh = format!(
+        "ssh -F none -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
+    );
+    let whois = format!(
+        "{folder}/hopmesh --state-dir {} --json whois $1:$2",
+        b.state_dir().display()
+    );
+    let login = a
+        .run(&[
+            "sh",
+            "-c",
+            &format!("{ssh} admin@{} 'set -- $SSH_CLIENT; {whois}'", joined.v4),
+        ])
+        .ok();
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&login).unwrap()["node"],
+        "a"
+    );
 }

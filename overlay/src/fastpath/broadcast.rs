@@ -33,13 +33,19 @@ const ECHO_REQUEST_V6: u8 = 128;
 /// Decides whether the Node gets a packet that is addressed to a group.
 #[cold]
 pub(super) fn outbound(tables: &Tables, from: Port, offload: Offload, bytes: &[u8]) -> Outbound {
-    let Ok(packet) = Packet::parse(bytes) else { return Outbound::Drop(DropReason::MalformedPacket) };
+    let Ok(packet) = Packet::parse(bytes) else {
+        return Outbound::Drop(DropReason::MalformedPacket);
+    };
     let is_own = from == Port::Host && tables.routes.own.contains(&packet.source);
     if tables.routes.broadcast_peers.is_empty() || !is_own || !may_cross(&packet, bytes) {
         return Outbound::Drop(DropReason::Multicast);
     }
     let segments = Segmenter::of(offload, packet, bytes).map_or(1, |split| split.count());
-    if !(0..segments).all(|_| tables.handshake_limiter.take_share("own broadcasts", BROADCASTS_PER_SECOND)) {
+    if !(0..segments).all(|_| {
+        tables
+            .handshake_limiter
+            .take_share("own broadcasts", BROADCASTS_PER_SECOND)
+    }) {
         return Outbound::Drop(DropReason::BroadcastBudget);
     }
     Outbound::Broadcast
@@ -57,11 +63,21 @@ pub fn outbound_copy(
     batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<(), DropReason> {
-    let row = tables.peer(position).filter(|_| tables.routes.broadcast_peers.contains_key(&position));
+    let row = tables
+        .peer(position)
+        .filter(|_| tables.routes.broadcast_peers.contains_key(&position));
     let way = row.and_then(PeerRoute::to).ok_or(DropReason::PeerOffline)?;
     let write = |_, into: &mut [u8]| into.copy_from_slice(packet);
-    seal_pieces(&way, PlaintextKind::Data, 1, |_| packet.len(), write, batches, send)
-        .map_err(|_| DropReason::NoSession)?;
+    seal_pieces(
+        &way,
+        PlaintextKind::Data,
+        1,
+        |_| packet.len(),
+        write,
+        batches,
+        send,
+    )
+    .map_err(|_| DropReason::NoSession)?;
     way.shared.tx_bytes.fetch_add(packet.len() as u64, Relaxed);
     way.shared.tx_packets.fetch_add(1, Relaxed);
     Ok(())
@@ -81,8 +97,15 @@ pub(super) fn inbound(
     let Some(opened) = Opened::at(range, buffer, Port::Host) else {
         return Inbound::Drop(DropReason::MalformedPacket);
     };
-    let notice = SlowInput::Notice { session: sender.session.local_index };
-    match admit(tables, sender, &opened.packet, &buffer[opened.range.clone()]) {
+    let notice = SlowInput::Notice {
+        session: sender.session.local_index,
+    };
+    match admit(
+        tables,
+        sender,
+        &opened.packet,
+        &buffer[opened.range.clone()],
+    ) {
         // The Node counts the seconds of the rate limit, so it must not sleep while the budget is in use.
         Ok(()) => Inbound::Packet(opened, Some((notice, remote))),
         Err(_) if has_notice => Inbound::Slow(notice, remote),
@@ -97,20 +120,39 @@ fn admit(
     packet: &Packet,
     bytes: &[u8],
 ) -> Result<(), DropReason> {
-    let addresses = tables.routes.broadcast_peers.get(&session.peer).ok_or(DropReason::Multicast)?;
+    let addresses = tables
+        .routes
+        .broadcast_peers
+        .get(&session.peer)
+        .ok_or(DropReason::Multicast)?;
     if addresses.of(packet.source) != packet.source || !may_cross(packet, bytes) {
         return Err(DropReason::Multicast);
     }
-    let own = tables.routes.own.iter().find(|own| own.is_ipv4() == packet.source.is_ipv4());
+    let own = tables
+        .routes
+        .own
+        .iter()
+        .find(|own| own.is_ipv4() == packet.source.is_ipv4());
     let mut copy = *packet;
     copy.destination = *own.ok_or(DropReason::Destination)?;
-    if peer.filter.as_ref().is_some_and(|filter| !filter.accepts(&copy, bytes, |_| false)) {
+    if peer
+        .filter
+        .as_ref()
+        .is_some_and(|filter| !filter.accepts(&copy, bytes, |_| false))
+    {
         return Err(DropReason::Policy);
     }
-    if tables.inbound_filter.as_ref().is_some_and(|filter| !filter.accepts(&copy, bytes)) {
+    if tables
+        .inbound_filter
+        .as_ref()
+        .is_some_and(|filter| !filter.accepts(&copy, bytes))
+    {
         return Err(DropReason::InboundFilter);
     }
-    if !tables.handshake_limiter.take_share(("broadcasts of", session.peer), BROADCASTS_ACCEPTED_PER_SECOND) {
+    if !tables.handshake_limiter.take_share(
+        ("broadcasts of", session.peer),
+        BROADCASTS_ACCEPTED_PER_SECOND,
+    ) {
         return Err(DropReason::BroadcastBudget);
     }
     peer.shared.rx_bytes.fetch_add(bytes.len() as u64, Relaxed);
@@ -121,7 +163,9 @@ fn admit(
 /// Only UDP and pings cross. IGMP, MLD, neighbour discovery, router advertisements and routing protocols describe a link
 /// that does not exist.
 fn may_cross(packet: &Packet, bytes: &[u8]) -> bool {
-    let payload = bytes.get(packet.payload_offset..packet.length).unwrap_or_default();
+    let payload = bytes
+        .get(packet.payload_offset..packet.length)
+        .unwrap_or_default();
     match (packet.protocol, payload) {
         // The receiver discards it unless the first fragment has crossed too.
         (UDP, _) if packet.later_fragment => true,

@@ -83,7 +83,11 @@ impl Coalescer {
     /// Allocates room for a batch of this many packets. Larger batches cause a reallocation.
     #[must_use]
     pub fn with_room_for(packets: usize, joins: Joins) -> Self {
-        Self { runs: Vec::with_capacity(packets), pieces: Vec::with_capacity(packets), joins }
+        Self {
+            runs: Vec::with_capacity(packets),
+            pieces: Vec::with_capacity(packets),
+            joins,
+        }
     }
 
     fn joins(&self, kind: TransportKind) -> bool {
@@ -96,11 +100,22 @@ impl Coalescer {
 
     /// Adds a packet that was decrypted in `bytes`.
     pub fn push(&mut self, opened: &Opened, bytes: &[u8]) {
-        let Opened { range, packet, transport, is_checksum_offloaded, port, link } = opened;
+        let Opened {
+            range,
+            packet,
+            transport,
+            is_checksum_offloaded,
+            port,
+            link,
+        } = opened;
         let payload = transport.map_or(0, |transport| packet.length - transport.headers);
-        let flags = transport.map_or(0, |transport| flow::tcp_flags(&transport, &bytes[range.clone()]));
+        let flags = transport.map_or(0, |transport| {
+            flow::tcp_flags(&transport, &bytes[range.clone()])
+        });
         // Packets that are not TCP or UDP are never joined. A packet without payload only ends the run of its own flow.
-        if let Some(transport) = transport.as_ref().filter(|transport| self.joins(transport.kind))
+        if let Some(transport) = transport
+            .as_ref()
+            .filter(|transport| self.joins(transport.kind))
             && let Some(at) = self.of_flow(transport, opened, bytes)
         {
             let run = &self.runs[at];
@@ -133,7 +148,8 @@ impl Coalescer {
     fn of_flow(&self, transport: &Transport, opened: &Opened, bytes: &[u8]) -> Option<usize> {
         let from = self.runs.len().saturating_sub(FLOWS_MAX);
         let is_same = |run: &Run| {
-            (matches!((run.port, opened.port), (Port::Host, Port::Host)) || run.shares_link(opened, bytes))
+            (matches!((run.port, opened.port), (Port::Host, Port::Host))
+                || run.shares_link(opened, bytes))
                 && run.packet.source == opened.packet.source
                 && run.packet.destination == opened.packet.destination
                 && run.transport.is_some_and(|other| {
@@ -142,14 +158,19 @@ impl Coalescer {
                             == flow::ports(transport, &bytes[opened.range.clone()])
                 })
         };
-        self.runs[from..].iter().rposition(is_same).map(|at| from + at)
+        self.runs[from..]
+            .iter()
+            .rposition(is_same)
+            .map(|at| from + at)
     }
 
     /// Whether a packet that continues a run may be joined to it: there must be room, and both checksums must be
     /// correct or left out.
     fn may_join(&self, at: usize, opened: &Opened, bytes: &[u8]) -> bool {
         let run = &self.runs[at];
-        let (Some(theirs), Some(ours)) = (run.transport, opened.transport) else { return false };
+        let (Some(theirs), Some(ours)) = (run.transport, opened.transport) else {
+            return false;
+        };
         let payload = opened.packet.length - ours.headers;
         let fits = !run.is_closed
             && run.count < RUN_MAX
@@ -160,15 +181,20 @@ impl Coalescer {
                 || run.count > 1
                 || theirs.verifies(&run.packet, &bytes[run.first.clone()])
         };
-        let is_right =
-            || opened.is_checksum_offloaded || ours.verifies(&opened.packet, &bytes[opened.range.clone()]);
+        let is_right = || {
+            opened.is_checksum_offloaded
+                || ours.verifies(&opened.packet, &bytes[opened.range.clone()])
+        };
         fits && first_is_right() && is_right()
     }
 
     fn join(&mut self, at: usize, opened: &Opened, payload: usize, flags: u8, step: Option<u16>) {
         let position = self.pieces.len() as u32;
         let end = opened.range.start + opened.packet.length;
-        self.pieces.push(Piece { range: end - payload..end, next: NONE });
+        self.pieces.push(Piece {
+            range: end - payload..end,
+            next: NONE,
+        });
         let run = &mut self.runs[at];
         match run.pieces.1 {
             NONE => run.pieces.0 = position,
@@ -184,14 +210,21 @@ impl Coalescer {
 
     /// Updates the headers of all runs to their final length.
     pub fn finish(&mut self, bytes: &mut [u8]) {
-        for run in self.runs.iter_mut().filter(|run| run.count > 1 || run.is_checksum_offloaded) {
+        for run in self
+            .runs
+            .iter_mut()
+            .filter(|run| run.count > 1 || run.is_checksum_offloaded)
+        {
             run.finish(&mut bytes[run.first.clone()]);
         }
     }
 
     /// The packets and superpackets to write, in order.
     pub fn written(&self) -> impl Iterator<Item = Written<'_>> {
-        self.runs.iter().map(|run| Written { run, pieces: &self.pieces })
+        self.runs.iter().map(|run| Written {
+            run,
+            pieces: &self.pieces,
+        })
     }
 
     /// Removes all packets.
@@ -211,11 +244,18 @@ impl Run {
     }
 
     fn finish(&mut self, head: &mut [u8]) {
-        let Some(transport) = self.transport else { return };
+        let Some(transport) = self.transport else {
+            return;
+        };
         self.packet.length = transport.headers + self.payload;
         let length = self.packet.length;
         if self.count > 1 {
-            set_length(&mut head[..transport.headers], &self.packet, &transport, length);
+            set_length(
+                &mut head[..transport.headers],
+                &self.packet,
+                &transport,
+                length,
+            );
             if transport.kind == TransportKind::Tcp {
                 head[transport.start + 13] |= self.flags & flow::SUPERPACKET_FLAGS;
             }
@@ -225,13 +265,23 @@ impl Run {
     }
 
     fn offload(&self) -> Offload {
-        let Some(transport) = self.transport.filter(|_| self.count > 1 || self.is_checksum_offloaded) else {
+        let Some(transport) = self
+            .transport
+            .filter(|_| self.count > 1 || self.is_checksum_offloaded)
+        else {
             return Offload::NONE;
         };
         let checksum = transport.partial_checksum();
         let kind = transport.segment_kind(&self.packet);
-        let segments = Segments { kind, size: self.size as u16, headers: transport.headers as u16 };
-        Offload { checksum: Some(checksum), segments: (self.count > 1).then_some(segments) }
+        let segments = Segments {
+            kind,
+            size: self.size as u16,
+            headers: transport.headers as u16,
+        };
+        Offload {
+            checksum: Some(checksum),
+            segments: (self.count > 1).then_some(segments),
+        }
     }
 }
 
@@ -270,7 +320,8 @@ impl<'a> Written<'a> {
             next = piece.next;
             Some(piece.range.clone())
         });
-        std::iter::once(self.run.first.start - usize::from(self.run.link)..self.run.first.end).chain(behind)
+        std::iter::once(self.run.first.start - usize::from(self.run.link)..self.run.first.end)
+            .chain(behind)
     }
 }
 

@@ -46,7 +46,11 @@ pub(super) struct PacketLimits {
 
 impl From<Mtu> for PacketLimits {
     fn from(mtu: Mtu) -> Self {
-        Self { length: mtu.length, whole: mtu.whole(), is_measured: mtu.is_measured }
+        Self {
+            length: mtu.length,
+            whole: mtu.whole(),
+            is_measured: mtu.is_measured,
+        }
     }
 }
 
@@ -63,12 +67,18 @@ pub(super) fn fit(
     let whole = usize::from(mtu.whole);
     if offload.segments.is_some() {
         let split = Segmenter::of(offload, parsed, packet).ok_or(MALFORMED)?;
-        return if split.longest() <= whole { Ok(Form::Segments(split)) } else { fit_split(split, mtu) };
+        return if split.longest() <= whole {
+            Ok(Form::Segments(split))
+        } else {
+            fit_split(split, mtu)
+        };
     }
     if packet.len() > longest {
         return fit_long(offload, parsed, packet, mtu);
     }
-    leave_checksum_out(offload, &parsed, packet).map(Form::Whole).ok_or(MALFORMED)
+    leave_checksum_out(offload, &parsed, packet)
+        .map(Form::Whole)
+        .ok_or(MALFORMED)
 }
 
 /// Whether a packet of this length is split into two datagrams.
@@ -79,7 +89,9 @@ pub(super) fn needs_two_datagrams(length: usize, mtu: Mtu) -> bool {
 fn fit_split(split: Segmenter, mtu: PacketLimits) -> Result<Form, Outbound> {
     match split.within(mtu.whole.into()) {
         Some(split) => Ok(Form::Segments(split)),
-        None if mtu.is_measured && split.longest() > mtu.length.into() => Err(Outbound::TooBig(mtu.length)),
+        None if mtu.is_measured && split.longest() > mtu.length.into() => {
+            Err(Outbound::TooBig(mtu.length))
+        }
         None => Ok(Form::Segments(split)),
     }
 }
@@ -100,7 +112,9 @@ fn fit_long(
     if let Some(split) = split_segment(offload, parsed, packet, mtu.whole) {
         return Ok(Form::Segments(split));
     }
-    leave_checksum_out(offload, &parsed, packet).map(Form::Whole).ok_or(MALFORMED)
+    leave_checksum_out(offload, &parsed, packet)
+        .map(Form::Whole)
+        .ok_or(MALFORMED)
 }
 
 /// Splits a single TCP segment into packets of at most `longest` bytes, if that is possible.
@@ -111,7 +125,8 @@ pub(super) fn split_segment(
     packet: &[u8],
     longest: u16,
 ) -> Option<Segmenter> {
-    let transport = Transport::of(&parsed, packet).filter(|it| may_be_split(offload, &parsed, it, packet))?;
+    let transport =
+        Transport::of(&parsed, packet).filter(|it| may_be_split(offload, &parsed, it, packet))?;
     Segmenter::of_one(parsed, transport, longest.into())
 }
 

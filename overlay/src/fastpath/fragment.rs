@@ -31,10 +31,16 @@ impl Fragments {
         let place = u16::from_be_bytes([*bytes.get(6)?, *bytes.get(7)?]);
         // A packet that would end beyond the maximum length is invalid.
         let end = usize::from(place & OFFSET) * BLOCK + packet.length;
-        let may_be_split =
-            end <= LENGTH_MAX && packet.source.is_ipv4() && bytes[0] == 0x45 && place & DONT_FRAGMENT == 0;
+        let may_be_split = end <= LENGTH_MAX
+            && packet.source.is_ipv4()
+            && bytes[0] == 0x45
+            && place & DONT_FRAGMENT == 0;
         let size = longest.checked_sub(HEADER)? / BLOCK * BLOCK;
-        (may_be_split && size > 0).then_some(Self { length: packet.length, place, size })
+        (may_be_split && size > 0).then_some(Self {
+            length: packet.length,
+            place,
+            size,
+        })
     }
 
     /// Number of fragments.
@@ -75,8 +81,12 @@ mod tests {
     fn packet(length: usize, place: u16) -> Vec<u8> {
         let l = (length as u16).to_be_bytes();
         let p = place.to_be_bytes();
-        let head = [0x45, 0, l[0], l[1], 0x12, 0x34, p[0], p[1], 64, 17, 0, 0, 10, 7, 0, 1, 10, 7, 0, 2];
-        head.into_iter().chain((HEADER..length).map(|n| (n % 251) as u8)).collect()
+        let head = [
+            0x45, 0, l[0], l[1], 0x12, 0x34, p[0], p[1], 64, 17, 0, 0, 10, 7, 0, 1, 10, 7, 0, 2,
+        ];
+        head.into_iter()
+            .chain((HEADER..length).map(|n| (n % 251) as u8))
+            .collect()
     }
 
     /// The fragments of a packet, each as its flags and offset, and its payload.
@@ -87,18 +97,35 @@ mod tests {
             let mut part = vec![0; fragments.length(number)];
             fragments.write(number, bytes, &mut part);
             assert!(part.len() <= longest && Packet::parse(&part).unwrap().length == part.len());
-            assert_eq!(wire::checksum::Sum::default().with(&part[..HEADER]).checksum(), [0, 0]);
-            assert_eq!((&part[..2], &part[4..6], &part[8..10]), (&bytes[..2], &bytes[4..6], &bytes[8..10]));
-            (u16::from_be_bytes([part[6], part[7]]), part[HEADER..].to_vec())
+            assert_eq!(
+                wire::checksum::Sum::default()
+                    .with(&part[..HEADER])
+                    .checksum(),
+                [0, 0]
+            );
+            assert_eq!(
+                (&part[..2], &part[4..6], &part[8..10]),
+                (&bytes[..2], &bytes[4..6], &bytes[8..10])
+            );
+            (
+                u16::from_be_bytes([part[6], part[7]]),
+                part[HEADER..].to_vec(),
+            )
         };
         (0..fragments.count()).map(part).collect()
     }
 
     #[test]
     fn fragments_reassemble_to_the_original_packet() {
-        for (length, place) in [(1301, 0), (1420, 100), (5000, MORE_FRAGMENTS), (65_535, 0), (64_000, 100)]
-            .into_iter()
-            .flat_map(|(length, place)| [(length, place), (length, place | MORE_FRAGMENTS)])
+        for (length, place) in [
+            (1301, 0),
+            (1420, 100),
+            (5000, MORE_FRAGMENTS),
+            (65_535, 0),
+            (64_000, 100),
+        ]
+        .into_iter()
+        .flat_map(|(length, place)| [(length, place), (length, place | MORE_FRAGMENTS)])
         {
             {
                 let bytes = packet(length, place);
@@ -108,7 +135,10 @@ mod tests {
                 for (number, (at, _)) in parts.iter().enumerate() {
                     assert_eq!(usize::from(at & 0x1fff), usize::from(offset) + number * 160);
                     let is_last = number + 1 == parts.len();
-                    assert_eq!(at & MORE_FRAGMENTS != 0, !is_last || place & MORE_FRAGMENTS != 0);
+                    assert_eq!(
+                        at & MORE_FRAGMENTS != 0,
+                        !is_last || place & MORE_FRAGMENTS != 0
+                    );
                 }
                 let payload: Vec<u8> = parts.into_iter().flat_map(|(_, payload)| payload).collect();
                 assert_eq!(payload, bytes[HEADER..]);
@@ -118,7 +148,8 @@ mod tests {
 
     #[test]
     fn unfragmentable_packets_are_not_fragmented() {
-        let refused = |bytes: &[u8]| Fragments::of(&Packet::parse(bytes).unwrap(), bytes, 1300).is_none();
+        let refused =
+            |bytes: &[u8]| Fragments::of(&Packet::parse(bytes).unwrap(), bytes, 1300).is_none();
         assert!(!refused(&packet(1400, 0)));
         assert!(refused(&packet(1400, DONT_FRAGMENT)));
         assert!(refused(&packet(1400, OFFSET)));

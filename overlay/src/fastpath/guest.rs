@@ -14,15 +14,25 @@ use wire::transport::Transport;
 /// any mobile network.
 pub const GUEST_MTU: u16 = 1280;
 
-const MTU: Mtu = Mtu { length: GUEST_MTU, is_measured: true, is_narrow: false };
+const MTU: Mtu = Mtu {
+    length: GUEST_MTU,
+    is_measured: true,
+    is_narrow: false,
+};
 
 /// Passes a packet for a guest to `each`, as packets that fit its tunnel and have checksums.
 ///
 /// # Errors
 /// The ICMP error for the sender, or the reason for dropping the packet.
-pub fn for_guest(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8])) -> Result<(), Outbound> {
+pub fn for_guest(
+    offload: Offload,
+    packet: &mut [u8],
+    mut each: impl FnMut(&[u8]),
+) -> Result<(), Outbound> {
     let malformed = Outbound::Drop(DropReason::MalformedPacket);
-    let Ok(parsed) = Packet::parse(packet) else { return Err(malformed) };
+    let Ok(parsed) = Packet::parse(packet) else {
+        return Err(malformed);
+    };
     if is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
     }

@@ -12,7 +12,12 @@ pub(super) const URG: u8 = 0x20;
 pub(super) const CWR: u8 = 0x80;
 
 /// Writes the length of a packet into its headers, and updates the IPv4 checksum.
-pub(super) fn set_length(headers: &mut [u8], packet: &Packet, transport: &Transport, length: usize) {
+pub(super) fn set_length(
+    headers: &mut [u8],
+    packet: &Packet,
+    transport: &Transport,
+    length: usize,
+) {
     let (ip, behind) = headers.split_at_mut(transport.start);
     if packet.source.is_ipv4() {
         put(ip, 2, length);

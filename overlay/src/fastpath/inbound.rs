@@ -34,7 +34,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
             let is_checksum_offloaded = matches!(kind, Datagram::ChecksumOffloaded(_));
             inbound_data(tables, sealed, is_checksum_offloaded, datagram, remote)
         }
-        Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
+        Some(Datagram::Fragment(sealed, half)) => {
+            inbound_half(tables, sealed, half, datagram, remote)
+        }
         Some(Datagram::Vwire(header)) => {
             inbound_vwire(tables, header, datagram, remote).unwrap_or_else(Inbound::Drop)
         }
@@ -57,36 +59,61 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
                 (Verdict::Reply(bytes), Remote::Circuit(_)) => {
                     Inbound::Slow(SlowInput::Answer(bytes), remote)
                 }
-                (Verdict::Reply(bytes), Remote::Udp { .. } | Remote::Stream(_)) => Inbound::Answer(bytes),
+                (Verdict::Reply(bytes), Remote::Udp { .. } | Remote::Stream(_)) => {
+                    Inbound::Answer(bytes)
+                }
                 (Verdict::Refuse(reason), _) => Inbound::Drop(reason),
             }
         }
         Some(Datagram::Response(response)) => {
             let macs = response.macs;
             let passes = || tables.mac1_keys.admit(macs.mark, |keys| macs.passes(keys));
-            slow(tables.handshake_limiter.admit_copy(&macs.mac1, passes), datagram, remote)
+            slow(
+                tables.handshake_limiter.admit_copy(&macs.mac1, passes),
+                datagram,
+                remote,
+            )
         }
         Some(Datagram::CookieReply(reply)) => {
-            let passes = || tables.mac1_keys.admit(reply.mark, |keys| reply.passes(keys));
-            slow(tables.handshake_limiter.admit_copy(&reply.mac, passes), datagram, remote)
+            let passes = || {
+                tables
+                    .mac1_keys
+                    .admit(reply.mark, |keys| reply.passes(keys))
+            };
+            slow(
+                tables.handshake_limiter.admit_copy(&reply.mac, passes),
+                datagram,
+                remote,
+            )
         }
         Some(Datagram::Enrolment(enrolment))
             if enrolment.invite == wire::open::LINK_ID && remote.is_direct() =>
         {
-            match tables.handshake_limiter.admit_link(&enrolment, &tables.invites, remote) {
+            match tables
+                .handshake_limiter
+                .admit_link(&enrolment, &tables.invites, remote)
+            {
                 Verdict::Admit => slow(Ok(()), datagram, remote),
                 Verdict::Reply(bytes) => Inbound::Answer(bytes),
                 Verdict::Refuse(reason) => Inbound::Drop(reason),
             }
         }
-        Some(Datagram::Enrolment(enrolment)) => {
-            slow(admit_enrolment(tables, &enrolment, remote), datagram, remote)
-        }
+        Some(Datagram::Enrolment(enrolment)) => slow(
+            admit_enrolment(tables, &enrolment, remote),
+            datagram,
+            remote,
+        ),
         Some(Datagram::AddressRecord(message)) => {
             slow(tables.address_records.admit(&message), datagram, remote)
         }
         Some(Datagram::WireGuard) => Inbound::WireGuard,
-        None => slow(tables.address_records.admit_server(remote.address(), datagram), datagram, remote),
+        None => slow(
+            tables
+                .address_records
+                .admit_server(remote.address(), datagram),
+            datagram,
+            remote,
+        ),
     }
 }
 
@@ -113,7 +140,8 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
     let is_within = forward.budget.take(inner.len());
     // The first datagram that finds the budget exhausted triggers a refill and is forwarded, because budgets
     // are not refilled while idle.
-    let notice = (!is_within && forward.budget.should_notify()).then_some(SlowInput::HopBudgetExhausted);
+    let notice =
+        (!is_within && forward.budget.should_notify()).then_some(SlowInput::HopBudgetExhausted);
     if !is_within && notice.is_none() {
         return Inbound::Drop(DropReason::HopBudget);
     }
@@ -125,15 +153,26 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
 }
 
 /// Accepts a joiner's datagram if it was made with an invite that we know, and its budget is not exhausted.
-fn admit_enrolment(tables: &Tables, enrolment: &Enrolment<'_>, remote: Remote) -> Result<(), DropReason> {
+fn admit_enrolment(
+    tables: &Tables,
+    enrolment: &Enrolment<'_>,
+    remote: Remote,
+) -> Result<(), DropReason> {
     tables.handshake_limiter.admit_copy(&enrolment.mac, || {
-        let invite = tables.invites.iter().find(|(id, _)| *id == enrolment.invite);
+        let invite = tables
+            .invites
+            .iter()
+            .find(|(id, _)| *id == enrolment.invite);
         if !invite.is_some_and(|(_, key)| enrolment.passes(key)) {
             return Err(DropReason::BadMac1);
         }
         let source = BlockSize::HOST.block_of(address_of(remote).ip());
         let may = tables.handshake_limiter.take_enrolment(enrolment, source);
-        if may { Ok(()) } else { Err(DropReason::HandshakeFlood) }
+        if may {
+            Ok(())
+        } else {
+            Err(DropReason::HandshakeFlood)
+        }
     })
 }
 
@@ -156,7 +195,15 @@ fn inbound_data(
         Err(reason) => return Inbound::Drop(reason),
     };
     let notice = notice(sender, remote);
-    admit(tables, sender, datagram, range, is_checksum_offloaded, notice, remote)
+    admit(
+        tables,
+        sender,
+        datagram,
+        range,
+        is_checksum_offloaded,
+        notice,
+        remote,
+    )
 }
 
 /// Processes one half of a packet. Its bytes are stored until the other half arrives.
@@ -176,12 +223,17 @@ fn inbound_half(
     if range.len() > WHOLE_LENGTH_MIN {
         return Inbound::Drop(DropReason::MalformedPacket);
     }
-    let Some(mut bytes) = sender.session.join(None, half, sealed.counter, &datagram[range]) else {
+    let Some(mut bytes) = sender
+        .session
+        .join(None, half, sealed.counter, &datagram[range])
+    else {
         return Inbound::Fragment(None, notice);
     };
     let range = 0..bytes.len();
     let verdict = admit(tables, sender, &mut bytes, range, false, notice, remote);
-    let Inbound::Packet(opened, notice) = verdict else { return verdict };
+    let Inbound::Packet(opened, notice) = verdict else {
+        return verdict;
+    };
     Inbound::Fragment(Some((opened, bytes)), notice)
 }
 
@@ -206,14 +258,28 @@ pub(super) fn admit(
         Err(reason) => return Inbound::Drop(reason),
     };
     if let Some(filter) = &peer.filter
-        && !filter.accepts(&packet, bytes, move |address| tables.routes.permits(address, session.peer))
+        && !filter.accepts(&packet, bytes, move |address| {
+            tables.routes.permits(address, session.peer)
+        })
     {
-        return reject(Sender { session, peer }, bytes, DropReason::Policy, notice.is_some(), remote);
+        return reject(
+            Sender { session, peer },
+            bytes,
+            DropReason::Policy,
+            notice.is_some(),
+            remote,
+        );
     }
     if let Some(filter) = tables.inbound_filter_at(packet.destination)
         && !filter.accepts(&packet, bytes)
     {
-        return reject(Sender { session, peer }, bytes, DropReason::InboundFilter, notice.is_some(), remote);
+        return reject(
+            Sender { session, peer },
+            bytes,
+            DropReason::InboundFilter,
+            notice.is_some(),
+            remote,
+        );
     }
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
         clamp_mss(&packet, bytes, peer.mtu.whole(), !is_checksum_offloaded);
@@ -231,11 +297,24 @@ pub(super) fn admit(
         if !share.sent.should_notify() {
             return Inbound::Drop(DropReason::ExitBudget);
         }
-        notice = Some((SlowInput::ExitBudgetExhausted { peer: session.peer }, remote));
+        notice = Some((
+            SlowInput::ExitBudgetExhausted { peer: session.peer },
+            remote,
+        ));
     }
     peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
-    Inbound::Packet(Opened { range, packet, transport, is_checksum_offloaded, port, link: 0 }, notice)
+    Inbound::Packet(
+        Opened {
+            range,
+            packet,
+            transport,
+            is_checksum_offloaded,
+            port,
+            link: 0,
+        },
+        notice,
+    )
 }
 
 /// Passes the first rejected packets of a peer to the Node, which answers them, and drops the others. A notice must reach
@@ -252,22 +331,39 @@ fn reject(
         return Inbound::Drop(reason);
     }
     Inbound::Slow(
-        SlowInput::Rejected { session: session.local_index, packet: packet.to_vec(), reason },
+        SlowInput::Rejected {
+            session: session.local_index,
+            packet: packet.to_vec(),
+            reason,
+        },
         remote,
     )
 }
 
-fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote: Remote) -> Inbound {
+fn inbound_control(
+    tables: &Tables,
+    sealed: Sealed,
+    datagram: &mut [u8],
+    remote: Remote,
+) -> Inbound {
     match open(tables, sealed, datagram) {
         Ok((Sender { session, .. }, range)) => {
             let message = &datagram[range];
             if !Message::has_length(message)
-                || !tables.handshake_limiter.take_share(session.peer, CONTROL_PER_SECOND)
+                || !tables
+                    .handshake_limiter
+                    .take_share(session.peer, CONTROL_PER_SECOND)
             {
                 return Inbound::Drop(DropReason::Control);
             }
             let message = message.to_vec();
-            Inbound::Slow(SlowInput::Control { session: session.local_index, message }, remote)
+            Inbound::Slow(
+                SlowInput::Control {
+                    session: session.local_index,
+                    message,
+                },
+                remote,
+            )
         }
         Err(reason) => Inbound::Drop(reason),
     }
@@ -280,7 +376,9 @@ pub(super) fn open<'a>(
     sealed: Sealed,
     datagram: &mut [u8],
 ) -> Result<(Sender<'a>, Range<usize>), DropReason> {
-    let session = tables.session(sealed.receiver).ok_or(DropReason::NoSession)?;
+    let session = tables
+        .session(sealed.receiver)
+        .ok_or(DropReason::NoSession)?;
     let peer = tables.peer(session.peer).ok_or(DropReason::NoSession)?;
     let range = session.open(sealed, datagram).map_err(reason_of)?;
     Ok((Sender { session, peer }, range))
@@ -302,20 +400,36 @@ fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port),
     if !tables.routes.permits(packet.source, sender) {
         return Err(DropReason::SourceCheck);
     }
-    let refusal =
-        |reason| if tables.routes.is_group(packet.destination) { DropReason::Multicast } else { reason };
+    let refusal = |reason| {
+        if tables.routes.is_group(packet.destination) {
+            DropReason::Multicast
+        } else {
+            reason
+        }
+    };
     if packet.forbidden().is_some() {
         return Err(refusal(DropReason::MalformedPacket));
     }
-    let port = tables.routes.port(packet.destination).ok_or_else(|| refusal(DropReason::Destination))?;
+    let port = tables
+        .routes
+        .port(packet.destination)
+        .ok_or_else(|| refusal(DropReason::Destination))?;
     Ok((packet, port))
 }
 
 /// Notifies the Node once of a session's first use and once of a peer's new address.
 #[inline]
-pub(super) fn notice(Sender { session, peer }: Sender<'_>, remote: Remote) -> Option<(SlowInput, Remote)> {
+pub(super) fn notice(
+    Sender { session, peer }: Sender<'_>,
+    remote: Remote,
+) -> Option<(SlowInput, Remote)> {
     let confirmed = session.confirm();
     let is_unknown = peer.remote != Some(remote) && peer.destination(remote).is_none();
     let roamed = is_unknown && !peer.shared.roaming_reported.swap(true, Relaxed);
-    (confirmed || roamed).then_some((SlowInput::Notice { session: session.local_index }, remote))
+    (confirmed || roamed).then_some((
+        SlowInput::Notice {
+            session: session.local_index,
+        },
+        remote,
+    ))
 }

@@ -31,7 +31,13 @@ impl<'a> PeerRoute<'a> {
     #[inline]
     pub(super) fn to(peer: &'a PeerRow) -> Option<Self> {
         let (to, is_shaped) = (peer.way?.to, !peer.shaped_paths.is_empty());
-        Some(Self { session: peer.session.as_ref()?, to, mtu: peer.mtu, is_shaped, shared: &peer.shared })
+        Some(Self {
+            session: peer.session.as_ref()?,
+            to,
+            mtu: peer.mtu,
+            is_shaped,
+            shared: &peer.shared,
+        })
     }
 }
 
@@ -89,12 +95,28 @@ pub fn outbound(
         Form::Segments(split) => {
             let write = |number, into: &mut [u8]| split.write(number, packet, into);
             let length = |number| split.length(number);
-            seal_pieces(&way, PlaintextKind::ChecksumOffloaded, split.count(), length, write, batches, send)
+            seal_pieces(
+                &way,
+                PlaintextKind::ChecksumOffloaded,
+                split.count(),
+                length,
+                write,
+                batches,
+                send,
+            )
         }
         Form::Fragments(fragments) => {
             let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
             let length = |number| fragments.length(number);
-            seal_pieces(&way, PlaintextKind::Data, fragments.count(), length, write, batches, send)
+            seal_pieces(
+                &way,
+                PlaintextKind::Data,
+                fragments.count(),
+                length,
+                write,
+                batches,
+                send,
+            )
         }
     };
     match outcome {
@@ -116,24 +138,39 @@ fn admit(tables: &Tables, from: Port, packet: &[u8]) -> Result<Packet, DropReaso
         }
         None => {}
         Some(Forbidden::Multicast | Forbidden::Broadcast) => return Err(DropReason::Multicast),
-        Some(Forbidden::Unspecified | Forbidden::Loopback | Forbidden::LinkLocal | Forbidden::Mapped) => {
+        Some(
+            Forbidden::Unspecified | Forbidden::Loopback | Forbidden::LinkLocal | Forbidden::Mapped,
+        ) => {
             return Err(DropReason::MalformedPacket);
         }
     }
-    if tables.routes.port(parsed.source) == Some(from) { Ok(parsed) } else { Err(DropReason::ForeignSource) }
+    if tables.routes.port(parsed.source) == Some(from) {
+        Ok(parsed)
+    } else {
+        Err(DropReason::ForeignSource)
+    }
 }
 
 /// Charges a packet from the internet to the exit budget of its receiver. `None` if the packet may be sent. When the
 /// budget is exhausted, the first packet goes to the Node, which refills the budget and returns the packet, so that a
 /// download can resume after a pause; the others are dropped.
 #[inline(never)]
-fn take_share(tables: &Tables, receiver: usize, parsed: &Packet, length: usize) -> Option<Outbound> {
+fn take_share(
+    tables: &Tables,
+    receiver: usize,
+    parsed: &Packet,
+    length: usize,
+) -> Option<Outbound> {
     let share = tables.routes.share(receiver)?;
     if !tables.routes.is_exit_traffic(parsed.source) || share.got.take(length) {
         return None;
     }
     let is_new = share.got.should_notify();
-    Some(if is_new { Outbound::Stage(receiver) } else { Outbound::Drop(DropReason::ExitBudget) })
+    Some(if is_new {
+        Outbound::Stage(receiver)
+    } else {
+        Outbound::Drop(DropReason::ExitBudget)
+    })
 }
 
 /// Finds the peer that owns the packet's destination, and the path to it. Notes the flow if the peer's replies are filtered.
@@ -152,9 +189,9 @@ fn way<'a>(
     let Some(position) = tables.routes.next(destination) else {
         let guest = tables.routes.guests.get(&destination);
         let no_route = Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute);
-        return Err(
-            guest.map_or(no_route, |guest| deliver(tables, from, Port::Guest(*guest), parsed, packet))
-        );
+        return Err(guest.map_or(no_route, |guest| {
+            deliver(tables, from, Port::Guest(*guest), parsed, packet)
+        }));
     };
     let row = tables.peer(position).ok_or(Outbound::Stage(position))?;
     let way = PeerRoute::to(row).ok_or(Outbound::Stage(position))?;
@@ -171,7 +208,9 @@ fn way<'a>(
 #[inline(never)]
 fn deliver(tables: &Tables, from: Port, to: Port, parsed: &Packet, packet: &[u8]) -> Outbound {
     if let Some(filter) = &tables.local_filter {
-        if !filter.accepts(parsed, packet, |address| tables.routes.port(address) == Some(from)) {
+        if !filter.accepts(parsed, packet, |address| {
+            tables.routes.port(address) == Some(from)
+        }) {
             return Outbound::Unreachable(Unreachable::AdminProhibited, DropReason::Policy);
         }
         filter.note_sent(parsed, packet);
@@ -191,7 +230,15 @@ pub(super) fn seal_pieces(
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<u64, Outbound> {
     if way.is_shaped {
-        (0..count).for_each(|number| queue(way, kind, length(number), &|into| write(number, into), batches));
+        (0..count).for_each(|number| {
+            queue(
+                way,
+                kind,
+                length(number),
+                &|into| write(number, into),
+                batches,
+            )
+        });
         return Ok(count as u64);
     }
     let step = if way.mtu.is_narrow { 2 } else { 1 };
@@ -201,10 +248,26 @@ pub(super) fn seal_pieces(
         let counter = first + number as u64 * step;
         let length = length(number);
         if needs_two_datagrams(length, way.mtu) {
-            seal_halves(way, kind, counter, length, |into| write(number, into), batches, send)?;
+            seal_halves(
+                way,
+                kind,
+                counter,
+                length,
+                |into| write(number, into),
+                batches,
+                send,
+            )?;
             continue;
         }
-        seal_slot(way, kind, counter, length, |into| write(number, into), batches, send)?;
+        seal_slot(
+            way,
+            kind,
+            counter,
+            length,
+            |into| write(number, into),
+            batches,
+            send,
+        )?;
     }
     Ok(count as u64)
 }
@@ -250,9 +313,20 @@ fn seal_halves(
         transport.complete(&parsed, piece);
     }
     let (first, last) = piece.split_at(length.div_ceil(2));
-    for (counter, half, bytes) in [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)] {
+    for (counter, half, bytes) in [
+        (counter, Fragment::First, first),
+        (counter + 1, Fragment::Second, last),
+    ] {
         let write = |into: &mut [u8]| into.copy_from_slice(bytes);
-        seal_slot(way, PlaintextKind::Fragment(half), counter, bytes.len(), write, batches, send)?;
+        seal_slot(
+            way,
+            PlaintextKind::Fragment(half),
+            counter,
+            bytes.len(),
+            write,
+            batches,
+            send,
+        )?;
     }
     Ok(())
 }
@@ -273,7 +347,9 @@ fn seal_slot(
     let end = slot.len() - TAG_LENGTH;
     write(&mut slot[HEADER_LENGTH..end]);
     // This cannot fail with a counter that was taken and a slot that has room for header and tag.
-    way.session.seal_under(counter, kind, slot).map_err(|_| Outbound::Drop(DropReason::NoSession))
+    way.session
+        .seal_under(counter, kind, slot)
+        .map_err(|_| Outbound::Drop(DropReason::NoSession))
 }
 
 /// Leaves out a TCP or UDP checksum that has not been computed yet, and computes any other. `None` if the checksum lies
@@ -283,7 +359,9 @@ pub(super) fn leave_checksum_out(
     parsed: &Packet,
     packet: &mut [u8],
 ) -> Option<PlaintextKind> {
-    let Some(partial) = offload.checksum else { return Some(PlaintextKind::Data) };
+    let Some(partial) = offload.checksum else {
+        return Some(PlaintextKind::Data);
+    };
     let is_known = |transport: Transport| transport.partial_checksum() == partial;
     if Transport::of(parsed, packet).is_some_and(is_known) {
         return Some(PlaintextKind::ChecksumOffloaded);
@@ -294,7 +372,9 @@ pub(super) fn leave_checksum_out(
 /// Computes the missing checksum of a whole packet, for a TUN without checksum offload. Does nothing if the checksum
 /// lies outside the packet.
 pub fn complete(offload: Offload, packet: &mut [u8]) {
-    let _outside = offload.checksum.and_then(|partial| complete_partial(partial, packet));
+    let _outside = offload
+        .checksum
+        .and_then(|partial| complete_partial(partial, packet));
 }
 
 /// Computes a checksum whose field contains the sum of the pseudo-header.
@@ -309,18 +389,27 @@ fn complete_partial(partial: PartialChecksum, packet: &mut [u8]) -> Option<()> {
 /// Passes the packets in a buffer from the TUN to `each`, segmented and with checksums, for callers that store them.
 /// Passes none if the buffer is malformed.
 pub fn whole_packets(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8])) {
-    let Ok(parsed) = Packet::parse(packet) else { return };
+    let Ok(parsed) = Packet::parse(packet) else {
+        return;
+    };
     if offload.segments.is_none() {
-        if offload.checksum.is_none_or(|partial| complete_partial(partial, packet).is_some()) {
+        if offload
+            .checksum
+            .is_none_or(|partial| complete_partial(partial, packet).is_some())
+        {
             each(packet);
         }
         return;
     }
-    let Some(split) = Segmenter::of(offload, parsed, packet) else { return };
+    let Some(split) = Segmenter::of(offload, parsed, packet) else {
+        return;
+    };
     for number in 0..split.count() {
         let mut part = vec![0; split.length(number)];
         split.write(number, packet, &mut part);
-        let Ok(parsed) = Packet::parse(&part) else { continue };
+        let Ok(parsed) = Packet::parse(&part) else {
+            continue;
+        };
         if let Some(transport) = Transport::of(&parsed, &part) {
             transport.complete(&parsed, &mut part);
         }

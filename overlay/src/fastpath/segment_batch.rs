@@ -41,9 +41,20 @@ pub struct SegmentBatch {
 
 impl SegmentBatch {
     fn new() -> Self {
-        let to = Destination { remote: Remote::Circuit(0), label: None, in_fragments: false };
+        let to = Destination {
+            remote: Remote::Circuit(0),
+            label: None,
+            in_fragments: false,
+        };
         let bytes = vec![0; ROOM].into_boxed_slice();
-        Self { to, bytes, used: 0, segment: 0, count: 0, is_closed: false }
+        Self {
+            to,
+            bytes,
+            used: 0,
+            segment: 0,
+            count: 0,
+            is_closed: false,
+        }
     }
 
     /// The destination.
@@ -117,7 +128,9 @@ impl SegmentBatches {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            batches: std::iter::repeat_with(SegmentBatch::new).take(SEGMENT_BATCHES_MAX).collect(),
+            batches: std::iter::repeat_with(SegmentBatch::new)
+                .take(SEGMENT_BATCHES_MAX)
+                .collect(),
             oldest: 0,
             queued: vec![],
         }
@@ -142,7 +155,9 @@ impl SegmentBatches {
         }
         segment_batch.to = to;
         let slot = segment_batch.add(whole);
-        let Some(label) = to.label else { return Some(slot) };
+        let Some(label) = to.label else {
+            return Some(slot);
+        };
         let (header, datagram) = slot.split_first_chunk_mut::<LABEL_LENGTH>()?;
         write_label(header, label);
         Some(datagram)
@@ -150,7 +165,11 @@ impl SegmentBatches {
 
     /// Adds a complete datagram. One that exceeds the maximum length is dropped.
     pub fn carry(&mut self, remote: Remote, datagram: &[u8], send: &mut impl FnMut(&SegmentBatch)) {
-        let to = Destination { remote, label: None, in_fragments: false };
+        let to = Destination {
+            remote,
+            label: None,
+            in_fragments: false,
+        };
         if let Some(slot) = self.slot(to, datagram.len(), send) {
             slot.copy_from_slice(datagram);
         }
@@ -191,7 +210,9 @@ impl SegmentBatches {
         let mut taken = vec![];
         self.flush(&mut |segment_batch: &SegmentBatch| {
             taken.extend(
-                segment_batch.datagrams().map(|datagram| (segment_batch.remote(), datagram.to_vec())),
+                segment_batch
+                    .datagrams()
+                    .map(|datagram| (segment_batch.remote(), datagram.to_vec())),
             );
         });
         taken
@@ -199,7 +220,11 @@ impl SegmentBatches {
 
     /// Sends all datagrams.
     pub fn flush(&mut self, send: &mut impl FnMut(&SegmentBatch)) {
-        for segment_batch in self.batches.iter_mut().filter(|segment_batch| !segment_batch.is_empty()) {
+        for segment_batch in self
+            .batches
+            .iter_mut()
+            .filter(|segment_batch| !segment_batch.is_empty())
+        {
             send(segment_batch);
             segment_batch.clear();
         }
@@ -211,7 +236,11 @@ mod tests {
     use super::*;
 
     fn to(port: u16) -> Destination {
-        Destination { remote: Remote::udp(([192, 0, 2, 1], port).into()), label: None, in_fragments: false }
+        Destination {
+            remote: Remote::udp(([192, 0, 2, 1], port).into()),
+            label: None,
+            in_fragments: false,
+        }
     }
 
     /// Adds datagrams, each given as port and length. Returns the batches that were sent, each as its port and lengths.
@@ -233,7 +262,10 @@ mod tests {
     #[test]
     fn equal_lengths_share_a_batch_and_a_shorter_one_ends_it() {
         assert_eq!(sent(&[(1, 90); 5]), [(1, vec![90; 5])]);
-        assert_eq!(sent(&[(1, 90), (1, 90), (1, 40), (1, 40)]), [(1, vec![90, 90, 40]), (1, vec![40])]);
+        assert_eq!(
+            sent(&[(1, 90), (1, 90), (1, 40), (1, 40)]),
+            [(1, vec![90, 90, 40]), (1, vec![40])]
+        );
         assert_eq!(sent(&[(1, 40), (1, 90)]), [(1, vec![40]), (1, vec![90])]);
         assert_eq!(sent(&[]), []);
     }
@@ -241,27 +273,53 @@ mod tests {
     #[test]
     fn batches_grow_to_the_kernels_limit() {
         let many = sent(&[(1, 90); 130]);
-        assert_eq!(many.iter().map(|(_, lengths)| lengths.len()).collect::<Vec<_>>(), [64, 64, 2]);
+        assert_eq!(
+            many.iter()
+                .map(|(_, lengths)| lengths.len())
+                .collect::<Vec<_>>(),
+            [64, 64, 2]
+        );
         let long = sent(&[(1, 1452); 50]);
-        assert_eq!(long.iter().map(|(_, lengths)| lengths.len()).collect::<Vec<_>>(), [45, 5]);
-        assert!(SegmentBatches::new().slot(to(1), ROOM + 1, &mut |_| {}).is_none());
+        assert_eq!(
+            long.iter()
+                .map(|(_, lengths)| lengths.len())
+                .collect::<Vec<_>>(),
+            [45, 5]
+        );
+        assert!(
+            SegmentBatches::new()
+                .slot(to(1), ROOM + 1, &mut |_| {})
+                .is_none()
+        );
     }
 
     #[test]
     fn each_remote_has_its_own_batch_up_to_the_limit() {
         let alternating: Vec<(u16, usize)> = (0..40).map(|n| (n % 8, 90)).collect();
-        assert_eq!(sent(&alternating), (0..8).map(|port| (port, vec![90; 5])).collect::<Vec<_>>());
+        assert_eq!(
+            sent(&alternating),
+            (0..8).map(|port| (port, vec![90; 5])).collect::<Vec<_>>()
+        );
         let many: Vec<(u16, usize)> = (0..18).map(|n| (n % 9, 90)).collect();
         let all = sent(&many);
-        assert_eq!(all.iter().map(|(_, lengths)| lengths.len()).sum::<usize>(), 18);
-        assert!(all.len() > 9 && all[0] == (0, vec![90]), "the oldest batch must be sent first");
+        assert_eq!(
+            all.iter().map(|(_, lengths)| lengths.len()).sum::<usize>(),
+            18
+        );
+        assert!(
+            all.len() > 9 && all[0] == (0, vec![90]),
+            "the oldest batch must be sent first"
+        );
     }
 
     #[test]
     fn each_datagram_is_prefixed_with_its_label() {
         let mut batches = SegmentBatches::new();
         let mut bytes = vec![];
-        let to = Destination { label: Some(0x0102), ..to(1) };
+        let to = Destination {
+            label: Some(0x0102),
+            ..to(1)
+        };
         for _ in 0..2 {
             batches.slot(to, 40, &mut |_| {}).unwrap().fill(7);
         }

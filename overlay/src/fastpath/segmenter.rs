@@ -28,19 +28,33 @@ impl Segmenter {
         let kind = transport.segment_kind(&packet);
         let is_whole = bytes.len() == packet.length && packet.length > transport.headers;
         let size = usize::from(segments.size);
-        (kind == segments.kind && is_whole && size > 0).then_some(Self { packet, transport, size })
+        (kind == segments.kind && is_whole && size > 0).then_some(Self {
+            packet,
+            transport,
+            size,
+        })
     }
 
     /// Splits a single TCP segment into packets no longer than `longest`. `None` if there is no room for payload.
     pub(super) fn of_one(packet: Packet, transport: Transport, longest: usize) -> Option<Self> {
-        Self { packet, transport, size: packet.length - transport.headers }.within(longest)
+        Self {
+            packet,
+            transport,
+            size: packet.length - transport.headers,
+        }
+        .within(longest)
     }
 
     /// Splits TCP into packets no longer than `longest`. `None` for UDP, whose datagram boundaries matter.
     pub(super) fn within(self, longest: usize) -> Option<Self> {
-        let room = longest.checked_sub(self.transport.headers).filter(|room| *room > 0)?;
+        let room = longest
+            .checked_sub(self.transport.headers)
+            .filter(|room| *room > 0)?;
         let is_tcp = self.transport.kind == TransportKind::Tcp;
-        (is_tcp && self.size > 0).then_some(Self { size: self.size.min(room), ..self })
+        (is_tcp && self.size > 0).then_some(Self {
+            size: self.size.min(room),
+            ..self
+        })
     }
 
     /// Length of the longest packet, in bytes.
@@ -74,7 +88,8 @@ impl Segmenter {
         payload.copy_from_slice(&superpacket[self.payload(number)]);
         let length = headers.len() + payload.len();
         if self.packet.source.is_ipv4() {
-            let identification = u16::from_be_bytes([headers[4], headers[5]]).wrapping_add(number as u16);
+            let identification =
+                u16::from_be_bytes([headers[4], headers[5]]).wrapping_add(number as u16);
             put(headers, 4, identification.into());
         }
         set_length(headers, &self.packet, &self.transport, length);

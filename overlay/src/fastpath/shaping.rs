@@ -21,7 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 use wire::datagram::{
-    HEADER_LENGTH, OVERHEAD, Report, SHAPED_CLEAR_LENGTH, Sealed, ShapedContent, ShapedHeader, TAG_LENGTH,
+    HEADER_LENGTH, OVERHEAD, Report, SHAPED_CLEAR_LENGTH, Sealed, ShapedContent, ShapedHeader,
+    TAG_LENGTH,
 };
 
 /// A packet for a [`Shaper`].
@@ -74,15 +75,22 @@ pub(super) fn inbound(
     datagram: &mut [u8],
     remote: Remote,
 ) -> Result<Inbound, DropReason> {
-    let session = tables.session(sealed.receiver).ok_or(DropReason::NoSession)?;
+    let session = tables
+        .session(sealed.receiver)
+        .ok_or(DropReason::NoSession)?;
     let peer = tables.peer(session.peer).ok_or(DropReason::NoSession)?;
     let range = session.open_shaped(sealed, datagram).map_err(reason_of)?;
-    let header = ShapedHeader::parse(&datagram[range.clone()]).ok_or(DropReason::MalformedPacket)?;
+    let header =
+        ShapedHeader::parse(&datagram[range.clone()]).ok_or(DropReason::MalformedPacket)?;
     let payload = &datagram[HEADER_LENGTH..range.end];
-    let original =
-        sealed.counter.checked_sub(header.original_distance.into()).ok_or(DropReason::MalformedPacket)?;
+    let original = sealed
+        .counter
+        .checked_sub(header.original_distance.into())
+        .ok_or(DropReason::MalformedPacket)?;
     let content = match header.content {
-        ShapedContent::Report => Content::Report(Report::parse(payload).ok_or(DropReason::MalformedPacket)?),
+        ShapedContent::Report => {
+            Content::Report(Report::parse(payload).ok_or(DropReason::MalformedPacket)?)
+        }
         ShapedContent::Empty => Content::Nothing,
         // All transmissions of a packet compete for one place in the replay window, so it is delivered only once.
         ShapedContent::Packet | ShapedContent::ChecksumOffloaded
@@ -92,12 +100,25 @@ pub(super) fn inbound(
         }
         ShapedContent::Packet | ShapedContent::ChecksumOffloaded => {
             let is_checksum_offloaded = header.content == ShapedContent::ChecksumOffloaded;
-            Content::Packet(Received { bytes: payload.to_vec(), is_checksum_offloaded })
+            Content::Packet(Received {
+                bytes: payload.to_vec(),
+                is_checksum_offloaded,
+            })
         }
     };
     let counter = sealed.counter as u32;
-    let arrival = Arrival { peer: session.peer, session: sealed.receiver, remote, counter, header, content };
-    Ok(Inbound::Shaped(Box::new(arrival), notice(Sender { session, peer }, remote)))
+    let arrival = Arrival {
+        peer: session.peer,
+        session: sealed.receiver,
+        remote,
+        counter,
+        header,
+        content,
+    };
+    Ok(Inbound::Shaped(
+        Box::new(arrival),
+        notice(Sender { session, peer }, remote),
+    ))
 }
 
 /// The results of [`Shaper::run`] beside datagrams.
@@ -137,7 +158,10 @@ impl Shaped {
 
     fn update_memory(&mut self, total: &AtomicUsize) {
         let memory = self.sender.memory() + self.receiver.memory();
-        total.fetch_add(memory.wrapping_sub(std::mem::replace(&mut self.memory, memory)), Relaxed);
+        total.fetch_add(
+            memory.wrapping_sub(std::mem::replace(&mut self.memory, memory)),
+            Relaxed,
+        );
     }
 }
 
@@ -169,16 +193,29 @@ impl Shaper {
     /// Queues a packet from [`SegmentBatches::take_queued`].
     pub fn handle_packet(&mut self, tables: &Tables, queued: Queued, now: Instant) {
         let total = self.memory.clone();
-        let Some(peer) = self.wake(tables, queued.session, queued.peer, now) else { return };
-        let memory_max = peer.memory_max(&total).saturating_sub(peer.receiver.memory());
+        let Some(peer) = self.wake(tables, queued.session, queued.peer, now) else {
+            return;
+        };
+        let memory_max = peer
+            .memory_max(&total)
+            .saturating_sub(peer.receiver.memory());
         peer.sender.handle_packet(queued.packet, memory_max, now);
         peer.update_memory(&total);
     }
 
     /// Handles a datagram from [`Inbound::Shaped`].
     pub fn handle_arrival(&mut self, tables: &Tables, arrival: Arrival, now: Instant) {
-        let Arrival { peer, session, remote, counter, header, content } = arrival;
-        let Some(peer) = self.wake(tables, session, peer, now) else { return };
+        let Arrival {
+            peer,
+            session,
+            remote,
+            counter,
+            header,
+            content,
+        } = arrival;
+        let Some(peer) = self.wake(tables, session, peer, now) else {
+            return;
+        };
         let packet = match content {
             Content::Report(report) if peer.session == Some(session) => {
                 return peer.sender.handle_report(&report, now);
@@ -189,21 +226,35 @@ impl Shaper {
         };
         peer.arrived_on = Some(remote);
         peer.receiver.set_session(session);
-        peer.receiver.handle_datagram(remote, counter, header, packet, now);
+        peer.receiver
+            .handle_datagram(remote, counter, header, packet, now);
     }
 
     /// The state of a session's peer, which is due now. `None` if the session has ended.
-    fn wake(&mut self, tables: &Tables, session: u32, position: usize, now: Instant) -> Option<&mut Shaped> {
+    fn wake(
+        &mut self,
+        tables: &Tables,
+        session: u32,
+        position: usize,
+        now: Instant,
+    ) -> Option<&mut Shaped> {
         let Some(row) = tables.session(session).and_then(|_| tables.peer(position)) else {
             self.drops.count(DropReason::NoSession);
             return None;
         };
-        if self.peers.get(&position).is_some_and(|peer| !Arc::ptr_eq(&peer.shared, &row.shared)) {
+        if self
+            .peers
+            .get(&position)
+            .is_some_and(|peer| !Arc::ptr_eq(&peer.shared, &row.shared))
+        {
             self.remove(position);
         }
         let peer = self.peers.entry(position).or_insert_with(|| {
             self.deadlines.insert((now, position));
-            let (sender, receiver) = (shaper::Sender::new(self.epoch, now), Receiver::new(self.epoch));
+            let (sender, receiver) = (
+                shaper::Sender::new(self.epoch, now),
+                Receiver::new(self.epoch),
+            );
             let shared = row.shared.clone();
             Shaped {
                 shared,
@@ -218,7 +269,8 @@ impl Shaper {
         });
         peer.last_input = now;
         if peer.deadline > now {
-            self.deadlines.remove(&(std::mem::replace(&mut peer.deadline, now), position));
+            self.deadlines
+                .remove(&(std::mem::replace(&mut peer.deadline, now), position));
             self.deadlines.insert((now, position));
         }
         Some(peer)
@@ -235,21 +287,37 @@ impl Shaper {
         has_backlog: &dyn Fn(u32) -> bool,
         now: Instant,
     ) {
-        let due: Vec<usize> =
-            self.deadlines.extract_if(..=(now, usize::MAX), |_| true).map(|(_, peer)| peer).collect();
+        let due: Vec<usize> = self
+            .deadlines
+            .extract_if(..=(now, usize::MAX), |_| true)
+            .map(|(_, peer)| peer)
+            .collect();
         for position in due {
-            let Some(peer) = self.peers.get_mut(&position) else { continue };
-            let is_alive =
-                |row: &&PeerRow| Arc::ptr_eq(&peer.shared, &row.shared) && now < peer.last_input + IDLE_TIME;
+            let Some(peer) = self.peers.get_mut(&position) else {
+                continue;
+            };
+            let is_alive = |row: &&PeerRow| {
+                Arc::ptr_eq(&peer.shared, &row.shared) && now < peer.last_input + IDLE_TIME
+            };
             // The first datagrams of a session can arrive before the tables name it for sending.
-            let receiving =
-                tables.session(peer.receiver.session()).filter(|session| session.peer == position);
+            let receiving = tables
+                .session(peer.receiver.session())
+                .filter(|session| session.peer == position);
             let row = tables.peer(position).filter(is_alive);
-            let Some((row, session)) = row.zip(row.and_then(|row| row.session.as_ref()).or(receiving)) else {
+            let Some((row, session)) =
+                row.zip(row.and_then(|row| row.session.as_ref()).or(receiving))
+            else {
                 self.remove(position);
                 continue;
             };
-            let mut turn = Turn { tables, row, session, batches, send, drops: &self.drops };
+            let mut turn = Turn {
+                tables,
+                row,
+                session,
+                batches,
+                send,
+                drops: &self.drops,
+            };
             turn.receive(peer, peer.memory_max(&self.memory), deliveries, now);
             if row.session.is_some() {
                 turn.transmit(peer, has_backlog, deliveries, now);
@@ -293,9 +361,18 @@ struct Turn<'a> {
 
 impl Turn<'_> {
     /// Checks the packets that are ready against the current tables, and sends the requested reports.
-    fn receive(&mut self, peer: &mut Shaped, memory_max: usize, deliveries: &mut Deliveries, now: Instant) {
+    fn receive(
+        &mut self,
+        peer: &mut Shaped,
+        memory_max: usize,
+        deliveries: &mut Deliveries,
+        now: Instant,
+    ) {
         let memory_max = memory_max.saturating_sub(peer.sender.memory());
-        while let Some(Received { bytes, is_checksum_offloaded }) = peer.receiver.poll_packet(memory_max, now)
+        while let Some(Received {
+            bytes,
+            is_checksum_offloaded,
+        }) = peer.receiver.poll_packet(memory_max, now)
         {
             let Some(remote) = self.row.remote.or(peer.arrived_on) else {
                 self.drops.count(DropReason::PeerOffline);
@@ -303,9 +380,19 @@ impl Turn<'_> {
             };
             let range = deliveries.bytes.len()..deliveries.bytes.len() + bytes.len();
             deliveries.bytes.extend(bytes);
-            let sender = Sender { session: self.session, peer: self.row };
-            let verdict =
-                admit(self.tables, sender, &mut deliveries.bytes, range, is_checksum_offloaded, None, remote);
+            let sender = Sender {
+                session: self.session,
+                peer: self.row,
+            };
+            let verdict = admit(
+                self.tables,
+                sender,
+                &mut deliveries.bytes,
+                range,
+                is_checksum_offloaded,
+                None,
+                remote,
+            );
             if let Inbound::Packet(opened, notice) = verdict {
                 deliveries.packets.push(opened);
                 deliveries.notices.extend(notice);
@@ -318,10 +405,19 @@ impl Turn<'_> {
         while let Some((path, report)) = peer.receiver.poll_report(now) {
             // A report belongs to the session whose counters it lists. It goes only to an address that has been verified.
             if let Some(session) = self.tables.session(peer.receiver.session())
-                && let Some(to) = self.row.destination(path).or(self.row.way.map(|way| way.to))
+                && let Some(to) = self
+                    .row
+                    .destination(path)
+                    .or(self.row.way.map(|way| way.to))
                 && let Ok(counter) = session.take_counters(1)
             {
-                self.seal(session, to, counter, ShapedHeader::of(ShapedContent::Report), &report.encode());
+                self.seal(
+                    session,
+                    to,
+                    counter,
+                    ShapedHeader::of(ShapedContent::Report),
+                    &report.encode(),
+                );
             }
         }
     }
@@ -337,12 +433,18 @@ impl Turn<'_> {
             peer.sender.handle_new_session();
         }
         // If shaping has just ended, the queued packets leave over the usual path.
-        let usual = self.row.way.map(|way| way.remote).filter(|_| self.row.shaped_paths.is_empty());
-        peer.sender.set_paths(self.row.shaped_paths.iter().copied().chain(usual), now);
+        let usual = self
+            .row
+            .way
+            .map(|way| way.remote)
+            .filter(|_| self.row.shaped_paths.is_empty());
+        peer.sender
+            .set_paths(self.row.shaped_paths.iter().copied().chain(usual), now);
         if let Some(way) = self.row.way
             && let Remote::Stream(number) = way.to.remote
         {
-            peer.sender.handle_stream(way.remote, has_backlog(number), now);
+            peer.sender
+                .handle_stream(way.remote, has_backlog(number), now);
         }
         loop {
             let mut counter = u64::MAX;
@@ -350,7 +452,9 @@ impl Turn<'_> {
                 counter = self.session.take_counters(1).unwrap_or(u64::MAX);
                 u32::try_from(counter).unwrap_or(u32::MAX)
             };
-            let Some(transmit) = peer.sender.poll_transmit(take_counter, now) else { break };
+            let Some(transmit) = peer.sender.poll_transmit(take_counter, now) else {
+                break;
+            };
             if let Some(to) = self.row.destination(transmit.path) {
                 self.seal(self.session, to, counter, transmit.header, transmit.payload);
             }
@@ -359,7 +463,12 @@ impl Turn<'_> {
         peer.shared.shaping.store(&statistics);
         (0..statistics.dropped).for_each(|_| self.drops.count(DropReason::Queue));
         if let Some(remote) = self.row.remote.filter(|_| statistics.has_stalled) {
-            deliveries.notices.push((SlowInput::Stalled { peer: self.session.peer }, remote));
+            deliveries.notices.push((
+                SlowInput::Stalled {
+                    peer: self.session.peer,
+                },
+                remote,
+            ));
         }
     }
 
@@ -372,15 +481,24 @@ impl Turn<'_> {
         payload: &[u8],
     ) {
         // A session is replaced long before its counter exceeds four bytes.
-        let Some(clear) = (Sealed { receiver: session.remote_index, counter }).shaped_header() else {
+        let Some(clear) = (Sealed {
+            receiver: session.remote_index,
+            counter,
+        })
+        .shaped_header() else {
             return self.drops.count(DropReason::NoSession);
         };
-        let Some(slot) = self.batches.slot(to, payload.len() + OVERHEAD, &mut self.send) else {
+        let Some(slot) = self
+            .batches
+            .slot(to, payload.len() + OVERHEAD, &mut self.send)
+        else {
             return self.drops.count(DropReason::MalformedPacket);
         };
         let end = slot.len() - TAG_LENGTH;
         slot[SHAPED_CLEAR_LENGTH..HEADER_LENGTH].copy_from_slice(&header.encode());
         slot[HEADER_LENGTH..end].copy_from_slice(payload);
-        session.seal_with_header(counter, clear, slot).expect("the slot has room for the header and the tag");
+        session
+            .seal_with_header(counter, clear, slot)
+            .expect("the slot has room for the header and the tag");
     }
 }

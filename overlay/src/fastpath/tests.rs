@@ -33,7 +33,11 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let lab = Lab::with(&["b"]);
-        Self { a: lab.mesh(0), b: lab.mesh(1), lab }
+        Self {
+            a: lab.mesh(0),
+            b: lab.mesh(1),
+            lab,
+        }
     }
 
     fn tables(&self, at: usize) -> Arc<Tables> {
@@ -50,11 +54,19 @@ impl Pair {
         let mut sent = vec![];
         let mut send = |segment_batch: &SegmentBatch| {
             sent.extend(
-                segment_batch.datagrams().map(|datagram| (segment_batch.remote(), datagram.to_vec())),
+                segment_batch
+                    .datagrams()
+                    .map(|datagram| (segment_batch.remote(), datagram.to_vec())),
             );
         };
-        let outcome =
-            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut batches, &mut send);
+        let outcome = outbound(
+            &self.tables(0),
+            Port::Host,
+            offload,
+            &mut packet.to_vec(),
+            &mut batches,
+            &mut send,
+        );
         batches.flush(&mut send);
         (outcome, sent)
     }
@@ -62,7 +74,11 @@ impl Pair {
     /// Encrypts arbitrary bytes with `a`'s session to `b`, to simulate a malicious `a`.
     fn sealed(&self, kind: PlaintextKind, plaintext: &[u8]) -> Vec<u8> {
         let mut buffer = buffer(plaintext);
-        self.lab.session(0, 1).unwrap().seal(kind, &mut buffer).unwrap();
+        self.lab
+            .session(0, 1)
+            .unwrap()
+            .seal(kind, &mut buffer)
+            .unwrap();
         buffer
     }
 
@@ -81,7 +97,8 @@ impl Pair {
     /// The first datagram of a kind that was sent to a machine.
     fn sent(&self, is_wanted: impl Fn(&Datagram<'_>) -> bool, to: usize) -> Flight {
         let to = self.lab.machines[to].remote;
-        let wanted = |f: &&Flight| f.to == to && Datagram::parse(&f.bytes).is_some_and(|d| is_wanted(&d));
+        let wanted =
+            |f: &&Flight| f.to == to && Datagram::parse(&f.bytes).is_some_and(|d| is_wanted(&d));
         self.lab.sent.iter().find(wanted).unwrap().clone()
     }
 }
@@ -94,7 +111,9 @@ fn a_sealed_packet_opens_unchanged() {
             let packet = packet(pair.a[family], pair.b[family], &vec![7; length]);
             let (outcome, sent) = pair.outbound(&packet);
             assert_eq!(outcome, Outbound::Sealed);
-            let [(remote, datagram)] = &sent[..] else { panic!("{} datagrams", sent.len()) };
+            let [(remote, datagram)] = &sent[..] else {
+                panic!("{} datagrams", sent.len())
+            };
             assert_eq!(*remote, pair.lab.machines[1].remote);
             assert!(
                 !datagram.windows(20).any(|part| part == &packet[..20]),
@@ -102,7 +121,9 @@ fn a_sealed_packet_opens_unchanged() {
             );
             let mut buffer = datagram.clone();
             let from = pair.lab.machines[0].remote;
-            let Inbound::Packet(opened, None) = inbound(&pair.tables(1), &mut buffer, from) else { panic!() };
+            let Inbound::Packet(opened, None) = inbound(&pair.tables(1), &mut buffer, from) else {
+                panic!()
+            };
             assert_eq!(buffer[opened.range], packet);
         }
     }
@@ -114,13 +135,23 @@ fn both_sides_count_packets_and_their_bytes() {
     let counted = |lab: &Lab| {
         let sender = lab.peer(0, 1).unwrap();
         let receiver = lab.peer(1, 0).unwrap();
-        [sender.tx_bytes, receiver.rx_bytes, sender.tx_packets, receiver.rx_packets]
+        [
+            sender.tx_bytes,
+            receiver.rx_bytes,
+            sender.tx_packets,
+            receiver.rx_packets,
+        ]
     };
     let before = counted(&pair.lab);
     pair.lab.send(0, 1, &[0; 80]);
     pair.lab.run(SECOND);
     let [sent, received, packets_sent, packets_received] = before;
-    let after = [sent + 100, received + 100, packets_sent + 1, packets_received + 1];
+    let after = [
+        sent + 100,
+        received + 100,
+        packets_sent + 1,
+        packets_received + 1,
+    ];
     assert_eq!(counted(&pair.lab), after);
 }
 
@@ -138,25 +169,46 @@ fn a_packet_without_a_session_is_staged() {
 #[test]
 fn invalid_outbound_packets_are_dropped_with_a_reason() {
     let pair = Pair::new();
-    let outcome =
-        |source: IpAddr, destination: &str| pair.outbound(&packet(source, address(destination), b"x")).0;
+    let outcome = |source: IpAddr, destination: &str| {
+        pair.outbound(&packet(source, address(destination), b"x")).0
+    };
     let no_route = Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute);
-    assert_eq!(outcome(pair.a[0], "10.7.0.99"), no_route, "an unassigned address must have no route");
+    assert_eq!(
+        outcome(pair.a[0], "10.7.0.99"),
+        no_route,
+        "an unassigned address must have no route"
+    );
     assert_eq!(outcome(pair.a[0], "192.0.2.1"), no_route);
     assert_eq!(outcome(pair.a[1], "fd00::1"), no_route);
-    assert_eq!(outcome(pair.a[0], &pair.a[0].to_string()), no_route, "our own address must have no route");
+    assert_eq!(
+        outcome(pair.a[0], &pair.a[0].to_string()),
+        no_route,
+        "our own address must have no route"
+    );
     for foreign in ["10.7.0.2", "10.7.0.99", "192.168.1.1"] {
         let foreign = outcome(address(foreign), "10.7.0.2");
         assert_eq!(foreign, Outbound::Drop(DropReason::ForeignSource));
     }
     for (source, group) in [(0, "224.0.0.1"), (0, "255.255.255.255"), (1, "ff02::2")] {
-        assert_eq!(outcome(pair.a[source], group), Outbound::Drop(DropReason::Multicast), "{group}");
+        assert_eq!(
+            outcome(pair.a[source], group),
+            Outbound::Drop(DropReason::Multicast),
+            "{group}"
+        );
     }
     for nowhere in ["127.0.0.1", "169.254.1.1", "0.0.0.0"] {
-        assert_eq!(outcome(pair.a[0], nowhere), Outbound::Drop(DropReason::MalformedPacket), "{nowhere}");
+        assert_eq!(
+            outcome(pair.a[0], nowhere),
+            Outbound::Drop(DropReason::MalformedPacket),
+            "{nowhere}"
+        );
     }
     for nowhere in ["::1", "fe80::1", "::ffff:10.7.0.2"] {
-        assert_eq!(outcome(pair.a[1], nowhere), Outbound::Drop(DropReason::MalformedPacket), "{nowhere}");
+        assert_eq!(
+            outcome(pair.a[1], nowhere),
+            Outbound::Drop(DropReason::MalformedPacket),
+            "{nowhere}"
+        );
     }
 }
 
@@ -166,20 +218,33 @@ fn truncated_and_garbage_buffers_are_dropped() {
     let whole = packet(pair.a[0], pair.b[0], b"payload");
     for length in 0..whole.len() {
         let outcome = pair.outbound(&whole[..length]).0;
-        assert_eq!(outcome, Outbound::Drop(DropReason::MalformedPacket), "{length}");
+        assert_eq!(
+            outcome,
+            Outbound::Drop(DropReason::MalformedPacket),
+            "{length}"
+        );
     }
     let datagram = pair.sealed(PlaintextKind::Data, &whole);
     for length in 0..datagram.len() {
-        assert!(matches!(pair.inbound(&datagram[..length]), Inbound::Drop(_)), "{length}");
+        assert!(
+            matches!(pair.inbound(&datagram[..length]), Inbound::Drop(_)),
+            "{length}"
+        );
     }
     for first in 0..=255 {
         for length in [1, 4, 31, 32, 33, 500, 1232, 1233, 65_507] {
             let mut garbage = vec![0x5a; length];
             garbage[0] = first;
-            assert!(matches!(pair.inbound(&garbage), Inbound::Drop(_)), "{first} {length}");
+            assert!(
+                matches!(pair.inbound(&garbage), Inbound::Drop(_)),
+                "{first} {length}"
+            );
         }
     }
-    assert!(matches!(pair.inbound(&[]), Inbound::Drop(DropReason::Unknown)));
+    assert!(matches!(
+        pair.inbound(&[]),
+        Inbound::Drop(DropReason::Unknown)
+    ));
     assert!(
         matches!(pair.inbound(&datagram), Inbound::Packet(..)),
         "the genuine datagram must still be accepted"
@@ -193,15 +258,30 @@ fn the_inner_source_must_belong_to_the_sender() {
     pair.lab.run(3 * SECOND);
     let [c4, c6] = pair.lab.mesh(c);
     let spoofed = Inbound::Drop(DropReason::SourceCheck);
-    for source in [c4, pair.b[0], address("10.7.0.99"), address("192.168.1.1"), address("127.0.0.1")] {
+    for source in [
+        c4,
+        pair.b[0],
+        address("10.7.0.99"),
+        address("192.168.1.1"),
+        address("127.0.0.1"),
+    ] {
         assert_eq!(pair.forged_packet(source, pair.b[0]), spoofed, "{source}");
     }
     let IpAddr::V4(a4) = pair.a[0] else { panic!() };
-    for source in [c6, pair.b[1], address("fd00::1"), address("::1"), a4.to_ipv6_mapped().into()] {
+    for source in [
+        c6,
+        pair.b[1],
+        address("fd00::1"),
+        address("::1"),
+        a4.to_ipv6_mapped().into(),
+    ] {
         assert_eq!(pair.forged_packet(source, pair.b[1]), spoofed, "{source}");
     }
     let from_c = pair.lab.peer(1, c).unwrap().rx_bytes;
-    assert_eq!(from_c, 0, "spoofed packets must not count for the impersonated peer");
+    assert_eq!(
+        from_c, 0,
+        "spoofed packets must not count for the impersonated peer"
+    );
 }
 
 #[test]
@@ -209,7 +289,11 @@ fn the_inner_destination_must_be_ours() {
     let pair = Pair::new();
     let elsewhere = Inbound::Drop(DropReason::Destination);
     for destination in ["10.7.0.1", "10.7.0.3", "192.168.1.1", "8.8.8.8"] {
-        assert_eq!(pair.forged_packet(pair.a[0], address(destination)), elsewhere, "{destination}");
+        assert_eq!(
+            pair.forged_packet(pair.a[0], address(destination)),
+            elsewhere,
+            "{destination}"
+        );
     }
     assert_eq!(pair.forged_packet(pair.a[1], address("fd00::9")), elsewhere);
     let loopback = pair.forged_packet(pair.a[0], address("127.0.0.1"));
@@ -224,7 +308,12 @@ fn the_inner_destination_must_be_ours() {
 fn a_malformed_inner_packet_is_dropped() {
     let pair = Pair::new();
     let good = packet(pair.a[0], pair.b[0], b"x");
-    for plaintext in [&b""[..], b"\x45", b"hello, this is no packet", &good[..good.len() - 1]] {
+    for plaintext in [
+        &b""[..],
+        b"\x45",
+        b"hello, this is no packet",
+        &good[..good.len() - 1],
+    ] {
         let outcome = pair.inbound(&pair.sealed(PlaintextKind::Data, plaintext));
         assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     }
@@ -249,7 +338,10 @@ fn forged_replayed_and_sessionless_datagrams_have_distinct_drop_reasons() {
     assert!(matches!(pair.inbound(&good), Inbound::Packet(..)));
     assert_eq!(pair.inbound(&good), Inbound::Drop(DropReason::Replayed));
     let control = pair.sealed(PlaintextKind::Control, b"anything");
-    assert!(matches!(pair.inbound(&control), Inbound::Slow(SlowInput::Control { .. }, _)));
+    assert!(matches!(
+        pair.inbound(&control),
+        Inbound::Slow(SlowInput::Control { .. }, _)
+    ));
     assert_eq!(pair.inbound(&control), Inbound::Drop(DropReason::Replayed));
     let mut forged = pair.sealed(PlaintextKind::Control, b"anything");
     *forged.last_mut().unwrap() ^= 1;
@@ -271,8 +363,13 @@ fn a_new_address_is_reported_once_until_the_node_handles_it() {
     assert_eq!(slow_input, (SlowInput::Notice { session }, elsewhere));
     let again = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(again, Inbound::Packet(_, None)), "{again:?}");
-    assert!(matches!(pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)), Inbound::Packet(_, None)));
-    pair.lab.command(1, |node, now| node.handle_slow(slow_input.0, slow_input.1, now));
+    assert!(matches!(
+        pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)),
+        Inbound::Packet(_, None)
+    ));
+    pair.lab.command(1, |node, now| {
+        node.handle_slow(slow_input.0, slow_input.1, now)
+    });
     let later = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(later, Inbound::Packet(_, Some(_))), "{later:?}");
 }
@@ -291,7 +388,10 @@ fn the_first_use_of_a_session_is_reported_once() {
         panic!("{first:?}")
     };
     assert_eq!(told, session);
-    assert!(matches!(pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)), Inbound::Packet(_, None)));
+    assert!(matches!(
+        pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)),
+        Inbound::Packet(_, None)
+    ));
 }
 
 #[test]
@@ -305,7 +405,11 @@ fn mac1_is_valid_only_for_the_intended_receiver() {
         for at in [0, 1] {
             let outcome = inbound(&pair.tables(at), &mut flight.bytes.clone(), flight.from);
             let slow = Inbound::Slow(SlowInput::Datagram(flight.bytes.clone()), flight.from);
-            let expected = if at == to { slow } else { Inbound::Drop(DropReason::BadMac1) };
+            let expected = if at == to {
+                slow
+            } else {
+                Inbound::Drop(DropReason::BadMac1)
+            };
             assert_eq!(outcome, expected);
         }
         let mut altered = flight.bytes.clone();
@@ -326,8 +430,13 @@ fn an_enrolment_passes_only_with_an_invite_of_the_network() {
         "a used invite must still pass"
     );
     let at_member = pair.inbound_from(&first.bytes, first.from);
-    assert_eq!(at_member, at_issuer, "every member must answer for the invite");
-    let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&first.bytes) else { panic!() };
+    assert_eq!(
+        at_member, at_issuer,
+        "every member must answer for the invite"
+    );
+    let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&first.bytes) else {
+        panic!()
+    };
     for id in [enrolment.invite, wire::InviteId([7; 16])] {
         let forged = wire::datagram::write_enrolment(1, &id, 1, enrolment.body, &[7; 32]);
         assert_eq!(pair.inbound(&forged), Inbound::Drop(DropReason::BadMac1));
@@ -337,7 +446,9 @@ fn an_enrolment_passes_only_with_an_invite_of_the_network() {
 
 /// A TCP packet with a correct checksum.
 fn tcp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
-    let head = [0, 9, 0, 80, 0, 0, 0, 7, 0, 0, 0, 9, 0x50, 0x18, 1, 0, 0, 0, 0, 0];
+    let head = [
+        0, 9, 0, 80, 0, 0, 0, 7, 0, 0, 0, 9, 0x50, 0x18, 1, 0, 0, 0, 0, 0,
+    ];
     let mut bytes = packet(source, destination, &[&head, payload].concat());
     match source {
         IpAddr::V4(_) => {
@@ -351,16 +462,29 @@ fn tcp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
 
 fn summed(mut bytes: Vec<u8>) -> Vec<u8> {
     let parsed = Packet::parse(&bytes).unwrap();
-    Transport::of(&parsed, &bytes).unwrap().complete(&parsed, &mut bytes);
+    Transport::of(&parsed, &bytes)
+        .unwrap()
+        .complete(&parsed, &mut bytes);
     bytes
 }
 
 /// The kernel's offload information for a TCP packet without a checksum.
 fn left_out(packet: &[u8], size: Option<u16>) -> Offload {
     let start = if packet[0] >> 4 == 4 { 20 } else { 40 };
-    let kind = if start == 20 { SegmentKind::Tcp4 } else { SegmentKind::Tcp6 };
-    let segments = size.map(|size| Segments { kind, size, headers: start + 20 });
-    Offload { checksum: Some(PartialChecksum { start, offset: 16 }), segments }
+    let kind = if start == 20 {
+        SegmentKind::Tcp4
+    } else {
+        SegmentKind::Tcp6
+    };
+    let segments = size.map(|size| Segments {
+        kind,
+        size,
+        headers: start + 20,
+    });
+    Offload {
+        checksum: Some(PartialChecksum { start, offset: 16 }),
+        segments,
+    }
 }
 
 #[test]
@@ -372,7 +496,10 @@ fn a_superpacket_is_segmented_and_coalesced_again() {
             let payload: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let whole = tcp(pair.a[family], pair.b[family], &payload);
             let (outcome, sent) = pair.outbound_with(left_out(&whole, Some(1000)), &whole);
-            assert_eq!((outcome, sent.len()), (Outbound::Sealed, length.div_ceil(1000)));
+            assert_eq!(
+                (outcome, sent.len()),
+                (Outbound::Sealed, length.div_ceil(1000))
+            );
             counted += sent.len() as u64;
             assert_eq!(
                 pair.lab.peer(0, 1).unwrap().tx_packets,
@@ -386,16 +513,26 @@ fn a_superpacket_is_segmented_and_coalesced_again() {
                 bytes.extend(datagram);
                 let from = pair.lab.machines[0].remote;
                 let verdict = inbound(&pair.tables(1), &mut bytes[begin..], from);
-                let Inbound::Packet(opened, None) = verdict else { panic!("{verdict:?}") };
+                let Inbound::Packet(opened, None) = verdict else {
+                    panic!("{verdict:?}")
+                };
                 let range = begin + opened.range.start..begin + opened.range.end;
                 coalescer.push(&Opened { range, ..opened }, &bytes);
             }
             coalescer.finish(&mut bytes);
             let written: Vec<_> = coalescer.written().collect();
-            let [written] = &written[..] else { panic!("{} packets", written.len()) };
-            let again: Vec<u8> = written.parts().flat_map(|range| bytes[range].to_vec()).collect();
+            let [written] = &written[..] else {
+                panic!("{} packets", written.len())
+            };
+            let again: Vec<u8> = written
+                .parts()
+                .flat_map(|range| bytes[range].to_vec())
+                .collect();
             assert_eq!(summed(again), whole);
-            assert_eq!(written.offload(), left_out(&whole, (length > 1000).then_some(1000)));
+            assert_eq!(
+                written.offload(),
+                left_out(&whole, (length > 1000).then_some(1000))
+            );
         }
     }
 }
@@ -409,11 +546,21 @@ fn only_checksums_of_known_protocols_stay_offloaded() {
     assert_eq!(kind_of(left_out(&tcp, None), &tcp), 0xa9);
     // For other protocols, the checksum is computed. Its field contains a partial sum.
     let other = packet(pair.a[0], pair.b[0], &[1, 2, 0, 0, 5, 6]);
-    let offload = Offload { checksum: Some(PartialChecksum { start: 20, offset: 2 }), segments: None };
+    let offload = Offload {
+        checksum: Some(PartialChecksum {
+            start: 20,
+            offset: 2,
+        }),
+        segments: None,
+    };
     let (from, mut datagram) = pair.outbound_with(offload, &other).1.remove(0);
-    let Inbound::Packet(opened, _) = inbound(&pair.tables(1), &mut datagram, from) else { panic!() };
+    let Inbound::Packet(opened, _) = inbound(&pair.tables(1), &mut datagram, from) else {
+        panic!()
+    };
     assert!(!opened.is_checksum_offloaded);
-    let sum = wire::checksum::Sum::default().with(&[1, 2, 0, 0, 5, 6]).checksum();
+    let sum = wire::checksum::Sum::default()
+        .with(&[1, 2, 0, 0, 5, 6])
+        .checksum();
     assert_eq!(datagram[opened.range][22..24], sum);
 }
 
@@ -422,17 +569,57 @@ fn invalid_offload_metadata_drops_the_packet() {
     let pair = Pair::new();
     let tcp = tcp(pair.a[0], pair.b[0], &[7; 100]);
     let malformed = Outbound::Drop(DropReason::MalformedPacket);
-    let beyond =
-        |start, offset| Offload { checksum: Some(PartialChecksum { start, offset }), segments: None };
+    let beyond = |start, offset| Offload {
+        checksum: Some(PartialChecksum { start, offset }),
+        segments: None,
+    };
     for (start, offset) in [(140, 16), (139, 0), (u16::MAX, 0), (20, u16::MAX), (0, 139)] {
-        assert_eq!(pair.outbound_with(beyond(start, offset), &tcp).0, malformed, "{start} {offset}");
+        assert_eq!(
+            pair.outbound_with(beyond(start, offset), &tcp).0,
+            malformed,
+            "{start} {offset}"
+        );
     }
-    for (kind, size) in [(SegmentKind::Tcp4, 0), (SegmentKind::Tcp6, 50), (SegmentKind::Udp, 50)] {
-        let segments = Some(Segments { kind, size, headers: 40 });
-        assert_eq!(pair.outbound_with(Offload { checksum: None, segments }, &tcp).0, malformed, "{kind:?}");
+    for (kind, size) in [
+        (SegmentKind::Tcp4, 0),
+        (SegmentKind::Tcp6, 50),
+        (SegmentKind::Udp, 50),
+    ] {
+        let segments = Some(Segments {
+            kind,
+            size,
+            headers: 40,
+        });
+        assert_eq!(
+            pair.outbound_with(
+                Offload {
+                    checksum: None,
+                    segments
+                },
+                &tcp
+            )
+            .0,
+            malformed,
+            "{kind:?}"
+        );
     }
-    let ones = Some(Segments { kind: SegmentKind::Tcp4, size: 1, headers: 40 });
-    assert_eq!(pair.outbound_with(Offload { checksum: None, segments: ones }, &tcp).1.len(), 100);
+    let ones = Some(Segments {
+        kind: SegmentKind::Tcp4,
+        size: 1,
+        headers: 40,
+    });
+    assert_eq!(
+        pair.outbound_with(
+            Offload {
+                checksum: None,
+                segments: ones
+            },
+            &tcp
+        )
+        .1
+        .len(),
+        100
+    );
 }
 
 #[test]
@@ -446,7 +633,8 @@ fn checksum_offload_requires_a_known_checksum() {
         assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     }
     let good = tcp(pair.a[0], pair.b[0], b"x");
-    let Inbound::Packet(opened, _) = pair.inbound(&pair.sealed(PlaintextKind::ChecksumOffloaded, &good))
+    let Inbound::Packet(opened, _) =
+        pair.inbound(&pair.sealed(PlaintextKind::ChecksumOffloaded, &good))
     else {
         panic!()
     };
@@ -461,17 +649,28 @@ fn staged_packets_are_segmented_and_checksummed() {
     let pair = Pair::new();
     let whole = tcp(pair.a[0], pair.b[0], &[9; 250]);
     let mut parts = vec![];
-    whole_packets(left_out(&whole, Some(100)), &mut whole.clone(), |part| parts.push(part.to_vec()));
-    assert_eq!(parts.iter().map(Vec::len).collect::<Vec<_>>(), [140, 140, 90]);
+    whole_packets(left_out(&whole, Some(100)), &mut whole.clone(), |part| {
+        parts.push(part.to_vec())
+    });
+    assert_eq!(
+        parts.iter().map(Vec::len).collect::<Vec<_>>(),
+        [140, 140, 90]
+    );
     for part in &parts {
         let parsed = Packet::parse(part).unwrap();
-        assert!(Transport::of(&parsed, part).unwrap().verifies(&parsed, part));
+        assert!(
+            Transport::of(&parsed, part)
+                .unwrap()
+                .verifies(&parsed, part)
+        );
     }
     let mut one = vec![];
     let mut partial = whole.clone();
     let parsed = Packet::parse(&partial).unwrap();
     let transport = Transport::of(&parsed, &partial).unwrap();
     partial[36..38].copy_from_slice(&transport.pseudo_header(&parsed).folded());
-    whole_packets(left_out(&whole, None), &mut partial, |part| one.push(part.to_vec()));
+    whole_packets(left_out(&whole, None), &mut partial, |part| {
+        one.push(part.to_vec())
+    });
     assert_eq!(one, [whole]);
 }

@@ -14,7 +14,9 @@ use crate::vwire::{VwireEnd, VwireRoute};
 use nat::{Mtu, Remote};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
-use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, VwireForm, VwireHeader, WHOLE_LENGTH_MIN};
+use wire::datagram::{
+    Fragment, HEADER_LENGTH, OVERHEAD, Sealed, VwireForm, VwireHeader, WHOLE_LENGTH_MIN,
+};
 use wire::frame::ip_packet;
 use wire::mss::{clamp_mss, is_syn};
 use wire::offload::Offload;
@@ -43,8 +45,18 @@ pub fn outbound_vwire(
             port.map_or(no_vwire, |port| Outbound::Deliver(Port::Vwire(port)))
         }
         Some(VwireRoute::Peer(position)) => {
-            let Some(way) = tables.peer(*position).and_then(PeerRoute::to) else { return OFFLINE };
-            Sealer { way, from, batches, send }.frame(offload, frame).err().unwrap_or(Outbound::Sealed)
+            let Some(way) = tables.peer(*position).and_then(PeerRoute::to) else {
+                return OFFLINE;
+            };
+            Sealer {
+                way,
+                from,
+                batches,
+                send,
+            }
+            .frame(offload, frame)
+            .err()
+            .unwrap_or(Outbound::Sealed)
         }
     }
 }
@@ -70,17 +82,38 @@ impl Sealer<'_> {
         }
         match fit(offload, parsed, packet, room)? {
             Form::Whole(kind) => {
-                let form =
-                    if kind == PlaintextKind::Data { VwireForm::Whole } else { VwireForm::ChecksumOffloaded };
-                self.pieces(form, link, 1, |_| packet.len(), |_, into| into.copy_from_slice(packet))
+                let form = if kind == PlaintextKind::Data {
+                    VwireForm::Whole
+                } else {
+                    VwireForm::ChecksumOffloaded
+                };
+                self.pieces(
+                    form,
+                    link,
+                    1,
+                    |_| packet.len(),
+                    |_, into| into.copy_from_slice(packet),
+                )
             }
             Form::Segments(split) => {
                 let write = |number, into: &mut [u8]| split.write(number, packet, into);
-                self.pieces(VwireForm::ChecksumOffloaded, link, split.count(), |at| split.length(at), write)
+                self.pieces(
+                    VwireForm::ChecksumOffloaded,
+                    link,
+                    split.count(),
+                    |at| split.length(at),
+                    write,
+                )
             }
             Form::Fragments(fragments) => {
                 let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
-                self.pieces(VwireForm::Whole, link, fragments.count(), |at| fragments.length(at), write)
+                self.pieces(
+                    VwireForm::Whole,
+                    link,
+                    fragments.count(),
+                    |at| fragments.length(at),
+                    write,
+                )
             }
         }
     }
@@ -94,7 +127,13 @@ impl Sealer<'_> {
             return Err(Outbound::Drop(DropReason::TooBig));
         }
         complete(offload, frame);
-        self.pieces(VwireForm::Whole, &[], 1, |_| frame.len(), |_, into| into.copy_from_slice(frame))
+        self.pieces(
+            VwireForm::Whole,
+            &[],
+            1,
+            |_| frame.len(),
+            |_, into| into.copy_from_slice(frame),
+        )
     }
 
     /// Encrypts `count` packets, each behind a copy of `link`. The first is the longest.
@@ -108,7 +147,11 @@ impl Sealer<'_> {
     ) -> Result<(), Outbound> {
         let whole = usize::from(self.way.mtu.whole());
         let step = if link.len() + length(0) > whole { 2 } else { 1 };
-        let first = self.way.session.take_counters(count as u64 * step).map_err(|_| OFFLINE)?;
+        let first = self
+            .way
+            .session
+            .take_counters(count as u64 * step)
+            .map_err(|_| OFFLINE)?;
         let mut bytes = 0;
         for number in 0..count {
             let counter = first + number as u64 * step;
@@ -137,10 +180,13 @@ impl Sealer<'_> {
     #[cold]
     fn halves(&mut self, counter: u64, frame: &[u8]) -> Result<(), Outbound> {
         let (first, last) = frame.split_at(frame.len().div_ceil(2));
-        for (counter, half, bytes) in
-            [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)]
-        {
-            self.datagram(VwireForm::Half(half), counter, bytes.len(), |into| into.copy_from_slice(bytes))?;
+        for (counter, half, bytes) in [
+            (counter, Fragment::First, first),
+            (counter + 1, Fragment::Second, last),
+        ] {
+            self.datagram(VwireForm::Half(half), counter, bytes.len(), |into| {
+                into.copy_from_slice(bytes)
+            })?;
         }
         Ok(())
     }
@@ -152,22 +198,35 @@ impl Sealer<'_> {
         length: usize,
         write: impl FnOnce(&mut [u8]),
     ) -> Result<(), Outbound> {
-        let slot = self.batches.slot(self.way.to, length + OVERHEAD, &mut self.send).ok_or(MALFORMED)?;
+        let slot = self
+            .batches
+            .slot(self.way.to, length + OVERHEAD, &mut self.send)
+            .ok_or(MALFORMED)?;
         write(&mut slot[HEADER_LENGTH..][..length]);
-        let sealed = Sealed { receiver: self.way.session.remote_index, counter };
+        let sealed = Sealed {
+            receiver: self.way.session.remote_index,
+            counter,
+        };
         let header = VwireHeader {
             sealed,
             to: self.from.address.opposite(),
             is_ethernet: self.from.is_ethernet,
             form,
         };
-        self.way.session.seal_with_header(counter, header.encode(), slot).map_err(|_| OFFLINE)
+        self.way
+            .session
+            .seal_with_header(counter, header.encode(), slot)
+            .map_err(|_| OFFLINE)
     }
 }
 
 /// The room for an IP packet behind a link header of this length.
 fn room(mtu: Mtu, link: usize) -> PacketLimits {
-    let length = if link == 0 { mtu.length } else { mtu.length.max(HALVED_MAX as u16) };
+    let length = if link == 0 {
+        mtu.length
+    } else {
+        mtu.length.max(HALVED_MAX as u16)
+    };
     PacketLimits {
         length: length - link as u16,
         whole: mtu.whole() - link as u16,
@@ -184,7 +243,11 @@ pub(super) fn inbound_vwire(
     remote: Remote,
 ) -> Result<Inbound, DropReason> {
     let (sender, range) = open(tables, header.sealed, datagram)?;
-    let port = sender.peer.vwires.as_ref().and_then(|ends| ends.port(header.to, header.is_ethernet));
+    let port = sender
+        .peer
+        .vwires
+        .as_ref()
+        .and_then(|ends| ends.port(header.to, header.is_ethernet));
     let port = port.ok_or(DropReason::NoVwire)?;
     let VwireForm::Half(half) = header.form else {
         return Ok(Inbound::Packet(
@@ -195,12 +258,17 @@ pub(super) fn inbound_vwire(
     if range.len() > WHOLE_LENGTH_MIN {
         return Err(DropReason::MalformedPacket);
     }
-    let joined =
-        sender.session.join(Some(port), half, header.sealed.counter, &datagram[range]).map(|mut bytes| {
+    let joined = sender
+        .session
+        .join(Some(port), half, header.sealed.counter, &datagram[range])
+        .map(|mut bytes| {
             let range = 0..bytes.len();
             admit(sender.peer, header, port, &mut bytes, range).map(|opened| (opened, bytes))
         });
-    Ok(Inbound::Fragment(joined.transpose()?, notice(sender, remote)))
+    Ok(Inbound::Fragment(
+        joined.transpose()?,
+        notice(sender, remote),
+    ))
 }
 
 /// Describes and counts a frame. In a SYN, lowers the MSS for the direction back to the peer.
@@ -222,9 +290,21 @@ fn admit(
         return Err(DropReason::MalformedPacket);
     }
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
-        clamp_mss(&packet, bytes, room(peer.mtu, link).whole, !is_checksum_offloaded);
+        clamp_mss(
+            &packet,
+            bytes,
+            room(peer.mtu, link).whole,
+            !is_checksum_offloaded,
+        );
     }
     peer.shared.rx_bytes.fetch_add(frame.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
-    Ok(Opened { range, packet, transport, is_checksum_offloaded, port: Port::Vwire(port), link: link as u8 })
+    Ok(Opened {
+        range,
+        packet,
+        transport,
+        is_checksum_offloaded,
+        port: Port::Vwire(port),
+        link: link as u8,
+    })
 }

@@ -29,11 +29,13 @@ impl Default for Copies {
 impl Copies {
     /// Number of copies in this second.
     pub(super) fn of(&self, mac: &[u8; MAC_LENGTH], second: u32) -> u64 {
-        self.find(mac).map_or(0, |entry| count_of(entry.load(Relaxed), second))
+        self.find(mac)
+            .map_or(0, |entry| count_of(entry.load(Relaxed), second))
     }
 
     pub(super) fn is_processed(&self, mac: &[u8; MAC_LENGTH]) -> bool {
-        self.find(mac).is_some_and(|entry| entry.load(Relaxed) & COUNT == PROCESSED)
+        self.find(mac)
+            .is_some_and(|entry| entry.load(Relaxed) & COUNT == PROCESSED)
     }
 
     /// Counts one more copy, and returns the new count.
@@ -48,15 +50,24 @@ impl Copies {
     }
 
     fn set(&self, mac: &[u8; MAC_LENGTH], second: u32, count: u64) {
-        let free = || self.bucket(mac).iter().find(|entry| count_of(entry.load(Relaxed), second) == 0);
+        let free = || {
+            self.bucket(mac)
+                .iter()
+                .find(|entry| count_of(entry.load(Relaxed), second) == 0)
+        };
         // If no slot is free, any other is overwritten. The MAC is as good as random.
         let any = || &self.bucket(mac)[usize::from(mac[MAC_LENGTH - 1]) % WAYS];
         let entry = tag(mac) | u64::from(second as u16) << SECOND_SHIFT | count;
-        self.find(mac).or_else(free).unwrap_or_else(any).store(entry, Relaxed);
+        self.find(mac)
+            .or_else(free)
+            .unwrap_or_else(any)
+            .store(entry, Relaxed);
     }
 
     fn find(&self, mac: &[u8; MAC_LENGTH]) -> Option<&AtomicU64> {
-        self.bucket(mac).iter().find(|entry| entry.load(Relaxed) & TAG == tag(mac))
+        self.bucket(mac)
+            .iter()
+            .find(|entry| entry.load(Relaxed) & TAG == tag(mac))
     }
 
     fn bucket(&self, mac: &[u8; MAC_LENGTH]) -> &[AtomicU64] {
@@ -69,7 +80,11 @@ impl Copies {
 fn count_of(entry: u64, second: u32) -> u64 {
     let is_current = (entry >> SECOND_SHIFT) as u16 == second as u16;
     let count = entry & COUNT;
-    if is_current || count == PROCESSED { count } else { 0 }
+    if is_current || count == PROCESSED {
+        count
+    } else {
+        0
+    }
 }
 
 fn tag(mac: &[u8; MAC_LENGTH]) -> u64 {

@@ -26,26 +26,42 @@ impl HandshakeLimiter {
         keys: &[(InviteId, [u8; 32])],
         remote: Remote,
     ) -> Verdict {
-        let Some((_, key)) = keys.iter().find(|(id, key)| *id == LINK_ID && message.passes(key)) else {
+        let Some((_, key)) = keys
+            .iter()
+            .find(|(id, key)| *id == LINK_ID && message.passes(key))
+        else {
             return Verdict::Refuse(DropReason::BadMac1);
         };
         let seen = &self.counts.link;
         let prefix = Prefix::of_remote(remote);
-        let verdict = |may| if may { Verdict::Admit } else { Verdict::Refuse(DropReason::HandshakeFlood) };
+        let verdict = |may| {
+            if may {
+                Verdict::Admit
+            } else {
+                Verdict::Refuse(DropReason::HandshakeFlood)
+            }
+        };
         match (message.stage, message.body.len()) {
             (1, FIRST_BODY_LENGTH) | (3, FIRST_BODY_LENGTH..) => {}
             // A reply to our own renewal. Its source is unproved, so it must not use the budget of a prefix.
             (2 | 4, _) => {
-                let hash = mac::mac(&self.secrets[0], &[b"reply group", &prefix.wide().to_le_bytes()]);
+                let hash = mac::mac(
+                    &self.secrets[0],
+                    &[b"reply group", &prefix.wide().to_le_bytes()],
+                );
                 let group = ("link replies", u32::from(hash[0]) % LINK_REPLY_GROUPS);
                 return verdict(self.take_share(group, LINK_WITH_WORK / LINK_REPLY_GROUPS));
             }
             _ => return Verdict::Refuse(DropReason::Enrolment),
         }
         let period = self.second() / CHALLENGE_LIFE_S;
-        let challenges = [period, period.wrapping_sub(1)].map(|it| self.challenge(message, remote, it));
+        let challenges =
+            [period, period.wrapping_sub(1)].map(|it| self.challenge(message, remote, it));
         let nonce = message.body.last_chunk().copied().unwrap_or_default();
-        if let Some(solved) = challenges.iter().find(|challenge| is_solution(challenge, &nonce)) {
+        if let Some(solved) = challenges
+            .iter()
+            .find(|challenge| is_solution(challenge, &nonce))
+        {
             return verdict(
                 self.take_share(solved, LINK_PER_PROOF)
                     && self.take_share(("link", prefix), LINK_PER_PREFIX)
@@ -56,7 +72,13 @@ impl HandshakeLimiter {
         if self.take(&seen.without_cookie, LINK_WITHOUT_WORK) {
             Verdict::Admit
         } else if self.take(&seen.replies, COOKIE_REPLIES_MAX) {
-            Verdict::Reply(write_enrolment(2, &LINK_ID, message.conversation, &challenges[0], key))
+            Verdict::Reply(write_enrolment(
+                2,
+                &LINK_ID,
+                message.conversation,
+                &challenges[0],
+                key,
+            ))
         } else {
             Verdict::Refuse(DropReason::HandshakeFlood)
         }

@@ -21,7 +21,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        #[expect(clippy::disallowed_methods, reason = "a test needs some instant to begin with")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a test needs some instant to begin with"
+        )]
         let now = Instant::now();
         let mut random = Random::new([1; 32]);
         let [earlier, latest] = [1, 2].map(|epoch| NetworkSecret::new(epoch, [epoch as u8; 32]));
@@ -49,10 +52,14 @@ impl Fixture {
     fn judge(&self, bytes: &[u8], from: &str, long: bool) -> Verdict {
         // The Node runs often enough that this limit never applies.
         self.mac1_keys.make_room();
-        let Some(Datagram::Initiation(initiation)) = Datagram::parse(bytes) else { panic!() };
+        let Some(Datagram::Initiation(initiation)) = Datagram::parse(bytes) else {
+            panic!()
+        };
         let remote = Remote::udp(from.parse().unwrap());
         self.handshake_limiter
-            .admit(&self.mac1_keys, &initiation, remote, long, || self.session == Some(from))
+            .admit(&self.mac1_keys, &initiation, remote, long, || {
+                self.session == Some(from)
+            })
     }
 
     fn attempt(&mut self, from: &str, cookie: Option<&Cookie>, long: bool) -> Verdict {
@@ -63,12 +70,20 @@ impl Fixture {
     /// Returns the cookie for an address.
     fn cookie(&mut self, from: &str, place: usize) -> Cookie {
         let bytes = self.make(place, None);
-        let Verdict::Reply(reply) = self.judge(&bytes, from, true) else { panic!("expected a cookie reply") };
+        let Verdict::Reply(reply) = self.judge(&bytes, from, true) else {
+            panic!("expected a cookie reply")
+        };
         assert!(reply.len() * 2 < bytes.len());
-        let Some(Datagram::CookieReply(reply)) = Datagram::parse(&reply) else { panic!() };
-        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!() };
+        let Some(Datagram::CookieReply(reply)) = Datagram::parse(&reply) else {
+            panic!()
+        };
+        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else {
+            panic!()
+        };
         assert!(reply.passes(&self.keys[place]) && reply.receiver == initiation.sender);
-        self.keys[place].open_cookie(&reply.sealed, &reply.nonce, &initiation.macs.mac1).unwrap()
+        self.keys[place]
+            .open_cookie(&reply.sealed, &reply.nonce, &initiation.macs.mac1)
+            .unwrap()
     }
 
     fn pass(&mut self, time: Duration) {
@@ -87,7 +102,10 @@ fn a_long_reply_needs_a_proved_address() {
     let cookie = f.cookie(VICTIM, 0);
     assert_eq!(f.attempt(VICTIM, Some(&cookie), true), Verdict::Admit);
     assert!(
-        matches!(f.attempt("192.0.2.1:6", Some(&cookie), true), Verdict::Reply(_)),
+        matches!(
+            f.attempt("192.0.2.1:6", Some(&cookie), true),
+            Verdict::Reply(_)
+        ),
         "the cookie must not be valid for another port"
     );
     f.pass(COOKIE_LIFE);
@@ -97,7 +115,10 @@ fn a_long_reply_needs_a_proved_address() {
         "the previous cookie must still be valid"
     );
     f.pass(COOKIE_LIFE);
-    assert!(matches!(f.attempt(VICTIM, Some(&cookie), true), Verdict::Reply(_)));
+    assert!(matches!(
+        f.attempt(VICTIM, Some(&cookie), true),
+        Verdict::Reply(_)
+    ));
 }
 
 #[test]
@@ -111,11 +132,23 @@ fn under_load_cookies_are_required_and_budgets_apply() {
     for _ in 0..INITIATIONS_PER_PREFIX {
         assert_eq!(f.attempt(VICTIM, Some(&cookie), false), Verdict::Admit);
     }
-    assert_eq!(f.attempt(VICTIM, Some(&cookie), false), FLOOD, "the prefix's budget is used up");
+    assert_eq!(
+        f.attempt(VICTIM, Some(&cookie), false),
+        FLOOD,
+        "the prefix's budget is used up"
+    );
     assert_eq!(f.handshake_limiter.deadline(), Some(f.now + PERIOD));
     f.pass(PERIOD);
-    assert_eq!(f.handshake_limiter.deadline(), None, "a refilled budget must need no timer");
-    assert_eq!(f.attempt(VICTIM, None, false), Verdict::Admit, "the budget must be refilled after a second");
+    assert_eq!(
+        f.handshake_limiter.deadline(),
+        None,
+        "a refilled budget must need no timer"
+    );
+    assert_eq!(
+        f.attempt(VICTIM, None, false),
+        Verdict::Admit,
+        "the budget must be refilled after a second"
+    );
 }
 
 #[test]
@@ -124,7 +157,10 @@ fn a_flood_without_cookies_does_not_block_senders_with_cookies() {
     let cookie = f.cookie(VICTIM, 0);
     for n in 0..COOKIE_REPLIES_MAX + 1000 {
         let from = format!("198.51.{}.{}:9", n / 250 % 250, n % 250);
-        assert_ne!(f.attempt(&from, None, false), Verdict::Refuse(DropReason::BadMac1));
+        assert_ne!(
+            f.attempt(&from, None, false),
+            Verdict::Refuse(DropReason::BadMac1)
+        );
     }
     assert_eq!(f.attempt("192.0.2.9:9", None, false), FLOOD);
     for _ in 0..INITIATIONS_PER_PREFIX {
@@ -181,11 +217,15 @@ fn initiations_under_an_earlier_secret_have_smaller_budgets_of_their_own() {
 fn replayed_initiations_are_rate_limited_and_dropped_once_processed() {
     let mut f = Fixture::new();
     let old = f.make(0, None);
-    let Some(Datagram::Initiation(initiation)) = Datagram::parse(&old) else { panic!() };
+    let Some(Datagram::Initiation(initiation)) = Datagram::parse(&old) else {
+        panic!()
+    };
     let mac1 = initiation.macs.mac1;
     let admitted = |f: &Fixture| {
         let from = |n| format!("198.51.100.{}:{}", n % 250, 1000 + n);
-        (0..20_000).filter(|n| f.judge(&old, &from(*n), false) != COPY).count() as u64
+        (0..20_000)
+            .filter(|n| f.judge(&old, &from(*n), false) != COPY)
+            .count() as u64
     };
     assert_eq!(admitted(&f), COPIES_PER_SECOND);
     assert_eq!(
@@ -211,9 +251,14 @@ fn a_thousand_processed_initiations_are_recognized_as_replays() {
     let mut f = Fixture::new();
     let all: Vec<_> = (0..1000).map(|_| f.make(0, None)).collect();
     for bytes in &all {
-        let Some(Datagram::Initiation(initiation)) = Datagram::parse(bytes) else { panic!() };
+        let Some(Datagram::Initiation(initiation)) = Datagram::parse(bytes) else {
+            panic!()
+        };
         f.handshake_limiter.note_processed(&initiation.macs.mac1);
     }
-    let forgotten = all.iter().filter(|bytes| f.judge(bytes, VICTIM, false) != COPY).count();
+    let forgotten = all
+        .iter()
+        .filter(|bytes| f.judge(bytes, VICTIM, false) != COPY)
+        .count();
     assert!(forgotten <= 10, "{forgotten}");
 }

@@ -52,8 +52,12 @@ pub(super) struct Link {
 /// The admin to which an entry node relays a conversation: the one whose id begins with the upper 16 bits, or
 /// else the one whose index the lower 16 bits select.
 pub(crate) fn admin_for(conversation: u32, admins: &[NodeId]) -> Option<NodeId> {
-    let named = admins.iter().find(|admin| number_of(admin) == conversation >> u16::BITS);
-    named.or_else(|| admins.get(usize::from(conversation as u16).checked_rem(admins.len())?)).copied()
+    let named = admins
+        .iter()
+        .find(|admin| number_of(admin) == conversation >> u16::BITS);
+    named
+        .or_else(|| admins.get(usize::from(conversation as u16).checked_rem(admins.len())?))
+        .copied()
 }
 
 fn number_of(admin: &NodeId) -> u32 {
@@ -82,7 +86,9 @@ impl Joiner {
 
     pub(super) fn consume_challenge(&mut self, challenge: &[u8], remote: Remote) {
         let is_awaited = self.answered_by().is_none_or(|chosen| chosen == remote);
-        let (Some(link), Ok(challenge)) = (&mut self.link, challenge.try_into()) else { return };
+        let (Some(link), Ok(challenge)) = (&mut self.link, challenge.try_into()) else {
+            return;
+        };
         if !is_awaited
             || link.challengers.contains(&remote)
             || link.challengers.len() >= CHALLENGES_SOLVED_MAX
@@ -97,11 +103,17 @@ impl Joiner {
 
     pub(super) fn try_other_admins(&mut self, refusal: EnrolmentRefusal, now: Instant) {
         // A false entry node can relay our messages as its own, from a prefix whose places it has used up.
-        let is_unnamed = |it: &Remote| it.candidate().is_some_and(|it| !self.invite.addresses.contains(&it));
-        let suspect = self.answered_by().filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
+        let is_unnamed = |it: &Remote| {
+            it.candidate()
+                .is_some_and(|it| !self.invite.addresses.contains(&it))
+        };
+        let suspect = self
+            .answered_by()
+            .filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
         if let Some(link) = &mut self.link {
             let suspect = suspect.filter(|_| link.refused_by.len() < REFUSALS_DOUBTED_MAX);
-            link.refused_by.push((self.invite.issuer, suspect.map(Prefix::of_remote)));
+            link.refused_by
+                .push((self.invite.issuer, suspect.map(Prefix::of_remote)));
             link.refusal = Some((refusal, now + ENROLMENT_RESTART_AFTER));
         }
         self.stage = Stage::Over;
@@ -112,7 +124,10 @@ impl Joiner {
 
 impl Link {
     pub(super) fn new(seed: [u8; 32]) -> Self {
-        Self { seed: seed.into(), ..Self::default() }
+        Self {
+            seed: seed.into(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn random(&self) -> Random {
@@ -127,7 +142,10 @@ impl Link {
 
     /// A conversation number that leads to the wanted admin, or to the one after that of `last`.
     pub(super) fn conversation(&self, last: u32, random: u32) -> u32 {
-        let wanted = self.renewal.as_ref().and_then(|renewal| renewal.admin.as_ref());
+        let wanted = self
+            .renewal
+            .as_ref()
+            .and_then(|renewal| renewal.admin.as_ref());
         wanted.map_or(random, number_of) << u16::BITS | u32::from((last as u16).wrapping_add(1))
     }
 
@@ -147,13 +165,21 @@ impl Link {
             return vec![];
         }
         self.rounds += 1;
-        let chosen: Vec<Remote> = self.entry_nodes.iter().take(ENTRY_NODES_AT_ONCE).copied().collect();
+        let chosen: Vec<Remote> = self
+            .entry_nodes
+            .iter()
+            .take(ENTRY_NODES_AT_ONCE)
+            .copied()
+            .collect();
         self.entry_nodes.rotate_left(chosen.len());
         chosen
     }
 
     pub(super) fn nonce(&self, remote: Option<Remote>) -> [u8; NONCE_LENGTH] {
-        let solution = self.solutions.iter().find(|(challenger, _)| Some(*challenger) == remote);
+        let solution = self
+            .solutions
+            .iter()
+            .find(|(challenger, _)| Some(*challenger) == remote);
         solution.map(|(_, nonce)| *nonce).unwrap_or_default()
     }
 
@@ -173,17 +199,21 @@ impl Link {
         let chain = Chain::verify(payload, network).ok()?;
         let node = chain.claims().node;
         let is_admin = chain.claims().roles.admin && key == Some(chain.claims().noise_key);
-        let is_eligible =
-            |it: &Renewal| it.admin.is_none_or(|admin| admin == node) && !it.revoked.contains(&node);
-        let has_refused = [None, Some(prefix)].iter().any(|way| self.refused_by.contains(&(node, *way)));
+        let is_eligible = |it: &Renewal| {
+            it.admin.is_none_or(|admin| admin == node) && !it.revoked.contains(&node)
+        };
+        let has_refused = [None, Some(prefix)]
+            .iter()
+            .any(|way| self.refused_by.contains(&(node, *way)));
         (is_admin && self.renewal.as_ref().is_none_or(is_eligible) && !has_refused).then_some(node)
     }
 
     pub(super) fn application(&self, request: Request) -> Application {
         match &self.renewal {
-            Some(Renewal { chain, listing, .. }) => {
-                Application::Renew { chain: chain.encode().into(), listing: *listing }
-            }
+            Some(Renewal { chain, listing, .. }) => Application::Renew {
+                chain: chain.encode().into(),
+                listing: *listing,
+            },
             None => Application::Join(request),
         }
     }

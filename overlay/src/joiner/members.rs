@@ -14,7 +14,9 @@ use wire::credential::{Place, SERIAL_BITS};
 use wire::enrolment::{Answer, EnrolmentRefusal, Offer, Request, Routing, SignedRequest};
 use wire::invite::{InviteProof, SignedTerms};
 use wire::record::Content;
-use wire::{Chain, Commitment, Invite, InviteKey, Name, NetworkSecret, NodeId, NoisePublicKey, Record};
+use wire::{
+    Chain, Commitment, Invite, InviteKey, Name, NetworkSecret, NodeId, NoisePublicKey, Record,
+};
 
 /// The state of enrolments with other members.
 #[derive(Default)]
@@ -37,7 +39,11 @@ impl OtherMembers {
     pub(super) fn routing(&self) -> Routing {
         // One silence may be a lost datagram, and two responders could hand out the same name.
         let is_doubted = self.is_stuck || self.refusal.is_some() || self.doubts.len() > 1;
-        if is_doubted { Routing::AdminsOnly } else { Routing::Ranked }
+        if is_doubted {
+            Routing::AdminsOnly
+        } else {
+            Routing::Ranked
+        }
     }
 
     pub(super) fn doubt(&mut self, remote: Remote) {
@@ -47,9 +53,20 @@ impl OtherMembers {
     /// Whether to ignore a second message from this remote for now. A hostile member can answer from any number of
     /// addresses that the invite does not name, so these share their doubts.
     pub(super) fn must_wait(&self, remote: Remote, invite: &Invite) -> bool {
-        let is_unnamed = |it: &Remote| it.candidate().is_some_and(|it| !invite.addresses.contains(&it));
-        let own = self.doubts.iter().filter(|doubted| **doubted == remote).count();
-        let shared = self.doubts.iter().filter(|doubted| is_unnamed(doubted) && is_unnamed(&remote)).count();
+        let is_unnamed = |it: &Remote| {
+            it.candidate()
+                .is_some_and(|it| !invite.addresses.contains(&it))
+        };
+        let own = self
+            .doubts
+            .iter()
+            .filter(|doubted| **doubted == remote)
+            .count();
+        let shared = self
+            .doubts
+            .iter()
+            .filter(|doubted| is_unnamed(doubted) && is_unnamed(&remote))
+            .count();
         self.rounds <= own + shared
     }
 
@@ -62,7 +79,8 @@ impl OtherMembers {
 
     /// The latest refusal, and when we stop doubting it.
     pub(super) fn refusal(&self) -> Option<(EnrolmentRefusal, Instant)> {
-        self.refusal.map(|(refusal, since)| (refusal, since + REFUSAL_DOUBT_TIME))
+        self.refusal
+            .map(|(refusal, since)| (refusal, since + REFUSAL_DOUBT_TIME))
     }
 
     pub(super) fn sign_request(
@@ -72,7 +90,11 @@ impl OtherMembers {
         identity: &Identity,
     ) -> SignedRequest {
         let proof = InviteProof::sign(invite, &identity.node(), &identity.noise_key());
-        SignedRequest { request, proof, chain: self.chain.as_ref().map(|chain| chain.encode().into()) }
+        SignedRequest {
+            request,
+            proof,
+            chain: self.chain.as_ref().map(|chain| chain.encode().into()),
+        }
     }
 }
 
@@ -86,14 +108,36 @@ impl Joiner {
         now: Instant,
     ) {
         let admitted = match answer {
-            Answer::Accepted { chain, epoch, secret, contacts, policy_number, .. } => {
+            Answer::Accepted {
+                chain,
+                epoch,
+                secret,
+                contacts,
+                policy_number,
+                ..
+            } => {
                 let network = self.membership(&chain, NetworkSecret::new(epoch, secret.into()));
-                let network = network.filter(|network| self.is_signed_by(&network.chain, responder));
-                network.map(|network| (Network { policy_number, ..network }, contacts))
+                let network =
+                    network.filter(|network| self.is_signed_by(&network.chain, responder));
+                network.map(|network| {
+                    (
+                        Network {
+                            policy_number,
+                            ..network
+                        },
+                        contacts,
+                    )
+                })
             }
-            Answer::Provisional { epoch, secret, record, contacts } => {
+            Answer::Provisional {
+                epoch,
+                secret,
+                record,
+                contacts,
+            } => {
                 let secret = NetworkSecret::new(epoch, secret.into());
-                self.provisional_membership(secret, record.as_deref().map(Vec::as_slice)).zip(Some(contacts))
+                self.provisional_membership(secret, record.as_deref().map(Vec::as_slice))
+                    .zip(Some(contacts))
             }
             Answer::Offered { offer } => return self.consume_offer(&offer, remote, now),
             Answer::Refused { refusal } => {
@@ -101,37 +145,57 @@ impl Joiner {
                 None
             }
         };
-        let Some((network, contacts)) = admitted else { return self.ask_others(remote, now) };
+        let Some((network, contacts)) = admitted else {
+            return self.ask_others(remote, now);
+        };
         let contacts = self.contacts(responder, contacts, remote);
         self.stage = Stage::Over;
-        self.outputs.push_back(JoinOutput::Done(Box::new(network), contacts));
+        self.outputs
+            .push_back(JoinOutput::Done(Box::new(network), contacts));
     }
 
     /// Whether the responder is the admin that has signed our credential, so that we can trust the rest of its answer.
     fn is_signed_by(&self, chain: &Chain, responder: NoisePublicKey) -> bool {
-        !chain.is_provisional() && chain.admin().is_some_and(|admin| admin.noise_key == responder)
+        !chain.is_provisional()
+            && chain
+                .admin()
+                .is_some_and(|admin| admin.noise_key == responder)
     }
 
     /// Our membership with the provisional chain, if an admin has committed to this secret.
-    fn provisional_membership(&self, secret: NetworkSecret, record: Option<&[u8]>) -> Option<Network> {
+    fn provisional_membership(
+        &self,
+        secret: NetworkSecret,
+        record: Option<&[u8]>,
+    ) -> Option<Network> {
         let chain = self.members.chain.as_ref()?;
         let terms = chain.terms()?;
         let committed = match record {
             None => terms.commitment,
             Some(bytes) => {
-                let content = Record::verify(bytes).ok()?.content(&self.invite.network).ok()?;
-                let Content::Epoch { epoch, .. } = content else { return None };
+                let content = Record::verify(bytes)
+                    .ok()?
+                    .content(&self.invite.network)
+                    .ok()?;
+                let Content::Epoch { epoch, .. } = content else {
+                    return None;
+                };
                 (epoch.number >= terms.epoch).then_some(epoch.commitment)?
             }
         };
         if committed != Commitment::of(&self.invite.network, &secret) {
             return None;
         }
-        Some(Network { policy_number: terms.policy_number, ..self.membership(&chain.encode(), secret)? })
+        Some(Network {
+            policy_number: terms.policy_number,
+            ..self.membership(&chain.encode(), secret)?
+        })
     }
 
     fn consume_offer(&mut self, offer: &Offer, remote: Remote, now: Instant) {
-        let Some(chain) = self.sign_offer(offer, now) else { return self.ask_others(remote, now) };
+        let Some(chain) = self.sign_offer(offer, now) else {
+            return self.ask_others(remote, now);
+        };
         if self.members.chain.replace(chain).is_some() {
             // Another joiner may have been faster, or the responder keeps us busy.
             return self.ask_others(remote, now);
@@ -154,7 +218,11 @@ impl Joiner {
             return None;
         }
         // A hostile responder may publish our earlier chain, so this one must outrank it.
-        let earliest = self.members.chain.as_ref().map_or(0, |chain| chain.claims().serial + 1);
+        let earliest = self
+            .members
+            .chain
+            .as_ref()
+            .map_or(0, |chain| chain.claims().serial + 1);
         let place = Place {
             node: self.identity.node(),
             noise_key: self.identity.noise_key(),
@@ -166,12 +234,17 @@ impl Joiner {
         let proof = InviteProof::sign(&self.invite, &place.node, &place.noise_key);
         let chain = Chain::provisional(&maker, &signed, proof, &place, &self.identity.signing);
         // If the responder is honest, names and tags are too long for a provisional chain.
-        chain.inspect_err(|_| self.note_refusal(EnrolmentRefusal::NeedsAdmin, now)).ok()
+        chain
+            .inspect_err(|_| self.note_refusal(EnrolmentRefusal::NeedsAdmin, now))
+            .ok()
     }
 
     /// Whether this is the requested name, or a numbered form that we accept.
     fn accepts(&self, name: &Name) -> bool {
-        let number = name.as_str().rsplit_once('-').and_then(|(_, number)| number.parse().ok());
+        let number = name
+            .as_str()
+            .rsplit_once('-')
+            .and_then(|(_, number)| number.parse().ok());
         let is_numbered = number.is_some_and(|number| self.name.numbered(number) == *name);
         *name == self.name || (is_numbered && !self.requires_exact_name)
     }

@@ -10,8 +10,8 @@
 
 use crate::identity::Identity;
 use crate::limits::{
-    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, JOINER_POLL_INTERVAL, JOINER_REPUBLISH_INTERVAL, MEETING_INTERVAL,
-    RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX, STAND_IN_AFTER,
+    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, JOINER_POLL_INTERVAL, JOINER_REPUBLISH_INTERVAL,
+    MEETING_INTERVAL, RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX, STAND_IN_AFTER,
 };
 use crate::node::{DhtEvent, DhtPings, DhtRequest, DhtState};
 use crate::random::Random;
@@ -19,7 +19,9 @@ use nat::{Remote, SocketId, distinct};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
+use wire::address_record::{
+    ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey,
+};
 use wire::rendezvous::{Slot, day, days};
 use wire::{Candidate, Invite, NodeId, open};
 
@@ -89,8 +91,18 @@ impl Rendezvous {
         let Invite { secret, issuer, .. } = invite;
         let mac_key = invite.mac_key();
         let exchanges = vec![
-            Exchange::new(Slot::to_issuer(secret), Slot::to_joiner(secret), Some(*issuer), now),
-            Exchange::new(Slot::to_member(&mac_key), Slot::from_member(&mac_key), None, now + STAND_IN_AFTER),
+            Exchange::new(
+                Slot::to_issuer(secret),
+                Slot::to_joiner(secret),
+                Some(*issuer),
+                now,
+            ),
+            Exchange::new(
+                Slot::to_member(&mac_key),
+                Slot::from_member(&mac_key),
+                None,
+                now + STAND_IN_AFTER,
+            ),
         ];
         Self {
             params,
@@ -109,9 +121,15 @@ impl Rendezvous {
     /// The addresses in the replies.
     pub(super) fn remotes(&self) -> impl Iterator<Item = Remote> + '_ {
         let socket = self.params.socket;
-        let answers = self.exchanges.iter().filter_map(|exchange| exchange.answer.as_ref());
+        let answers = self
+            .exchanges
+            .iter()
+            .filter_map(|exchange| exchange.answer.as_ref());
         let candidates = answers.flat_map(|(_, candidates)| candidates);
-        candidates.map(move |candidate| Remote::Udp { socket, address: candidate.socket_address() })
+        candidates.map(move |candidate| Remote::Udp {
+            socket,
+            address: candidate.socket_address(),
+        })
     }
 
     /// Processes an event from the DHT. Returns whether there are new addresses of the issuer.
@@ -144,10 +162,14 @@ impl Rendezvous {
 
     /// Our addresses: first the reflexive ones, starting with the one that most DHT nodes report, then the machine's own.
     fn candidates(&self) -> Vec<Candidate> {
-        let reports = |candidate: &Candidate| self.seen.values().filter(|seen| *seen == candidate).count();
+        let reports =
+            |candidate: &Candidate| self.seen.values().filter(|seen| *seen == candidate).count();
         let mut seen: Vec<Candidate> = self.seen.values().copied().collect();
         seen.sort_by_key(|candidate| (std::cmp::Reverse(reports(candidate)), *candidate));
-        distinct(seen.iter().chain(&self.params.local).copied(), ADDRESS_RECORD_CANDIDATES_MAX)
+        distinct(
+            seen.iter().chain(&self.params.local).copied(),
+            ADDRESS_RECORD_CANDIDATES_MAX,
+        )
     }
 
     /// The pings to send now, from the socket on which to meet the issuer.
@@ -160,7 +182,12 @@ impl Rendezvous {
         self.seen.retain(|server, _| servers.contains(server));
         self.pings = DhtPings::default();
         let socket = self.params.socket;
-        let ping = |address| (Remote::Udp { socket, address }, self.pings.create(address, random));
+        let ping = |address| {
+            (
+                Remote::Udp { socket, address },
+                self.pings.create(address, random),
+            )
+        };
         servers.into_iter().map(ping).collect()
     }
 
@@ -173,20 +200,37 @@ impl Rendezvous {
         self.has_published = true;
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
         let info_hash = open::joiners(&invite.network, day(unix_s));
-        let port = self.candidates().first().map(|own| own.socket_address().port());
-        let lookup = |day| DhtRequest::Lookup { info_hash: open::entry_nodes(&invite.network, day) };
+        let port = self
+            .candidates()
+            .first()
+            .map(|own| own.socket_address().port());
+        let lookup = |day| DhtRequest::Lookup {
+            info_hash: open::entry_nodes(&invite.network, day),
+        };
         let announcement = port.map(|port| DhtRequest::Announce { info_hash, port });
-        days(unix_s).into_iter().map(lookup).chain(announcement).collect()
+        days(unix_s)
+            .into_iter()
+            .map(lookup)
+            .chain(announcement)
+            .collect()
     }
 
     fn meeting_due(&self) -> Option<Instant> {
         let at = self.next_meeting.filter(|_| self.state.is_entered)?;
-        Some(if self.seen.is_empty() { at.max(self.addresses_known()) } else { at })
+        Some(if self.seen.is_empty() {
+            at.max(self.addresses_known())
+        } else {
+            at
+        })
     }
 
     /// When to stop waiting for our reflexive address.
     fn addresses_known(&self) -> Instant {
-        if self.seen.is_empty() { self.entered + REFLEXIVE_ADDRESS_TIMEOUT } else { self.entered }
+        if self.seen.is_empty() {
+            self.entered + REFLEXIVE_ADDRESS_TIMEOUT
+        } else {
+            self.entered
+        }
     }
 
     /// The DHT requests that are due now: to publish our records, or else to look for replies.
@@ -213,7 +257,9 @@ impl Rendezvous {
             } else if is_due(self.look_due(&self.exchanges[at])) {
                 // Wait until the end of this lookup is reported, or until it times out.
                 self.exchanges[at].next_poll = now + DHT_LOOKUP_TIME;
-                requests.push(DhtRequest::Get { seed: *self.exchanges[at].to_joiner.seed() });
+                requests.push(DhtRequest::Get {
+                    seed: *self.exchanges[at].to_joiner.seed(),
+                });
             }
         }
         requests
@@ -229,9 +275,18 @@ impl Rendezvous {
         if !self.state.is_entered || candidates.is_empty() {
             return None;
         }
-        let Some(last) = &exchange.record else { return Some(self.addresses_known().max(exchange.begins)) };
+        let Some(last) = &exchange.record else {
+            return Some(self.addresses_known().max(exchange.begins));
+        };
         let is_new = last.candidates != candidates || last.is_refused;
-        Some(last.at + if is_new { RENDEZVOUS_PUT_PAUSE } else { JOINER_REPUBLISH_INTERVAL })
+        Some(
+            last.at
+                + if is_new {
+                    RENDEZVOUS_PUT_PAUSE
+                } else {
+                    JOINER_REPUBLISH_INTERVAL
+                },
+        )
     }
 
     fn look_due(&self, exchange: &Exchange) -> Option<Instant> {
@@ -239,8 +294,14 @@ impl Rendezvous {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let exchanges = self.exchanges.iter().flat_map(|it| [self.rendezvous_due(it), self.look_due(it)]);
-        exchanges.chain([self.ping_due(), self.meeting_due()]).flatten().min()
+        let exchanges = self
+            .exchanges
+            .iter()
+            .flat_map(|it| [self.rendezvous_due(it), self.look_due(it)]);
+        exchanges
+            .chain([self.ping_due(), self.meeting_due()])
+            .flatten()
+            .min()
     }
 }
 
@@ -268,7 +329,10 @@ impl Exchange {
         random: &mut Random,
         now: Instant,
     ) -> DhtRequest {
-        let sequence = self.record.as_ref().map_or(body.unix_s, |last| body.unix_s.max(last.sequence + 1));
+        let sequence = self
+            .record
+            .as_ref()
+            .map_or(body.unix_s, |last| body.unix_s.max(last.sequence + 1));
         body.unix_s = sequence;
         let address_record = AddressRecord::sign(&body, &invite.network, &identity.signing)
             .expect("candidates are bounded, and the node is the key's");
@@ -276,11 +340,20 @@ impl Exchange {
         if self.answers.len() >= RENDEZVOUS_RECORDS_MAX {
             self.answers.pop_front();
         }
-        self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));
-        self.record =
-            Some(RendezvousRecord { candidates: body.candidates, at: now, sequence, is_refused: false });
+        self.answers
+            .push_back(self.to_joiner.seal_key().answer_to(&nonce));
+        self.record = Some(RendezvousRecord {
+            candidates: body.candidates,
+            at: now,
+            sequence,
+            is_refused: false,
+        });
         let value = address_record.seal(self.to_issuer.seal_key(), nonce);
-        DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence }
+        DhtRequest::Put {
+            seed: *self.to_issuer.seed(),
+            value,
+            sequence,
+        }
     }
 
     /// Processes an event that may concern these slots. Returns whether it is a new reply.
@@ -309,10 +382,15 @@ impl Exchange {
 
     fn take_answer(&mut self, bytes: &[u8], invite: &Invite) -> bool {
         let open = |key| AddressRecord::open(key, &invite.network, bytes).ok();
-        let Some(address_record) = self.answers.iter().find_map(open) else { return false };
+        let Some(address_record) = self.answers.iter().find_map(open) else {
+            return false;
+        };
         let body = address_record.body();
         if self.replier.is_some_and(|replier| body.node != replier)
-            || self.answer.as_ref().is_some_and(|(unix_s, _)| *unix_s >= body.unix_s)
+            || self
+                .answer
+                .as_ref()
+                .is_some_and(|(unix_s, _)| *unix_s >= body.unix_s)
         {
             return false;
         }

@@ -10,8 +10,12 @@ pub const BEACON_INTERVAL: Duration = Duration::from_secs(30);
 pub const BEACON_INTERVAL_IDLE: Duration = Duration::from_secs(300);
 /// Address records that are processed per second. Each costs one signature to verify and one to create, 0.1 ms
 /// together, so the total equals one per cent of a core.
-pub const ADDRESS_RECORD_LIMITS: PrefixLimits =
-    PrefixLimits { block: BlockSize::HOST, per_block: 10, total: 100, counters: 1024 };
+pub const ADDRESS_RECORD_LIMITS: PrefixLimits = PrefixLimits {
+    block: BlockSize::HOST,
+    per_block: 10,
+    total: 100,
+    counters: 1024,
+};
 /// Peers that are known only from an address record: any member can invent nodes.
 pub const ADDRESS_ONLY_PEERS_MAX: usize = 16;
 /// Such a peer is deleted unless a handshake has proved its membership by then.

@@ -34,21 +34,42 @@ pub(crate) struct Credential {
 }
 
 /// The entry for a new credential; `None` if it differs in nothing that the log shows.
-pub(crate) fn credential_change(before: Option<&Claims>, after: &Claims) -> Option<CredentialChange> {
+pub(crate) fn credential_change(
+    before: Option<&Claims>,
+    after: &Claims,
+) -> Option<CredentialChange> {
     let claims = details_of(after);
     let previous = before.map(|before| {
         let old = details_of(before);
-        let changed = old.keys().chain(claims.keys()).filter(|name| old.get(*name) != claims.get(*name));
-        let changed: Details = changed.map(|name| (name.clone(), value(&old, name).to_owned())).collect();
+        let changed = old
+            .keys()
+            .chain(claims.keys())
+            .filter(|name| old.get(*name) != claims.get(*name));
+        let changed: Details = changed
+            .map(|name| (name.clone(), value(&old, name).to_owned()))
+            .collect();
         (before.serial, changed)
     });
-    let is_renewal = previous.as_ref().is_some_and(|(_, changed)| changed.is_empty());
-    (!is_renewal).then_some(CredentialChange { node: after.node, serial: after.serial, claims, previous })
+    let is_renewal = previous
+        .as_ref()
+        .is_some_and(|(_, changed)| changed.is_empty());
+    (!is_renewal).then_some(CredentialChange {
+        node: after.node,
+        serial: after.serial,
+        claims,
+        previous,
+    })
 }
 
 /// The claims that the log shows. Blocks for guests are not among them, because admins allocate those automatically.
 fn details_of(claims: &Claims) -> Details {
-    let flag = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
+    let flag = |is_set: bool, text: &str| {
+        if is_set {
+            text.to_owned()
+        } else {
+            String::new()
+        }
+    };
     let all = [
         (NAME, claims.name.to_string()),
         (ADDRESS, claims.ipv4.addr().to_string()),
@@ -63,7 +84,11 @@ fn details_of(claims: &Claims) -> Details {
 }
 
 fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+    items
+        .into_iter()
+        .map(|item| item.to_string())
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 fn value<'a>(claims: &'a Details, name: &str) -> &'a str {
@@ -89,11 +114,18 @@ struct Evidence {
 
 impl LogSources {
     pub(super) fn credential_events(&self, entries: &[(NodeId, LogEntry)]) -> Vec<LogEvent> {
-        let mut nodes: BTreeMap<NodeId, Vec<Logged<'_>>> =
-            self.credentials.keys().map(|node| (*node, vec![])).collect();
+        let mut nodes: BTreeMap<NodeId, Vec<Logged<'_>>> = self
+            .credentials
+            .keys()
+            .map(|node| (*node, vec![]))
+            .collect();
         for (admin, entry) in entries {
             if let Change::Credential(change) = &entry.change {
-                nodes.entry(change.node).or_default().push(Logged { admin: *admin, entry, change });
+                nodes.entry(change.node).or_default().push(Logged {
+                    admin: *admin,
+                    entry,
+                    change,
+                });
             }
         }
         let founder = self.founder();
@@ -101,19 +133,35 @@ impl LogSources {
         let mut events = vec![];
         for (node, mut logged) in nodes {
             logged.sort_by_key(|logged| logged.change.serial);
-            for Logged { admin, entry, change } in &logged {
+            for Logged {
+                admin,
+                entry,
+                change,
+            } in &logged
+            {
                 let actions = match claims_before(change) {
                     Some((_, before)) => differences(node, &before, &change.claims),
                     None => vec![admission(node, &change.claims)],
                 };
                 let source = EventSource::Entry(entry.number);
                 events.extend(
-                    actions.into_iter().map(|it| self.event(entry.signed_s, Some(*admin), it, source)),
+                    actions
+                        .into_iter()
+                        .map(|it| self.event(entry.signed_s, Some(*admin), it, source)),
                 );
             }
-            if let Some(real) = self.credentials.get(&node).filter(|credential| !credential.is_void) {
+            if let Some(real) = self
+                .credentials
+                .get(&node)
+                .filter(|credential| !credential.is_void)
+            {
                 let evidence = evidence(real, &logged, &take_overs);
-                events.extend(self.unlogged_changes(real, evidence, &logged, founder == Some(node)));
+                events.extend(self.unlogged_changes(
+                    real,
+                    evidence,
+                    &logged,
+                    founder == Some(node),
+                ));
             }
         }
         events
@@ -124,13 +172,19 @@ impl LogSources {
     fn first_take_overs(&self, entries: &[(NodeId, LogEntry)]) -> BTreeMap<NodeId, u64> {
         let was_admin = |node: NodeId| self.credentials.get(&node).is_some_and(|it| it.was_admin);
         let ends_admin = |change: &Change| match change {
-            Change::Credential(change) => {
-                change.previous.as_ref().is_some_and(|(_, changed)| !value(changed, ROLE).is_empty())
+            Change::Credential(change) => change
+                .previous
+                .as_ref()
+                .is_some_and(|(_, changed)| !value(changed, ROLE).is_empty()),
+            Change::Other(action) => {
+                Verb::is_revocation(action) && action.node.is_some_and(was_admin)
             }
-            Change::Other(action) => Verb::is_revocation(action) && action.node.is_some_and(was_admin),
         };
         let mut first = BTreeMap::new();
-        for (admin, entry) in entries.iter().filter(|(_, entry)| ends_admin(&entry.change)) {
+        for (admin, entry) in entries
+            .iter()
+            .filter(|(_, entry)| ends_admin(&entry.change))
+        {
             let first_s = first.entry(*admin).or_insert(u64::MAX);
             *first_s = entry.signed_s.min(*first_s);
         }
@@ -139,9 +193,21 @@ impl LogSources {
 
     /// The first admin. No credential is dated before that of its signer, and the founder starts with the lowest address.
     fn founder(&self) -> Option<NodeId> {
-        let admins = self.credentials.values().filter(|credential| credential.was_admin);
-        let rank = |claims: &&Claims| (claims.not_before_s, claims.kept_ipv6.is_some(), claims.ipv4.addr());
-        admins.map(|credential| &credential.claims).min_by_key(rank).map(|claims| claims.node)
+        let admins = self
+            .credentials
+            .values()
+            .filter(|credential| credential.was_admin);
+        let rank = |claims: &&Claims| {
+            (
+                claims.not_before_s,
+                claims.kept_ipv6.is_some(),
+                claims.ipv4.addr(),
+            )
+        };
+        admins
+            .map(|credential| &credential.claims)
+            .min_by_key(rank)
+            .map(|claims| claims.node)
     }
 
     /// The changes of a node that its entries do not explain. `logged` is sorted by serial.
@@ -157,21 +223,36 @@ impl LogSources {
         // The claims that the node is assumed to have started with, if its admission has no entry.
         let mut first: Option<Details> = None;
         for evidence in evidence {
-            let earlier = &logged[..logged.partition_point(|it| it.change.serial <= evidence.serial)];
+            let earlier =
+                &logged[..logged.partition_point(|it| it.change.serial <= evidence.serial)];
             // Admins that could not reach each other may have used the same serial.
-            let latest = earlier.chunk_by(|one, next| one.change.serial == next.change.serial).next_back();
+            let latest = earlier
+                .chunk_by(|one, next| one.change.serial == next.change.serial)
+                .next_back();
             let expected: Vec<&Details> = match latest {
                 Some(latest) => latest.iter().map(|it| &it.change.claims).collect(),
                 None => vec![&*first.get_or_insert_with(|| {
                     let mut claims = evidence.claims.clone();
                     claims.retain(|name, _| ![TAGS, SERVICES, ROUTES].contains(&name.as_str()));
-                    events.push(self.unlogged_admission(&real.claims, &claims, evidence.signer, is_founder));
+                    events.push(self.unlogged_admission(
+                        &real.claims,
+                        &claims,
+                        evidence.signer,
+                        is_founder,
+                    ));
                     claims
                 })],
             };
-            let candidates = expected.into_iter().map(|claims| differences(node, claims, &evidence.claims));
+            let candidates = expected
+                .into_iter()
+                .map(|claims| differences(node, claims, &evidence.claims));
             for action in candidates.min_by_key(Vec::len).unwrap_or_default() {
-                events.push(self.event(evidence.seen_s, evidence.signer, action, EventSource::Unlogged));
+                events.push(self.event(
+                    evidence.seen_s,
+                    evidence.signer,
+                    action,
+                    EventSource::Unlogged,
+                ));
             }
         }
         events
@@ -185,26 +266,48 @@ impl LogSources {
         is_founder: bool,
     ) -> LogEvent {
         // New keys inherit the start of the old ones.
-        let unix_s = if real.kept_ipv6.is_some() { real.issued_s() } else { real.not_before_s };
+        let unix_s = if real.kept_ipv6.is_some() {
+            real.issued_s()
+        } else {
+            real.not_before_s
+        };
         if is_founder {
             let action = Verb::Created.of_node(real.node, value(first, NAME));
             return self.event(unix_s, Some(real.node), action, EventSource::Foundation);
         }
-        self.event(unix_s, signer, admission(real.node, first), EventSource::Unlogged)
+        self.event(
+            unix_s,
+            signer,
+            admission(real.node, first),
+            EventSource::Unlogged,
+        )
     }
 }
 
 /// The credentials that a node's entries have replaced, and then the real one.
-fn evidence(real: &Credential, logged: &[Logged<'_>], take_overs: &BTreeMap<NodeId, u64>) -> Vec<Evidence> {
+fn evidence(
+    real: &Credential,
+    logged: &[Logged<'_>],
+    take_overs: &BTreeMap<NodeId, u64>,
+) -> Vec<Evidence> {
     let replaced = logged.iter().filter_map(|logged| {
         let (serial, claims) = claims_before(logged.change)?;
-        Some(Evidence { serial, claims, signer: None, seen_s: logged.entry.signed_s })
+        Some(Evidence {
+            serial,
+            claims,
+            signer: None,
+            seen_s: logged.entry.signed_s,
+        })
     });
     let seen_s = real.published_s.unwrap_or(real.claims.issued_s());
     let real = Evidence {
         serial: real.claims.serial,
         claims: details_of(&real.claims),
-        signer: real.signer.filter(|signer| take_overs.get(signer).is_none_or(|first_s| seen_s < *first_s)),
+        signer: real.signer.filter(|signer| {
+            take_overs
+                .get(signer)
+                .is_none_or(|first_s| seen_s < *first_s)
+        }),
         seen_s,
     };
     replaced.chain([real]).collect()
@@ -224,8 +327,15 @@ fn claims_before(change: &CredentialChange) -> Option<(u64, Details)> {
 fn admission(node: NodeId, claims: &Details) -> Action {
     let mut details = claims.clone();
     let name = details.remove(NAME).unwrap_or_default();
-    let verb = if details.remove(KEYS).is_some() { Verb::AdmittedNewKeys } else { Verb::Admitted };
-    Action { details, ..verb.of_node(node, &name) }
+    let verb = if details.remove(KEYS).is_some() {
+        Verb::AdmittedNewKeys
+    } else {
+        Verb::Admitted
+    };
+    Action {
+        details,
+        ..verb.of_node(node, &name)
+    }
 }
 
 /// The actions that lead from one set of claims to another.
@@ -233,22 +343,41 @@ fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
     let action = |verb: Verb| verb.of_node(node, value(after, NAME));
     let changed = |name| Some(value(after, name)).filter(|new| *new != value(before, name));
     let mut actions = vec![];
-    actions.extend(changed(NAME).map(|_| action(Verb::Renamed).with("former name", value(before, NAME))));
-    actions.extend(changed(ADDRESS).map(|address| action(Verb::Assigned).with(ADDRESS, address)));
     actions.extend(
-        changed(ROLE).map(|role| action(if role.is_empty() { Verb::Demoted } else { Verb::Promoted })),
+        changed(NAME).map(|_| action(Verb::Renamed).with("former name", value(before, NAME))),
     );
-    for (name, set, cleared) in
-        [(TAGS, Verb::Tagged, Verb::Untagged), (SERVICES, Verb::Delegated, Verb::Undelegated)]
-    {
-        actions.extend(
-            changed(name)
-                .map(|new| if new.is_empty() { action(cleared) } else { action(set).with(name, new) }),
-        );
+    actions.extend(changed(ADDRESS).map(|address| action(Verb::Assigned).with(ADDRESS, address)));
+    actions.extend(changed(ROLE).map(|role| {
+        action(if role.is_empty() {
+            Verb::Demoted
+        } else {
+            Verb::Promoted
+        })
+    }));
+    for (name, set, cleared) in [
+        (TAGS, Verb::Tagged, Verb::Untagged),
+        (SERVICES, Verb::Delegated, Verb::Undelegated),
+    ] {
+        actions.extend(changed(name).map(|new| {
+            if new.is_empty() {
+                action(cleared)
+            } else {
+                action(set).with(name, new)
+            }
+        }));
     }
-    let [old, new] =
-        [before, after].map(|claims| value(claims, ROUTES).split_terminator(',').collect::<BTreeSet<_>>());
-    actions.extend(new.difference(&old).map(|route| action(Verb::ApprovedRoute).with("route", route)));
-    actions.extend(old.difference(&new).map(|route| action(Verb::RejectedRoute).with("route", route)));
+    let [old, new] = [before, after].map(|claims| {
+        value(claims, ROUTES)
+            .split_terminator(',')
+            .collect::<BTreeSet<_>>()
+    });
+    actions.extend(
+        new.difference(&old)
+            .map(|route| action(Verb::ApprovedRoute).with("route", route)),
+    );
+    actions.extend(
+        old.difference(&new)
+            .map(|route| action(Verb::RejectedRoute).with("route", route)),
+    );
     actions
 }

@@ -16,13 +16,28 @@ pub(crate) const INVITE: &str = "invite";
 pub(crate) fn invited(terms: &Terms) -> Action {
     let mut action = Verb::Invited.of(&short(&terms.id));
     let details = [
-        ("uses", terms.uses.map_or(Some("any".to_owned()), |uses| (uses > 1).then(|| uses.to_string()))),
+        (
+            "uses",
+            terms.uses.map_or(Some("any".to_owned()), |uses| {
+                (uses > 1).then(|| uses.to_string())
+            }),
+        ),
         ("name", terms.name.as_ref().map(Name::to_string)),
-        ("role", (terms.role == InviteRole::Admin).then(|| "admin".to_owned())),
-        ("machines", terms.is_ephemeral.then(|| "ephemeral".to_owned())),
+        (
+            "role",
+            (terms.role == InviteRole::Admin).then(|| "admin".to_owned()),
+        ),
+        (
+            "machines",
+            terms.is_ephemeral.then(|| "ephemeral".to_owned()),
+        ),
         ("replaces", terms.replaces.map(|node| node.short())),
     ];
-    action.details.extend(details.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+    action.details.extend(
+        details
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+    );
     action
 }
 
@@ -31,10 +46,19 @@ pub(crate) fn cancelled(invite: &InviteId) -> Action {
 }
 
 /// An admin's decision about a machine that has used an invite: a confirmation, or a refusal with this reason.
-pub(crate) fn decided(invite: &InviteId, node: NodeId, name: &Name, objection: Option<Objection>) -> Action {
-    let action = |verb: Verb| verb.of_node(node, name.as_str()).with(INVITE, short(invite));
-    objection
-        .map_or(action(Verb::Confirmed), |objection| action(Verb::Refused).with("reason", reason(objection)))
+pub(crate) fn decided(
+    invite: &InviteId,
+    node: NodeId,
+    name: &Name,
+    objection: Option<Objection>,
+) -> Action {
+    let action = |verb: Verb| {
+        verb.of_node(node, name.as_str())
+            .with(INVITE, short(invite))
+    };
+    objection.map_or(action(Verb::Confirmed), |objection| {
+        action(Verb::Refused).with("reason", reason(objection))
+    })
 }
 
 /// The actions that the records of an invite show. `date_s` returns the date of a record, in seconds since 1970.
@@ -44,17 +68,27 @@ pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> 
     let mut used_s = 0;
     for (key, fact) in invite.facts() {
         let unix_s = date_s(key);
-        let mut add =
-            |action, source| statements.push(Statement { unix_s, actor: Some(key.owner), action, source });
+        let mut add = |action, source| {
+            statements.push(Statement {
+                unix_s,
+                actor: Some(key.owner),
+                action,
+                source,
+            })
+        };
         match fact {
             InviteFact::Made(_) => add(invited(terms), EventSource::Unlogged),
-            InviteFact::Status(InviteStatus { closed_s: Some(closed_s), .. })
-                if *closed_s < terms.expires_s && !invite.is_used_up() =>
-            {
+            InviteFact::Status(InviteStatus {
+                closed_s: Some(closed_s),
+                ..
+            }) if *closed_s < terms.expires_s && !invite.is_used_up() => {
                 add(cancelled(&terms.id), EventSource::Unlogged);
             }
             InviteFact::Provisional(chain) if !terms.is_ephemeral => {
-                add(admitted_provisionally(invite, chain.claims()), EventSource::Record);
+                add(
+                    admitted_provisionally(invite, chain.claims()),
+                    EventSource::Record,
+                );
             }
             InviteFact::MacKey(_)
             | InviteFact::Status(_)
@@ -63,36 +97,55 @@ pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> 
         }
         used_s = unix_s.max(used_s);
     }
-    let count = |action| Statement { unix_s: used_s, actor: None, action, source: EventSource::Record };
+    let count = |action| Statement {
+        unix_s: used_s,
+        actor: None,
+        action,
+        source: EventSource::Record,
+    };
     statements.extend(counted(invite).map(count));
     statements
 }
 
 fn admitted_provisionally(invite: &KnownInvite, claims: &Claims) -> Action {
-    let action =
-        |verb: Verb| verb.of_node(claims.node, claims.name.as_str()).with(INVITE, short(&invite.terms().id));
+    let action = |verb: Verb| {
+        verb.of_node(claims.node, claims.name.as_str())
+            .with(INVITE, short(&invite.terms().id))
+    };
     match invite.invalid_use(&claims.node) {
         None => action(Verb::AdmittedProvisionally),
-        Some(invalid) => action(Verb::AdmittedInVain).with("reason", reason(Objection::Use(invalid))),
+        Some(invalid) => {
+            action(Verb::AdmittedInVain).with("reason", reason(Objection::Use(invalid)))
+        }
     }
 }
 
 /// The one event for all machines of an ephemeral invite; `None` for other invites, and for unused ones.
 pub(crate) fn counted(invite: &KnownInvite) -> Option<Action> {
     let count = invite.use_count();
-    let action = || Verb::CountedEphemerals.of(&short(&invite.terms().id)).with("count", count);
+    let action = || {
+        Verb::CountedEphemerals
+            .of(&short(&invite.terms().id))
+            .with("count", count)
+    };
     (invite.terms().is_ephemeral && count > 0).then(action)
 }
 
 /// For the entry of an admission: the node's invite, and the member that had admitted it provisionally.
 pub(crate) fn origin(node: &NodeId, members: &Members) -> Details {
-    let Some(invite) = members.invites().find(|invite| invite.use_by(node).is_some()) else {
+    let Some(invite) = members
+        .invites()
+        .find(|invite| invite.use_by(node).is_some())
+    else {
         return Details::new();
     };
     let mut details = Details::from([(INVITE.to_owned(), short(&invite.terms().id))]);
     for (key, fact) in invite.facts() {
         if matches!(fact, InviteFact::Provisional(chain) if chain.claims().node == *node) {
-            details.insert("provisionally by".to_owned(), members.name_of(&key.owner).to_string());
+            details.insert(
+                "provisionally by".to_owned(),
+                members.name_of(&key.owner).to_string(),
+            );
         }
     }
     details

@@ -26,18 +26,30 @@ impl LogSources {
             let author = Some(version.author.claims().node);
             let source = EventSource::Policy(version.header.number);
             let actions = self.actions_of(version).into_iter();
-            events.extend(actions.map(|action| self.event(version.header.signed_s, author, action, source)));
+            events.extend(
+                actions.map(|action| self.event(version.header.signed_s, author, action, source)),
+            );
         }
         events
     }
 
     pub(super) fn policy_gap(&self) -> Option<Gap> {
         let versions = self.policies.versions();
-        let numbers: BTreeSet<u64> = versions.iter().map(|version| version.header.number).collect();
+        let numbers: BTreeSet<u64> = versions
+            .iter()
+            .map(|version| version.header.number)
+            .collect();
         let skipped = numbers.last()?.saturating_sub(numbers.len() as u64);
-        let orphans = versions.iter().filter(|version| self.policies.follows_gap(version)).count();
+        let orphans = versions
+            .iter()
+            .filter(|version| self.policies.follows_gap(version))
+            .count();
         let count = skipped.max(orphans as u64);
-        (count > 0).then_some(Gap { admin: None, reason: GapReason::PolicyVersions, count })
+        (count > 0).then_some(Gap {
+            admin: None,
+            reason: GapReason::PolicyVersions,
+            count,
+        })
     }
 
     /// One action for each file that a version changes.
@@ -47,7 +59,9 @@ impl LogSources {
         let (before, _conflicts) = self.policies.merged(&version.header.parents);
         let after = version.files().unwrap_or_default();
         let names = before.keys().chain(after.keys());
-        let changed: BTreeSet<&String> = names.filter(|name| before.get(*name) != after.get(*name)).collect();
+        let changed: BTreeSet<&String> = names
+            .filter(|name| before.get(*name) != after.get(*name))
+            .collect();
         if self.policies.follows_gap(version) || !(1..=FILE_EVENTS_MAX).contains(&changed.len()) {
             return vec![changed_policy()];
         }
@@ -75,7 +89,12 @@ fn setting(name: &str, text: &str) -> Action {
             Verb::Tagged.of(guest).with("tags", tags.join(","))
         };
     }
-    let values = || format!("{:.DNS_VALUES_LENGTH_MAX$}", text.trim_end().replace('\n', ", "));
+    let values = || {
+        format!(
+            "{:.DNS_VALUES_LENGTH_MAX$}",
+            text.trim_end().replace('\n', ", ")
+        )
+    };
     match (dns::records_in(name), dns::servers_in(name)) {
         (Some(name), _) if text.is_empty() => return Verb::RemovedDnsRecords.of(name),
         (Some(name), _) => return Verb::SetDnsRecords.of(name).with("records", values()),
@@ -86,7 +105,9 @@ fn setting(name: &str, text: &str) -> Action {
     match name {
         ADMISSION if text == "open" => Verb::Opened.of_network(),
         ADMISSION => Verb::Closed.of_network(),
-        LIMIT => Verb::Limited.of_network().with("limit", text.parse::<u32>().unwrap_or(0)),
+        LIMIT => Verb::Limited
+            .of_network()
+            .with("limit", text.parse::<u32>().unwrap_or(0)),
         PROVISIONAL_OFF if text.is_empty() => Verb::AllowedProvisional.of_network(),
         PROVISIONAL_OFF => Verb::ForbadeProvisional.of_network(),
         BROADCAST_FILE if text.trim() == BROADCAST_ON => Verb::AllowedBroadcast.of_network(),

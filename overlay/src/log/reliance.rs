@@ -21,22 +21,34 @@ pub(crate) struct Reliance {
 impl Reliance {
     /// `None` for any other change.
     pub(crate) fn of(change: &Change) -> Option<Self> {
-        let Change::Other(action) = change else { return None };
+        let Change::Other(action) = change else {
+            return None;
+        };
         let admin = NodeId::parse(action.details.get(ADMIN_ID)?)?;
         let at_s = action.details.get(LATEST_TIME)?.parse().ok()?;
-        (action.name == Verb::Relied.name()).then_some(Self { node: action.node?, admin, at_s })
+        (action.name == Verb::Relied.name()).then_some(Self {
+            node: action.node?,
+            admin,
+            at_s,
+        })
     }
 
     /// The entry, with the names of the node and the admin.
     pub(crate) fn action(&self, node: &Name, admin: &Name) -> Action {
-        let action = Verb::Relied.of_node(self.node, node.as_str()).with("admin", admin);
-        action.with(ADMIN_ID, self.admin).with(LATEST_TIME, self.at_s)
+        let action = Verb::Relied
+            .of_node(self.node, node.as_str())
+            .with("admin", admin);
+        action
+            .with(ADMIN_ID, self.admin)
+            .with(LATEST_TIME, self.at_s)
     }
 }
 
 /// The entry for the revocation of a node for which only a former admin had vouched.
 pub(crate) fn refused(node: NodeId, name: &Name) -> Action {
-    Verb::Refused.of_node(node, name.as_str()).with("reason", "only a former admin had vouched for it")
+    Verb::Refused
+        .of_node(node, name.as_str())
+        .with("reason", "only a former admin had vouched for it")
 }
 
 /// The entry that ends our reliances for a node, because the holder of the root key has signed it.
@@ -46,6 +58,8 @@ pub(crate) fn kept(node: NodeId, name: &Name) -> Action {
 
 /// The node of such an entry; `None` for any other change.
 pub(crate) fn kept_node(change: &Change) -> Option<NodeId> {
-    let Change::Other(action) = change else { return None };
+    let Change::Other(action) = change else {
+        return None;
+    };
     action.node.filter(|_| action.name == Verb::Kept.name())
 }

@@ -43,15 +43,31 @@ impl LogSources {
     pub(super) fn statement_events(&self, logged: &[LogEvent]) -> Vec<LogEvent> {
         let mut reported = BTreeMap::<_, Vec<_>>::new();
         for LogEvent { action, .. } in logged {
-            reported.entry((&action.name, &action.subject)).or_default().push(&action.details);
+            reported
+                .entry((&action.name, &action.subject))
+                .or_default()
+                .push(&action.details);
         }
         let mut events = vec![];
-        for Statement { unix_s, actor, action, source } in &self.statements {
-            let mut entries = reported.get(&(&action.name, &action.subject)).into_iter().flatten();
-            let is_logged = entries
-                .any(|details| action.details.iter().all(|(name, value)| details.get(name) == Some(value)));
-            let is_void =
-                *source == EventSource::Unlogged && actor.is_some_and(|it| self.is_former_admin(&it));
+        for Statement {
+            unix_s,
+            actor,
+            action,
+            source,
+        } in &self.statements
+        {
+            let mut entries = reported
+                .get(&(&action.name, &action.subject))
+                .into_iter()
+                .flatten();
+            let is_logged = entries.any(|details| {
+                action
+                    .details
+                    .iter()
+                    .all(|(name, value)| details.get(name) == Some(value))
+            });
+            let is_void = *source == EventSource::Unlogged
+                && actor.is_some_and(|it| self.is_former_admin(&it));
             if !is_logged && !is_void {
                 events.push(self.event(*unix_s, *actor, action.clone(), *source));
             }
@@ -62,13 +78,23 @@ impl LogSources {
     /// The events of nodes that have left, and of the revocations that are not among `logged`.
     pub(super) fn revocation_events(&self, logged: &[LogEvent]) -> Vec<LogEvent> {
         let admin = |event: &LogEvent| event.actor.as_ref().map(|actor| actor.node);
-        let take_overs = logged.iter().filter(|event| event.action.name == Verb::KeptRevocations.name());
-        let take_overs: BTreeSet<_> = take_overs.map(|event| (admin(event), event.unix_s)).collect();
-        let logged = logged.iter().filter(|event| Verb::is_revocation(&event.action));
-        let logged: BTreeSet<_> = logged.map(|event| (admin(event), event.action.node)).collect();
+        let take_overs = logged
+            .iter()
+            .filter(|event| event.action.name == Verb::KeptRevocations.name());
+        let take_overs: BTreeSet<_> = take_overs
+            .map(|event| (admin(event), event.unix_s))
+            .collect();
+        let logged = logged
+            .iter()
+            .filter(|event| Verb::is_revocation(&event.action));
+        let logged: BTreeSet<_> = logged
+            .map(|event| (admin(event), event.action.node))
+            .collect();
         let mut events = vec![];
         for body in self.revocations.iter().map(Record::body) {
-            let Some(node) = NodeId::parse(&body.name) else { continue };
+            let Some(node) = NodeId::parse(&body.name) else {
+                continue;
+            };
             let event = |verb: Verb, source| {
                 self.event(
                     body.not_before_s,
@@ -79,9 +105,13 @@ impl LogSources {
             };
             if node == body.owner {
                 // A former admin can invent nodes that leave.
-                let was_member = self.credentials.get(&node).is_some_and(|credential| !credential.is_void);
+                let was_member = self
+                    .credentials
+                    .get(&node)
+                    .is_some_and(|credential| !credential.is_void);
                 events.extend(was_member.then(|| event(Verb::Left, EventSource::Record)));
-            } else if !self.is_former_admin(&body.owner) && !logged.contains(&(Some(body.owner), Some(node)))
+            } else if !self.is_former_admin(&body.owner)
+                && !logged.contains(&(Some(body.owner), Some(node)))
             {
                 if !take_overs.contains(&(Some(body.owner), body.not_before_s)) {
                     events.push(event(Verb::Revoked, EventSource::Unlogged));

@@ -90,7 +90,10 @@ impl Verb {
 
     /// An action that concerns a node.
     pub(crate) fn of_node(self, node: NodeId, name: &str) -> Action {
-        Action { node: Some(node), ..self.of(name) }
+        Action {
+            node: Some(node),
+            ..self.of(name)
+        }
     }
 
     /// The start of the epoch with this number.
@@ -99,9 +102,13 @@ impl Verb {
     }
 
     pub(super) fn is_revocation(action: &Action) -> bool {
-        [Self::Revoked, Self::RevokedOldKeys, Self::ConfirmedRevocation]
-            .iter()
-            .any(|verb| verb.name() == action.name)
+        [
+            Self::Revoked,
+            Self::RevokedOldKeys,
+            Self::ConfirmedRevocation,
+        ]
+        .iter()
+        .any(|verb| verb.name() == action.name)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -127,9 +134,16 @@ pub(super) fn sentence(action: &Action) -> String {
             Some(name) => text += &details.remove(name).unwrap_or_default(),
         }
     }
-    let others: Vec<String> = details.iter().map(|(name, value)| format!("{name} {value}")).collect();
+    let others: Vec<String> = details
+        .iter()
+        .map(|(name, value)| format!("{name} {value}"))
+        .collect();
     let text = text.trim_end();
-    if others.is_empty() { text.to_owned() } else { format!("{text} ({})", others.join(", ")) }
+    if others.is_empty() {
+        text.to_owned()
+    } else {
+        format!("{text} ({})", others.join(", "))
+    }
 }
 
 #[cfg(test)]
@@ -138,14 +152,23 @@ mod tests {
 
     #[test]
     fn details_fill_the_sentence_or_follow_it() {
-        let action = Verb::Tagged.of("web").with("tags", "{a},b").with("colour", "red");
+        let action = Verb::Tagged
+            .of("web")
+            .with("tags", "{a},b")
+            .with("colour", "red");
         assert_eq!(sentence(&action), "tagged web with {a},b (colour red)");
-        assert_eq!(sentence(&Verb::rotated_network_key(2)), "rotated the network key");
+        assert_eq!(
+            sentence(&Verb::rotated_network_key(2)),
+            "rotated the network key"
+        );
     }
 
     #[test]
     fn an_action_of_a_later_version_is_readable() {
-        let action = Action { name: "locked-out".to_owned(), ..Verb::Left.of("web").with("days", 3) };
+        let action = Action {
+            name: "locked-out".to_owned(),
+            ..Verb::Left.of("web").with("days", 3)
+        };
         assert_eq!(sentence(&action), "locked out web (days 3)");
     }
 }

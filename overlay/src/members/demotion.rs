@@ -37,7 +37,8 @@ impl Members {
     }
 
     pub(super) fn is_void_serial(&self, admin: &NodeId, serial: u64) -> bool {
-        self.demotion_serial(admin).is_some_and(|void_max| serial <= void_max)
+        self.demotion_serial(admin)
+            .is_some_and(|void_max| serial <= void_max)
     }
 
     /// Whether only a demoted admin vouches for the node of a chain. Such an admin can invent any number of nodes.
@@ -48,7 +49,9 @@ impl Members {
     /// Whether a policy, an epoch or the removal of a guest was signed with a void credential.
     pub(crate) fn is_void_record(&self, record: &Record) -> bool {
         self.demotions.contains_key(&record.body().owner)
-            && record.content(&self.id()).is_ok_and(|content| self.is_void_content(&content))
+            && record
+                .content(&self.id())
+                .is_ok_and(|content| self.is_void_content(&content))
     }
 
     /// Like [`Members::is_void_record`], also for credentials and for revocations of other nodes.
@@ -68,21 +71,32 @@ impl Members {
 
     /// Adds a revocation that was signed with a void credential. It only affects [`Members::revocation_count`].
     pub(crate) fn note_void_revocation(&mut self, node: NodeId, by: NodeId, serial: u64) {
-        let known = self.revocations.entry(node).or_default().admins.entry(by).or_default();
+        let known = self
+            .revocations
+            .entry(node)
+            .or_default()
+            .admins
+            .entry(by)
+            .or_default();
         *known = serial.max(*known);
     }
 
     /// Stops tracking the void revocations of demoted admins whose quota is full. Their new records displace old ones,
     /// so the number of revoked nodes could fall below that of the latest epoch. They count as a whole quota instead.
     pub(crate) fn review_void_revocations(&mut self, registry: &Registry) {
-        let is_full = |admin| registry.of_owner(Kind::Revocation, admin).count() >= OWNER_VERDICTS_MAX;
-        let full: BTreeMap<&NodeId, &u64> =
-            self.demotions.iter().filter(|(admin, _)| is_full(**admin)).collect();
-        self.untracked_revocations = u32::try_from(full.len() * OWNER_VERDICTS_MAX).unwrap_or(u32::MAX);
+        let is_full =
+            |admin| registry.of_owner(Kind::Revocation, admin).count() >= OWNER_VERDICTS_MAX;
+        let full: BTreeMap<&NodeId, &u64> = self
+            .demotions
+            .iter()
+            .filter(|(admin, _)| is_full(**admin))
+            .collect();
+        self.untracked_revocations =
+            u32::try_from(full.len() * OWNER_VERDICTS_MAX).unwrap_or(u32::MAX);
         self.revocations.retain(|_, revocation| {
-            revocation
-                .admins
-                .retain(|admin, serial| full.get(admin).is_none_or(|void_max| *serial > **void_max));
+            revocation.admins.retain(|admin, serial| {
+                full.get(admin).is_none_or(|void_max| *serial > **void_max)
+            });
             revocation.by_itself || revocation.by_root || !revocation.admins.is_empty()
         });
     }
@@ -90,8 +104,12 @@ impl Members {
     /// The part of [`Members::revocation_count`] that is only due to void revocations.
     pub(crate) fn void_revocation_count(&self) -> u32 {
         let is_void = |(admin, serial): (&NodeId, &u64)| self.is_void_serial(admin, *serial);
-        let void =
-            self.revocations.values().filter(|it| !it.admins.is_empty() && it.admins.iter().all(is_void));
-        u32::try_from(void.count()).unwrap_or(u32::MAX).saturating_add(self.untracked_revocations)
+        let void = self
+            .revocations
+            .values()
+            .filter(|it| !it.admins.is_empty() && it.admins.iter().all(is_void));
+        u32::try_from(void.count())
+            .unwrap_or(u32::MAX)
+            .saturating_add(self.untracked_revocations)
     }
 }

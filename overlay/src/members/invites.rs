@@ -46,7 +46,9 @@ pub(crate) struct KnownInvite {
 impl KnownInvite {
     /// `None` if the facts lack the terms.
     fn of(facts: BTreeMap<Key, InviteFact>) -> Option<Self> {
-        let Some(InviteFact::Made(made)) = facts.values().next() else { return None };
+        let Some(InviteFact::Made(made)) = facts.values().next() else {
+            return None;
+        };
         let made = MadeInvite::clone(made);
         let mut mac_key = None;
         let mut uses = vec![];
@@ -56,9 +58,11 @@ impl KnownInvite {
                 InviteFact::Made(_) => {}
                 InviteFact::MacKey(key) => mac_key = Some(**key),
                 InviteFact::Status(status) => closings.extend(status.closed_s),
-                &InviteFact::Used { node, at_s } => {
-                    uses.push(InviteUse { is_provisional: false, at_s, node })
-                }
+                &InviteFact::Used { node, at_s } => uses.push(InviteUse {
+                    is_provisional: false,
+                    at_s,
+                    node,
+                }),
                 InviteFact::Provisional(chain) => {
                     let claims = chain.claims();
                     uses.push(InviteUse {
@@ -72,7 +76,13 @@ impl KnownInvite {
         uses.sort_unstable();
         let mut seen = BTreeSet::new();
         uses.retain(|it| seen.insert(it.node));
-        Some(Self { made, mac_key, facts, uses, closed_s: closings.into_iter().min() })
+        Some(Self {
+            made,
+            mac_key,
+            facts,
+            uses,
+            closed_s: closings.into_iter().min(),
+        })
     }
 
     pub(crate) fn terms(&self) -> &Terms {
@@ -85,7 +95,8 @@ impl KnownInvite {
 
     /// Whether an admin has closed it before its expiry.
     pub(crate) fn is_cancelled(&self) -> bool {
-        self.closed_s.is_some_and(|closed_s| closed_s < self.terms().expires_s)
+        self.closed_s
+            .is_some_and(|closed_s| closed_s < self.terms().expires_s)
     }
 
     pub(crate) fn is_used_up(&self) -> bool {
@@ -108,16 +119,26 @@ impl KnownInvite {
 
     /// Why a machine's use does not count, or would not if it joined now.
     pub(crate) fn invalid_use(&self, node: &NodeId) -> Option<InvalidUse> {
-        let rank = self.uses.iter().position(|it| it.node == *node).unwrap_or(self.uses.len());
+        let rank = self
+            .uses
+            .iter()
+            .position(|it| it.node == *node)
+            .unwrap_or(self.uses.len());
         self.invalid_rank(rank)
     }
 
     /// Like [`KnownInvite::invalid_use`], for a position in [`KnownInvite::uses`].
     pub(crate) fn invalid_rank(&self, rank: usize) -> Option<InvalidUse> {
-        let recorded_s = self.uses.get(rank).filter(|it| !it.is_provisional).map(|it| it.at_s);
+        let recorded_s = self
+            .uses
+            .get(rank)
+            .filter(|it| !it.is_provisional)
+            .map(|it| it.at_s);
         let is_late = |closed_s| recorded_s.is_none_or(|at_s| at_s > closed_s);
         if self.is_within_limit(rank) {
-            self.closed_s.is_some_and(is_late).then_some(InvalidUse::Closed)
+            self.closed_s
+                .is_some_and(is_late)
+                .then_some(InvalidUse::Closed)
         } else {
             Some(InvalidUse::Surplus)
         }
@@ -125,7 +146,8 @@ impl KnownInvite {
 
     /// Whether this admin has recorded a machine's use.
     pub(crate) fn is_recorded_by(&self, admin: NodeId, node: NodeId) -> bool {
-        self.facts.contains_key(&InviteFact::Used { node, at_s: 0 }.key(admin, &self.terms().id))
+        self.facts
+            .contains_key(&InviteFact::Used { node, at_s: 0 }.key(admin, &self.terms().id))
     }
 
     fn is_within_limit(&self, rank: usize) -> bool {
@@ -137,7 +159,11 @@ impl KnownInvite {
         if !self.terms().is_only_counted() {
             return u32::try_from(self.uses.len()).unwrap_or(u32::MAX);
         }
-        self.facts.values().filter_map(status).map(|status| status.count).fold(0, u32::saturating_add)
+        self.facts
+            .values()
+            .filter_map(status)
+            .map(|status| status.count)
+            .fold(0, u32::saturating_add)
     }
 
     pub(crate) fn facts(&self) -> impl Iterator<Item = (&Key, &InviteFact)> {
@@ -146,7 +172,10 @@ impl KnownInvite {
 
     /// The facts that one node has stated.
     pub(crate) fn facts_of(&self, owner: NodeId) -> impl Iterator<Item = &InviteFact> {
-        self.facts.iter().filter(move |(key, _)| key.owner == owner).map(|(_, fact)| fact)
+        self.facts
+            .iter()
+            .filter(move |(key, _)| key.owner == owner)
+            .map(|(_, fact)| fact)
     }
 
     pub(crate) fn status_of(&self, owner: NodeId) -> InviteStatus {
@@ -155,7 +184,11 @@ impl KnownInvite {
 }
 
 fn status(fact: &InviteFact) -> Option<InviteStatus> {
-    if let InviteFact::Status(status) = fact { Some(*status) } else { None }
+    if let InviteFact::Status(status) = fact {
+        Some(*status)
+    } else {
+        None
+    }
 }
 
 impl Members {
@@ -169,7 +202,10 @@ impl Members {
 
     /// The terms of the invites that reserve a name or an address, except one.
     pub(crate) fn promises(&self, except: Option<&InviteId>) -> impl Iterator<Item = &Terms> {
-        let terms = self.invites().filter(|invite| invite.reserves()).map(KnownInvite::terms);
+        let terms = self
+            .invites()
+            .filter(|invite| invite.reserves())
+            .map(KnownInvite::terms);
         terms.filter(move |terms| Some(&terms.id) != except)
     }
 
@@ -180,9 +216,13 @@ impl Members {
         let is_member = self.chain(by).is_some_and(may_admit);
         let invite = self.invite(id);
         match fact {
-            InviteFact::Made(made) => !self.is_revoked_by_others(by, true) && !self.is_void(&made.maker),
+            InviteFact::Made(made) => {
+                !self.is_revoked_by_others(by, true) && !self.is_void(&made.maker)
+            }
             InviteFact::MacKey(_) => invite.is_some_and(|invite| invite.maker() == *by),
-            InviteFact::Status(InviteStatus { closed_s: None, .. }) => invite.is_some() && is_member,
+            InviteFact::Status(InviteStatus { closed_s: None, .. }) => {
+                invite.is_some() && is_member
+            }
             InviteFact::Status(_) | InviteFact::Used { .. } => invite.is_some() && is_admin,
             InviteFact::Provisional(chain) => is_member && self.invite_of(chain).is_some(),
         }
@@ -192,14 +232,20 @@ impl Members {
     pub(crate) fn invite_of(&self, chain: &Chain) -> Option<&KnownInvite> {
         let terms = chain.terms()?;
         let maker = chain.admin()?.node;
-        self.invite(&terms.id).filter(|known| known.terms().key == terms.key && known.maker() == maker)
+        self.invite(&terms.id)
+            .filter(|known| known.terms().key == terms.key && known.maker() == maker)
     }
 
     /// Adds the fact from a record.
     pub(crate) fn note_fact(&mut self, by: NodeId, id: InviteId, fact: InviteFact) {
-        let mut facts = self.invites.remove(&id).map(|invite| invite.facts).unwrap_or_default();
+        let mut facts = self
+            .invites
+            .remove(&id)
+            .map(|invite| invite.facts)
+            .unwrap_or_default();
         facts.insert(fact.key(by, &id), fact);
-        self.invites.extend(KnownInvite::of(facts).map(|invite| (id, invite)));
+        self.invites
+            .extend(KnownInvite::of(facts).map(|invite| (id, invite)));
         self.needs_review = true;
     }
 
@@ -212,18 +258,22 @@ impl Members {
         let mut obsolete = vec![];
         for (id, invite) in &self.invites {
             let is_outdated = is_outdated(invite);
-            let stays =
-                |key: &Key, fact| !is_outdated && is_held(key) && self.accepts_fact(&key.owner, id, fact);
+            let stays = |key: &Key, fact| {
+                !is_outdated && is_held(key) && self.accepts_fact(&key.owner, id, fact)
+            };
             let gone = invite.facts.iter().filter(|(key, fact)| !stays(key, fact));
             obsolete.extend(gone.map(|(key, _)| (*id, key.clone())));
         }
         let mut keys = vec![];
         for (id, key) in obsolete {
-            let Some(KnownInvite { mut facts, .. }) = self.invites.remove(&id) else { continue };
+            let Some(KnownInvite { mut facts, .. }) = self.invites.remove(&id) else {
+                continue;
+            };
             facts.remove(&key);
             keys.push(key);
             if matches!(facts.values().next(), Some(InviteFact::Made(_))) {
-                self.invites.extend(KnownInvite::of(facts).map(|invite| (id, invite)));
+                self.invites
+                    .extend(KnownInvite::of(facts).map(|invite| (id, invite)));
             } else {
                 keys.extend(facts.into_keys());
             }

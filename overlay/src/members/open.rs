@@ -35,12 +35,16 @@ impl Members {
 
     /// Whether we know a node to have joined with the public link.
     pub(crate) fn is_public(&self, node: &NodeId) -> bool {
-        self.chain(node).is_some_and(|chain| chain.claims().roles.is_public())
+        self.chain(node)
+            .is_some_and(|chain| chain.claims().roles.is_public())
     }
 
     /// Whether all members know a node.
     pub(crate) fn is_listed(&self, node: &NodeId) -> bool {
-        let is_invited = || self.chain(node).is_some_and(|chain| !chain.claims().roles.is_public());
+        let is_invited = || {
+            self.chain(node)
+                .is_some_and(|chain| !chain.claims().roles.is_public())
+        };
         !self.is_open() || self.listed.contains_key(node) || is_invited()
     }
 
@@ -58,7 +62,9 @@ impl Members {
 
     /// Ends the listings whose credentials have expired, and returns their nodes.
     pub(crate) fn end_listings(&mut self, unix_s: u64) -> Vec<NodeId> {
-        let ended = self.listed.extract_if(.., |_, expires_s| has_ended(*expires_s, unix_s));
+        let ended = self
+            .listed
+            .extract_if(.., |_, expires_s| has_ended(*expires_s, unix_s));
         ended.map(|(node, _)| node).collect()
     }
 
@@ -66,7 +72,13 @@ impl Members {
     pub(crate) fn forget_unlisted(&mut self, is_needed: impl Fn(&NodeId) -> bool) {
         let own = self.own().claims().node;
         let is_gone = |node: &NodeId| *node != own && !self.is_listed(node) && !is_needed(node);
-        for node in self.chains.keys().copied().filter(is_gone).collect::<Vec<_>>() {
+        for node in self
+            .chains
+            .keys()
+            .copied()
+            .filter(is_gone)
+            .collect::<Vec<_>>()
+        {
             self.forget(&node);
         }
     }
@@ -76,7 +88,8 @@ impl Members {
     pub(crate) fn exceeds_lease(content: &Content, unix_s: u64) -> bool {
         if let Content::Member { chain, .. } = content {
             let claims = chain.claims();
-            return claims.roles.admission == Admission::Unlisted || has_lease_ended(claims, unix_s);
+            return claims.roles.admission == Admission::Unlisted
+                || has_lease_ended(claims, unix_s);
         }
         matches!(content, Content::Revocation { by, .. } if by.claims().roles.has_lease())
     }

@@ -33,7 +33,9 @@ impl Members {
     pub(crate) fn objection(&self, chain: &Chain) -> Option<Objection> {
         let terms = chain.terms()?;
         let claims = chain.claims();
-        let Some(invite) = self.invite_of(chain) else { return Some(Objection::Unrecorded) };
+        let Some(invite) = self.invite_of(chain) else {
+            return Some(Objection::Unrecorded);
+        };
         if !terms.is_only_counted() && invite.use_by(&claims.node).is_none() {
             Some(Objection::Unrecorded)
         } else if chain.is_departure() {
@@ -43,7 +45,8 @@ impl Members {
         } else if self.allows_provisional == Some(false) {
             Some(Objection::SwitchedOff)
         } else {
-            self.is_displaced(claims, terms).then_some(Objection::Displaced)
+            self.is_displaced(claims, terms)
+                .then_some(Objection::Displaced)
         }
     }
 
@@ -53,14 +56,18 @@ impl Members {
         let address = claims.ipv4.addr();
         let has_it = |other: &Claims| {
             other.name == *name
-                || other.former_name.as_ref().is_some_and(|former| former.name == *name)
+                || other
+                    .former_name
+                    .as_ref()
+                    .is_some_and(|former| former.name == *name)
                 || other.services.contains(name)
                 || other.ipv4.addr() == address
                 || other.guest_blocks().any(|block| block.contains(&address))
         };
         let is_promised =
             |other: &Terms| other.name.as_ref() == Some(name) || other.address() == Some(address);
-        self.invited().any(|other| other.node != *node && !other.roles.is_provisional && has_it(other))
+        self.invited()
+            .any(|other| other.node != *node && !other.roles.is_provisional && has_it(other))
             || self.promises(Some(&terms.id)).any(is_promised)
             || (terms.name.is_none() && self.policy_names.contains(name))
             || (self.is_open() && pools(self.range()).any(|pool| pool.contains(&address)))
@@ -77,7 +84,10 @@ impl Members {
     }
 
     fn is_unbounded(&self, chain: &Chain) -> bool {
-        let is_closed = || self.invite_of(chain).is_some_and(|invite| invite.closed_s.is_some());
+        let is_closed = || {
+            self.invite_of(chain)
+                .is_some_and(|invite| invite.closed_s.is_some())
+        };
         chain.claims().node != self.own().claims().node
             && (self.objection(chain) == Some(Objection::Unrecorded)
                 || (chain.terms().is_some_and(Terms::is_only_counted) && is_closed()))
@@ -90,7 +100,10 @@ impl Members {
 
     /// Forgets the suspended nodes whose member records nodes do not hold, and returns them.
     pub(crate) fn forget_unrecorded(&mut self) -> Vec<NodeId> {
-        let is_gone = |node: &&NodeId| self.chain(node).is_none_or(|chain| self.is_unbounded(chain));
+        let is_gone = |node: &&NodeId| {
+            self.chain(node)
+                .is_none_or(|chain| self.is_unbounded(chain))
+        };
         let gone: Vec<NodeId> = self.suspended.iter().filter(is_gone).copied().collect();
         for node in &gone {
             self.forget(node);

@@ -12,7 +12,14 @@ fn fixture() -> Fixture {
     let founder = Identity::generate([1; 32]);
     let name = "home".parse().unwrap();
     let node = "a".parse().unwrap();
-    let network = found(name, node, "10.7.0.0/24".parse().unwrap(), &founder, NOW, [2; 32]);
+    let network = found(
+        name,
+        node,
+        "10.7.0.0/24".parse().unwrap(),
+        &founder,
+        NOW,
+        [2; 32],
+    );
     Fixture { founder, network }
 }
 
@@ -29,7 +36,14 @@ impl Fixture {
             serial,
             ..own.clone()
         };
-        self.network.chain.extend(claims, identity.binding(&own.network), &self.founder.signing).unwrap()
+        self.network
+            .chain
+            .extend(
+                claims,
+                identity.binding(&own.network),
+                &self.founder.signing,
+            )
+            .unwrap()
     }
 }
 
@@ -39,7 +53,10 @@ fn a_founder_is_admin_and_owns_the_first_address() {
     let claims = f.network.chain.claims();
     assert!(claims.roles.admin);
     assert_eq!(claims.ipv4.to_string(), "10.7.0.1/24");
-    assert_eq!(Chain::verify(&f.network.chain.encode(), &f.network.id()), Ok(f.network.chain.clone()));
+    assert_eq!(
+        Chain::verify(&f.network.chain.encode(), &f.network.id()),
+        Ok(f.network.chain.clone())
+    );
 }
 
 #[test]
@@ -49,10 +66,19 @@ fn the_lower_serial_keeps_address_and_name_in_any_order() {
     let c = f.member(4, "b", 9, 6);
     for order in [[&b, &c], [&c, &b]] {
         let mut membership = Members::new(f.network.clone());
-        order.into_iter().for_each(|chain| assert!(membership.note_chain(chain.clone())));
+        order
+            .into_iter()
+            .for_each(|chain| assert!(membership.note_chain(chain.clone())));
         assert_eq!(membership.losers(), [c.claims().node]);
-        assert_eq!(membership.holder_of_name(&"b".parse().unwrap()), Some(b.claims().node));
-        let owner = membership.owners().find(|(prefix, _)| prefix.to_string() == "10.7.0.9/32").unwrap().1;
+        assert_eq!(
+            membership.holder_of_name(&"b".parse().unwrap()),
+            Some(b.claims().node)
+        );
+        let owner = membership
+            .owners()
+            .find(|(prefix, _)| prefix.to_string() == "10.7.0.9/32")
+            .unwrap()
+            .1;
         assert_eq!(owner, b.claims().node);
     }
 }
@@ -77,12 +103,21 @@ fn a_revoked_node_owns_nothing_and_only_the_root_revokes_admins() {
     let founder = f.founder.node();
     let node = b.claims().node;
     membership.note_revocation(founder, node, 0, false);
-    assert!(!membership.is_revoked(&f.network.chain), "a member must not be able to revoke an admin");
+    assert!(
+        !membership.is_revoked(&f.network.chain),
+        "a member must not be able to revoke an admin"
+    );
     membership.note_revocation(node, founder, 0, false);
     assert!(membership.is_revoked(&b));
     assert!(membership.owners().all(|(_, owner)| owner == founder));
-    assert_eq!(membership.revoked().map(|c| c.node).collect::<Vec<_>>(), [node]);
-    assert!(!membership.note_chain(f.member(3, "b", 9, 5)), "the same credential again changes nothing");
+    assert_eq!(
+        membership.revoked().map(|c| c.node).collect::<Vec<_>>(),
+        [node]
+    );
+    assert!(
+        !membership.note_chain(f.member(3, "b", 9, 5)),
+        "the same credential again changes nothing"
+    );
     membership.note_revocation(founder, founder, 0, true);
     assert!(membership.is_revoked(&f.network.chain));
     assert!(
@@ -122,25 +157,43 @@ fn credentials_from_a_revoked_admin_rank_lowest_but_do_not_revoke_the_node() {
     let f = fixture();
     let admin = Identity::generate([8; 32]);
     let claims = Claims {
-        roles: Roles { admin: true, ..Roles::default() },
+        roles: Roles {
+            admin: true,
+            ..Roles::default()
+        },
         node: admin.node(),
         ..f.member(8, "admin", 8, 2).claims().clone()
     };
-    let admins = Chain::of_root(claims, admin.binding(&f.network.id()), f.network.root.as_ref().unwrap());
+    let admins = Chain::of_root(
+        claims,
+        admin.binding(&f.network.id()),
+        f.network.root.as_ref().unwrap(),
+    );
     let b = f.member(7, "b", 7, 3);
-    let by_admin = Claims { serial: 100, ..b.claims().clone() };
-    let by_admin = admins.extend(by_admin, b.binding(), &admin.signing).unwrap();
+    let by_admin = Claims {
+        serial: 100,
+        ..b.claims().clone()
+    };
+    let by_admin = admins
+        .extend(by_admin, b.binding(), &admin.signing)
+        .unwrap();
     let by_founder = f.member(7, "b", 9, 50);
     let mut members = Members::new(f.network.clone());
     assert!(members.note_chain(by_admin.clone()));
-    assert!(!members.note_chain(by_founder.clone()), "a lower serial must be ignored");
+    assert!(
+        !members.note_chain(by_founder.clone()),
+        "a lower serial must be ignored"
+    );
     members.note_revocation(admin.node(), f.founder.node(), 0, true);
     assert!(members.is_revoked(&by_admin) && !members.is_revoked_itself(by_admin.claims()));
     assert!(
         members.note_chain(by_founder.clone()),
         "a lower serial must replace a revoked admin's credential"
     );
-    assert!(!members.note_chain(by_admin.clone()), "the revoked admin's credential must not return");
+    assert!(
+        !members.note_chain(by_admin.clone()),
+        "the revoked admin's credential must not return"
+    );
     assert_eq!(members.best(&by_admin), &by_founder);
     assert!(!members.is_revoked(members.best(&by_admin)));
 }

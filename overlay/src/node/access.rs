@@ -138,7 +138,9 @@ impl Access {
 
     /// The table of the latest snapshot. `None` if the network has no policy, and nothing else needs one.
     pub(super) fn table(&self) -> Option<&Arc<Table>> {
-        self.enforcement.as_ref().map(|enforcement| &enforcement.table)
+        self.enforcement
+            .as_ref()
+            .map(|enforcement| &enforcement.table)
     }
 
     /// Notes that the table is needed even without a policy.
@@ -149,7 +151,11 @@ impl Access {
     /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
     /// other admin may ever reach them.
     pub(super) fn required(&self) -> Option<u64> {
-        if self.handover_ends.is_some() { self.required.min(self.fallback) } else { self.required }
+        if self.handover_ends.is_some() {
+            self.required.min(self.fallback)
+        } else {
+            self.required
+        }
     }
 
     pub(super) fn report(&self) -> &PolicyReport {
@@ -182,19 +188,32 @@ impl Access {
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let aging = self.enforcement.as_ref().map(|_| self.next_aging);
         let all = [self.records_due, self.handover_ends, self.refill_due, aging];
-        all.into_iter().flatten().min().map(|at| (at, WaitReason::Policy))
+        all.into_iter()
+            .flatten()
+            .min()
+            .map(|at| (at, WaitReason::Policy))
     }
 
     /// Reads the records if that is due. Returns whether the policy may have changed.
-    pub(super) fn handle_records(&mut self, registry: &Registry, members: &Members, now: Instant) -> bool {
+    pub(super) fn handle_records(
+        &mut self,
+        registry: &Registry,
+        members: &Members,
+        now: Instant,
+    ) -> bool {
         let is_handover_over = self.handover_ends.take_if(|at| now >= *at).is_some();
         let has_new_records = self.records_due.take().is_some();
         if !has_new_records && !is_handover_over {
             return false;
         }
-        let records = registry.of_kind(Kind::Policy).filter(|record| !members.is_void_record(record));
-        let history =
-            Arc::new(self.policy.history.updated(records.filter_map(Record::policy_chunk), &members.id()));
+        let records = registry
+            .of_kind(Kind::Policy)
+            .filter(|record| !members.is_void_record(record));
+        let history = Arc::new(
+            self.policy
+                .history
+                .updated(records.filter_map(Record::policy_chunk), &members.id()),
+        );
         if history == self.policy.history && self.policy.files.is_some() && !is_handover_over {
             return false;
         }
@@ -202,9 +221,17 @@ impl Access {
         let latest = history.latest_number();
         // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules: then they stay
         // until an admin signs another version.
-        let had_rules = self.policy.files.as_ref().is_none_or(|applied| applied.contains_key(RULES));
+        let had_rules = self
+            .policy
+            .files
+            .as_ref()
+            .is_none_or(|applied| applied.contains_key(RULES));
         let next = latest.map_or(FIRST_VERSION, |number| number.saturating_add(1));
-        self.fallback = if had_rules && !files.contains_key(RULES) { Some(next) } else { latest };
+        self.fallback = if had_rules && !files.contains_key(RULES) {
+            Some(next)
+        } else {
+            latest
+        };
         let is_rollback = is_handover_over && latest < self.required;
         if is_rollback {
             self.required = self.required.min(self.fallback);
@@ -232,8 +259,10 @@ impl Access {
         self.report.is_closed = document.is_err();
         self.report.versions = self.policy.history.heads();
         self.policy.document = Arc::new(document.unwrap_or_else(|error| {
-            self.file_problems
-                .push(Problem::PolicyUnreadable { file: RULES.to_owned(), reason: error.to_string() });
+            self.file_problems.push(Problem::PolicyUnreadable {
+                file: RULES.to_owned(),
+                reason: error.to_string(),
+            });
             Document::default()
         }));
         self.rego.handle_documents(files::rego(&files));
@@ -268,14 +297,25 @@ impl Access {
         let document = &self.policy.document;
         self.enforcement = Some(match before {
             Some(before) if !has_new_results && before.is_for(document, &placement) => before,
-            _ => Enforcement::new(document.clone(), placement, &self.rego.results, before, random),
+            _ => Enforcement::new(
+                document.clone(),
+                placement,
+                &self.rego.results,
+                before,
+                random,
+            ),
         });
     }
 
     /// Notes the peers with a session. Rego documents are evaluated for them.
     pub(super) fn handle_sessions(&mut self, peers: impl FnOnce() -> BTreeSet<NodeId>) {
-        if let Some(enforcement) = self.enforcement.as_ref().filter(|_| !self.policy.document.allows_all()) {
-            self.rego.handle_sessions(peers, enforcement.placement.own, &enforcement.table);
+        if let Some(enforcement) = self
+            .enforcement
+            .as_ref()
+            .filter(|_| !self.policy.document.allows_all())
+        {
+            self.rego
+                .handle_sessions(peers, enforcement.placement.own, &enforcement.table);
         }
     }
 
@@ -290,15 +330,21 @@ impl Access {
 
     /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
     pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
-        let is_needed =
-            |it: &&Enforcement| !self.policy.document.allows_all() || it.placement.has_private_replica;
+        let is_needed = |it: &&Enforcement| {
+            !self.policy.document.allows_all() || it.placement.has_private_replica
+        };
         let enforcement = self.enforcement.as_ref().filter(is_needed)?;
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 
     /// Notes a rejected packet, and returns whether its sender gets an answer. It gets none while the rejection may be
     /// temporary, so that it retransmits instead of giving up.
-    pub(super) fn handle_rejection(&mut self, sender: &NodeId, packet: &[u8], now: Instant) -> bool {
+    pub(super) fn handle_rejection(
+        &mut self,
+        sender: &NodeId,
+        packet: &[u8],
+        now: Instant,
+    ) -> bool {
         self.refill_due.get_or_insert(now + REJECTION_INTERVAL);
         let is_early = now < self.resets_from && wire::reset::tcp_reset(packet).is_some();
         self.policy.files.is_some() && !self.rego.is_pending(sender) && !is_early
@@ -308,7 +354,11 @@ impl Access {
         let mut problems = self.file_problems.clone();
         if self.policy.is_outdated {
             let has_rules = self.policy.files.is_some();
-            problems.push(if has_rules { Problem::PolicyOutdated } else { Problem::PolicyMissing });
+            problems.push(if has_rules {
+                Problem::PolicyOutdated
+            } else {
+                Problem::PolicyMissing
+            });
         }
         problems.extend(self.rego.problem());
         if self.required.is_some()

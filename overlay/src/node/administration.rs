@@ -42,13 +42,19 @@ impl Node {
     /// # Errors
     /// [`CommandError::LastRoot`] if we hold the root key and there are other members, unless `force` is set.
     pub fn leave(&mut self, force: bool, now: Instant) -> Result<(), CommandError> {
-        self.with_membership(|membership, context| membership.leave(force, context, now), now)
+        self.with_membership(
+            |membership, context| membership.leave(force, context, now),
+            now,
+        )
     }
 
     /// New keys for this machine. Its guests continue to use the key in their configuration.
     #[must_use]
     pub fn next_identity(&self, seed: [u8; 32]) -> Identity {
-        Identity { kept_guest_key: Some(self.identity.guest_key().into()), ..Identity::generate(seed) }
+        Identity {
+            kept_guest_key: Some(self.identity.guest_key().into()),
+            ..Identity::generate(seed)
+        }
     }
 
     /// This machine's membership under its new keys, signed with the root key that it holds. The node that starts with
@@ -57,7 +63,10 @@ impl Node {
     /// # Errors
     /// [`CommandError`]. Without the root key, an admin has to agree by creating an invite that replaces this node.
     pub fn successor(&mut self, next: &Identity, now: Instant) -> Result<Network, CommandError> {
-        self.with_membership(|membership, context| membership.successor(next, context), now)
+        self.with_membership(
+            |membership, context| membership.successor(next, context),
+            now,
+        )
     }
 }
 
@@ -82,8 +91,11 @@ impl Node {
         name: Name,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.rename(selector, name, context, now), now)
-            .map_err(|error| self.with_root_key_holder(error))
+        self.with_membership(
+            |membership, context| membership.rename(selector, name, context, now),
+            now,
+        )
+        .map_err(|error| self.with_root_key_holder(error))
     }
 
     /// Assigns an IPv4 mesh address to a node.
@@ -148,7 +160,13 @@ impl Node {
         if claims.prefixes.len() > PREFIXES_MAX {
             return Err(full);
         }
-        self.amend(claims, now).map_err(|error| if error == CommandError::TooLong { full } else { error })
+        self.amend(claims, now).map_err(|error| {
+            if error == CommandError::TooLong {
+                full
+            } else {
+                error
+            }
+        })
     }
 
     /// Revokes the approval of [`Node::approve_route`].
@@ -173,9 +191,16 @@ impl Node {
     /// Issues a credential with these claims, unless their node already has it.
     pub(super) fn amend(&mut self, claims: Claims, now: Instant) -> Result<Selected, CommandError> {
         let selected = Selected::from(&claims);
-        if self.members().chain(&claims.node).is_none_or(|chain| *chain.claims() != claims) {
-            self.with_membership(|membership, context| membership.reissue(claims, context), now)
-                .map_err(|error| self.with_root_key_holder(error))?;
+        if self
+            .members()
+            .chain(&claims.node)
+            .is_none_or(|chain| *chain.claims() != claims)
+        {
+            self.with_membership(
+                |membership, context| membership.reissue(claims, context),
+                now,
+            )
+            .map_err(|error| self.with_root_key_holder(error))?;
         }
         Ok(selected)
     }
@@ -190,7 +215,9 @@ impl Node {
         }
         self.members()
             .overlapping_network(&prefix)
-            .map_or(Ok(()), |own| Err(CommandError::PrefixOfNetwork(prefix, own)))
+            .map_or(Ok(()), |own| {
+                Err(CommandError::PrefixOfNetwork(prefix, own))
+            })
     }
 }
 
@@ -222,8 +249,13 @@ impl Node {
     ///
     /// # Errors
     /// [`CommandError`]; nothing has changed in that case.
-    pub fn recover(&mut self, keys: &[RecoveryKey], now: Instant) -> Result<Selected, CommandError> {
-        let own = self.with_membership(|membership, context| membership.recover(keys, context), now)?;
+    pub fn recover(
+        &mut self,
+        keys: &[RecoveryKey],
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        let own =
+            self.with_membership(|membership, context| membership.recover(keys, context), now)?;
         self.log_action(Verb::RecoveredRootKey.of_network(), now);
         self.presence_mut().report_machine(now);
         Ok(own)

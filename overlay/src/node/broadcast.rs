@@ -6,8 +6,8 @@
 use super::{CommandError, Node, Output};
 use crate::drops::DropReason;
 use crate::limits::{
-    BROADCAST_COPIES_PER_SECOND, BROADCAST_DIALLED_MAX, BROADCASTS_PER_SECOND, BROADCASTS_STAGED_MAX,
-    STAGED_LIFE,
+    BROADCAST_COPIES_PER_SECOND, BROADCAST_DIALLED_MAX, BROADCASTS_PER_SECOND,
+    BROADCASTS_STAGED_MAX, STAGED_LIFE,
 };
 use crate::peer::{Peer, PeerState};
 use crate::tables::{ByFamily, Routes};
@@ -62,10 +62,15 @@ impl BroadcastCommands<'_> {
         self.node.membership.must_be_admin()?;
         let policy = self.node.access().policy().clone();
         // A new version would replace rules that we have never seen.
-        let current = policy.files.filter(|_| !policy.is_outdated).ok_or(CommandError::PolicyMissing)?;
+        let current = policy
+            .files
+            .filter(|_| !policy.is_outdated)
+            .ok_or(CommandError::PolicyMissing)?;
         if self.node.broadcast().is_broadcast_on() != is_on {
             let changed = files::with(&current, BROADCAST_FILE, if is_on { "on\n" } else { "" });
-            self.node.access_mut().set_policy(&changed, policy.history.heads(), now)?;
+            self.node
+                .access_mut()
+                .set_policy(&changed, policy.history.heads(), now)?;
         }
         Ok(())
     }
@@ -78,7 +83,9 @@ impl BroadcastCommands<'_> {
 
     /// Handles a packet for which the fast path has returned [`crate::fastpath::Outbound::Broadcast`].
     pub fn handle_broadcast(&mut self, bytes: Vec<u8>, now: Instant) {
-        let Ok(packet) = Packet::parse(&bytes) else { return };
+        let Ok(packet) = Packet::parse(&bytes) else {
+            return;
+        };
         let may_dial = !self.node.broadcast().is_broadcast_partial();
         let is_reachable = |peer: &&Peer| match peer.state(now) {
             PeerState::Connected => true,
@@ -88,23 +95,41 @@ impl BroadcastCommands<'_> {
         let peers = &self.node.transport.peers;
         let members = self.node.routes_in_use().broadcast_peers.keys();
         let members = members.filter_map(|position| peers.get(&peers.at(*position)?));
-        let members =
-            members.filter(is_reachable).filter(|peer| !self.node.broadcast().predates_broadcast(peer));
-        let allowed = members.filter(|peer| self.node.broadcast().release_copy(packet, &bytes, peer));
+        let members = members
+            .filter(is_reachable)
+            .filter(|peer| !self.node.broadcast().predates_broadcast(peer));
+        let allowed =
+            members.filter(|peer| self.node.broadcast().release_copy(packet, &bytes, peer));
         let receivers: Vec<NodeId> = allowed.map(|peer| peer.node).collect();
 
-        let cost = (receivers.len() as u32).max(BROADCAST_COPIES_PER_SECOND / BROADCASTS_PER_SECOND);
-        if !self.node.broadcasts.copies.take(cost, BROADCAST_COPIES_PER_SECOND, now) {
+        let cost =
+            (receivers.len() as u32).max(BROADCAST_COPIES_PER_SECOND / BROADCASTS_PER_SECOND);
+        if !self
+            .node
+            .broadcasts
+            .copies
+            .take(cost, BROADCAST_COPIES_PER_SECOND, now)
+        {
             return self.node.drops.count(DropReason::BroadcastBudget);
         }
         for node in &receivers {
-            if self.node.transport.peers.get(node).is_some_and(|peer| peer.state(now) == PeerState::Idle)
+            if self
+                .node
+                .transport
+                .peers
+                .get(node)
+                .is_some_and(|peer| peer.state(now) == PeerState::Idle)
                 && let Some(peer) = self.node.transport.peers.get_mut(node)
             {
                 peer.need_session(now);
             }
         }
-        self.node.broadcasts.staged.push_back(Staged { packet, bytes, receivers, until: now + STAGED_LIFE });
+        self.node.broadcasts.staged.push_back(Staged {
+            packet,
+            bytes,
+            receivers,
+            until: now + STAGED_LIFE,
+        });
         self.send_broadcasts(now);
         if self.node.broadcasts.staged.len() > BROADCASTS_STAGED_MAX {
             self.node.broadcasts.staged.pop_front();
@@ -123,17 +148,32 @@ impl BroadcastCommands<'_> {
         }
         let mut all = std::mem::take(&mut self.node.broadcasts.staged);
         all.retain(|staged| now < staged.until);
-        for Staged { packet, bytes, receivers, .. } in &mut all {
+        for Staged {
+            packet,
+            bytes,
+            receivers,
+            ..
+        } in &mut all
+        {
             let peers = &self.node.transport.peers;
-            let is_ready =
-                |node: &mut NodeId| peers.get(node).is_some_and(|it| self.node.transport.can_send(it));
-            let ready = receivers.extract_if(.., is_ready).filter_map(|node| peers.get(&node));
+            let is_ready = |node: &mut NodeId| {
+                peers
+                    .get(node)
+                    .is_some_and(|it| self.node.transport.can_send(it))
+            };
+            let ready = receivers
+                .extract_if(.., is_ready)
+                .filter_map(|node| peers.get(&node));
             let current = ready.filter(|peer| peer.revision() >= Some(Revision::SEVENTH));
             // The policy may have changed while the packet waited.
-            let allowed = current.filter(|peer| self.node.broadcast().release_copy(*packet, bytes, peer));
+            let allowed =
+                current.filter(|peer| self.node.broadcast().release_copy(*packet, bytes, peer));
             let peers: Vec<usize> = allowed.map(|peer| peer.position).collect();
             if !peers.is_empty() {
-                self.node.outputs.push_back(Output::Broadcast { packet: bytes.clone(), peers });
+                self.node.outputs.push_back(Output::Broadcast {
+                    packet: bytes.clone(),
+                    peers,
+                });
             }
         }
         all.retain(|staged| !staged.receivers.is_empty());
@@ -145,14 +185,22 @@ impl BroadcastQueries<'_> {
     /// Whether an admin has switched broadcast on. False while this node has no policy.
     #[must_use]
     pub fn is_broadcast_on(self) -> bool {
-        let text = self.node.access().policy().files.as_ref().and_then(|files| files.get(BROADCAST_FILE));
+        let text = self
+            .node
+            .access()
+            .policy()
+            .files
+            .as_ref()
+            .and_then(|files| files.get(BROADCAST_FILE));
         text.is_some_and(|text| text.trim() == BROADCAST_ON)
     }
 
     /// Whether this node sends and accepts broadcasts.
     #[must_use]
     pub fn takes_part_in_broadcast(self) -> bool {
-        self.is_broadcast_on() && !self.node.broadcasts.is_refused && !self.node.membership.is_public()
+        self.is_broadcast_on()
+            && !self.node.broadcasts.is_refused
+            && !self.node.membership.is_public()
     }
 
     /// Whether the network is so large that broadcasts use only the sessions that are open.
@@ -175,7 +223,9 @@ impl BroadcastQueries<'_> {
     /// Unlike for unicast, the sender asks the policy too: no program has chosen this receiver, which may ignore the rules.
     fn release_copy(self, mut copy: Packet, bytes: &[u8], peer: &Peer) -> bool {
         let routes = self.node.routes_in_use();
-        let Some(addresses) = routes.broadcast_peers.get(&peer.position) else { return false };
+        let Some(addresses) = routes.broadcast_peers.get(&peer.position) else {
+            return false;
+        };
         copy.destination = addresses.of(copy.source);
         let is_allowed = routes.permits(copy.destination, peer.position)
             && self
@@ -198,8 +248,14 @@ impl BroadcastQueries<'_> {
             return;
         }
         let entry = |claims: &Claims| {
-            let addresses = ByFamily { v4: IpAddr::V4(claims.ipv4.addr()), v6: IpAddr::V6(claims.ipv6()) };
-            Some((self.node.transport.peers.get(&claims.node)?.position, addresses))
+            let addresses = ByFamily {
+                v4: IpAddr::V4(claims.ipv4.addr()),
+                v6: IpAddr::V6(claims.ipv6()),
+            };
+            Some((
+                self.node.transport.peers.get(&claims.node)?.position,
+                addresses,
+            ))
         };
         routes.broadcast_peers = self.node.members().invited().filter_map(entry).collect();
     }

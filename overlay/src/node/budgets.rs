@@ -35,7 +35,10 @@ pub(super) struct Budgets {
 
 impl Budgets {
     pub(super) fn new(rate_max: Option<u64>) -> Self {
-        Self { rate_max, shares: BTreeMap::new() }
+        Self {
+            rate_max,
+            shares: BTreeMap::new(),
+        }
     }
 
     /// Sets the rate. It applies from the next refill.
@@ -56,7 +59,11 @@ impl Budgets {
         let share = self.shares.entry(node).or_insert_with(|| {
             let budget = Arc::<Budget>::default();
             budget.refill(total);
-            NodeBudget { budget, given: total, quiet_intervals: 0 }
+            NodeBudget {
+                budget,
+                given: total,
+                quiet_intervals: 0,
+            }
         });
         share.given = total;
         share.budget.clone()
@@ -68,13 +75,19 @@ impl Budgets {
         let given = self.total() / (self.shares.len() as i64 + 1);
         self.shares.entry(node).or_insert_with(|| {
             budget.top_up(given);
-            NodeBudget { budget: budget.clone(), given, quiet_intervals: 0 }
+            NodeBudget {
+                budget: budget.clone(),
+                given,
+                quiet_intervals: 0,
+            }
         });
     }
 
     /// Removes and returns the budgets that have not been used for [`BUDGET_IDLE_INTERVALS`].
     pub(super) fn take_quiet(&mut self) -> impl Iterator<Item = Arc<Budget>> + '_ {
-        self.shares.extract_if(.., |_, share| share.is_quiet()).map(|(_, share)| share.budget)
+        self.shares
+            .extract_if(.., |_, share| share.is_quiet())
+            .map(|(_, share)| share.budget)
     }
 
     pub(super) fn retain(&mut self, is_used: impl Fn(&NodeId) -> bool) {
@@ -92,7 +105,9 @@ impl Budgets {
 
     /// Marks all budgets as used, because a node has started to send again.
     pub(super) fn wake(&mut self) {
-        self.shares.values_mut().for_each(|share| share.quiet_intervals = 0);
+        self.shares
+            .values_mut()
+            .for_each(|share| share.quiet_intervals = 0);
     }
 
     /// Gives each node its bytes for the next interval, with [`Budget::refill`] or [`Budget::top_up`]. Nodes that need
@@ -101,8 +116,16 @@ impl Budgets {
         let want = |(node, share): (&NodeId, &mut NodeBudget)| {
             let left = share.budget.left();
             // A node that has used up its bytes may need any amount.
-            let want = if left <= 0 { i64::MAX } else { share.given.saturating_sub(left) };
-            share.quiet_intervals = if want > 0 { 0 } else { share.quiet_intervals.saturating_add(1) };
+            let want = if left <= 0 {
+                i64::MAX
+            } else {
+                share.given.saturating_sub(left)
+            };
+            share.quiet_intervals = if want > 0 {
+                0
+            } else {
+                share.quiet_intervals.saturating_add(1)
+            };
             (want, *node)
         };
         let mut wants: Vec<(i64, NodeId)> = self.shares.iter_mut().map(want).collect();
@@ -119,7 +142,11 @@ impl Budgets {
             others -= 1;
         }
         // Divide the remaining bytes, so that any node can start to send.
-        let spare = if parts.is_empty() { 0 } else { rest / parts.len() as i64 };
+        let spare = if parts.is_empty() {
+            0
+        } else {
+            rest / parts.len() as i64
+        };
         for (node, part) in parts {
             if let Some(share) = self.shares.get_mut(&node) {
                 share.given = part + spare;
@@ -130,7 +157,11 @@ impl Budgets {
 }
 
 /// The interval must divide a second exactly, or the refills would not add up to the rate.
-const _: () = assert!(Duration::from_secs(1).as_millis().is_multiple_of(BUDGET_INTERVAL.as_millis()));
+const _: () = assert!(
+    Duration::from_secs(1)
+        .as_millis()
+        .is_multiple_of(BUDGET_INTERVAL.as_millis())
+);
 
 #[cfg(test)]
 mod tests {
@@ -142,13 +173,17 @@ mod tests {
     /// that each node received.
     fn taken(wants: &[i64]) -> (Budgets, Vec<i64>) {
         let mut budgets = Budgets::new(Some(TOTAL as u64 * 20));
-        let mine: Vec<_> = (0..wants.len()).map(|n| budgets.of(NodeId([n as u8; 32]))).collect();
+        let mine: Vec<_> = (0..wants.len())
+            .map(|n| budgets.of(NodeId([n as u8; 32])))
+            .collect();
         let mut taken = vec![];
         for _ in 0..10 {
             taken = mine
                 .iter()
                 .zip(wants)
-                .map(|(budget, want)| (0..want / 10).filter(|_| budget.take(10)).count() as i64 * 10)
+                .map(|(budget, want)| {
+                    (0..want / 10).filter(|_| budget.take(10)).count() as i64 * 10
+                })
                 .collect();
             budgets.refill(Budget::top_up);
         }

@@ -152,14 +152,24 @@ impl Certificates {
         if !self.budgets.contains_key(&node) {
             self.budgets.retain(|_, budget| !budget.is_full(now));
         }
-        let is_within_budget = self.budgets.entry(node).or_default().take(CERTIFICATE_MESSAGE_RATE, 1, now);
+        let is_within_budget =
+            self.budgets
+                .entry(node)
+                .or_default()
+                .take(CERTIFICATE_MESSAGE_RATE, 1, now);
         if is_within_budget && !context.is_revoked {
             self.consume(node, message, context, now);
         }
         is_within_budget
     }
 
-    fn consume(&mut self, node: NodeId, message: CertificateMessage, context: &Context<'_>, now: Instant) {
+    fn consume(
+        &mut self,
+        node: NodeId,
+        message: CertificateMessage,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
         let is_from_admin = context.members.is_admin(&node);
         match message {
             CertificateMessage::Request { zone, subject } => {
@@ -167,18 +177,30 @@ impl Certificates {
                     && context.is_admin()
                     && !context.members.is_public(&node)
                 {
-                    self.outputs.push_back(CertificatesOutput::LookUp(name.clone()));
+                    self.outputs
+                        .push_back(CertificatesOutput::LookUp(name.clone()));
                 }
                 let answer = self.answer(node, &zone, &subject, context, now);
-                self.outputs.extend(answer.map(|answer| CertificatesOutput::Send(node, Box::new(answer))));
+                self.outputs
+                    .extend(answer.map(|answer| CertificatesOutput::Send(node, Box::new(answer))));
             }
-            CertificateMessage::Issued { authority, intermediate, leaf } => {
+            CertificateMessage::Issued {
+                authority,
+                intermediate,
+                leaf,
+            } => {
                 let mut is_changed = self.store.accept_authority(authority);
                 is_changed |= match (intermediate.filter(|_| is_from_admin), leaf) {
                     (None, _) => false,
-                    (Some(intermediate), None) => self.store.accept_intermediate(intermediate, context.today),
+                    (Some(intermediate), None) => {
+                        self.store.accept_intermediate(intermediate, context.today)
+                    }
                     (Some(intermediate), Some((name, certificate))) => {
-                        let leaf = Leaf { certificate, intermediate, key_day: context.today };
+                        let leaf = Leaf {
+                            certificate,
+                            intermediate,
+                            key_day: context.today,
+                        };
                         self.consume_leaf(name, leaf, context)
                     }
                 };
@@ -189,7 +211,10 @@ impl Certificates {
                 }
             }
             CertificateMessage::Refused { reason, name } => {
-                if is_from_admin && name.as_ref().is_none_or(|name| self.store.saved.names.contains_key(name))
+                if is_from_admin
+                    && name
+                        .as_ref()
+                        .is_none_or(|name| self.store.saved.names.contains_key(name))
                 {
                     self.refusals.insert(name, reason);
                 }
@@ -202,7 +227,8 @@ impl Certificates {
         let is_accepted = self.store.accept_leaf(&name, leaf, context.today);
         if is_accepted {
             self.refusals.remove(&Some(name.clone()));
-            self.outputs.push_back(CertificatesOutput::Certified(name.clone()));
+            self.outputs
+                .push_back(CertificatesOutput::Certified(name.clone()));
         }
         let is_cut_short =
             leaf.days(&name).end < u32::from(leaf.certificate.first_day) + CERTIFICATE_LIFE_DAYS;
@@ -226,17 +252,28 @@ impl Context<'_> {
     fn is_own_name(&self, name: &Name) -> bool {
         self.own().name == *name
             || self.own().services.contains(name)
-            || self.naming.published_services().any(|service| service.name == *name)
+            || self
+                .naming
+                .published_services()
+                .any(|service| service.name == *name)
     }
 
     /// The connected invited members that understand requests for certificates. Each may have the CA.
     fn capable_peers(&self) -> Vec<NodeId> {
-        let is_capable =
-            |peer: &&Peer| peer.revision() >= Some(Revision::SIXTH) && !self.members.is_public(&peer.node);
-        self.peers.connected().filter(is_capable).map(|peer| peer.node).collect()
+        let is_capable = |peer: &&Peer| {
+            peer.revision() >= Some(Revision::SIXTH) && !self.members.is_public(&peer.node)
+        };
+        self.peers
+            .connected()
+            .filter(is_capable)
+            .map(|peer| peer.node)
+            .collect()
     }
 
     fn capable_admins(&self) -> Vec<NodeId> {
-        self.capable_peers().into_iter().filter(|node| self.members.is_admin(node)).collect()
+        self.capable_peers()
+            .into_iter()
+            .filter(|node| self.members.is_admin(node))
+            .collect()
     }
 }

@@ -40,7 +40,8 @@ pub(crate) struct ClockReading {
 impl ClockReading {
     /// The time that this clock shows now, unless it was set.
     fn extrapolate(self, now: Instant) -> u64 {
-        self.unix_s.saturating_add(now.saturating_duration_since(self.at).as_secs())
+        self.unix_s
+            .saturating_add(now.saturating_duration_since(self.at).as_secs())
     }
 }
 
@@ -54,7 +55,13 @@ pub(super) struct Clock {
 impl Clock {
     /// `system_s` is the system clock at `now`.
     pub(super) fn new(system_s: u64, now: Instant) -> Self {
-        Self { system: ClockReading { unix_s: system_s, at: now }, correction_s: 0 }
+        Self {
+            system: ClockReading {
+                unix_s: system_s,
+                at: now,
+            },
+            correction_s: 0,
+        }
     }
 
     /// The network time.
@@ -94,7 +101,10 @@ impl ClockCommands<'_> {
     /// Notes the system clock, in seconds since 1970. Sessions and timers use monotonic time, so it does not affect them.
     pub fn handle_wall_clock(&mut self, system_s: u64, now: Instant) {
         let is_step = system_s.abs_diff(self.node.clock.system_s(now)) > CLOCK_STEP_S;
-        self.node.clock.system = ClockReading { unix_s: system_s, at: now };
+        self.node.clock.system = ClockReading {
+            unix_s: system_s,
+            at: now,
+        };
         if is_step {
             // The clock was set, or the machine has slept. Our readings of other clocks are then as outdated as their
             // readings of ours.
@@ -106,8 +116,12 @@ impl ClockCommands<'_> {
 
     /// Votes again if a handshake has shown that a peer disagrees with the network time.
     pub(super) fn handle_clock_reading(&mut self, node: &NodeId, now: Instant) {
-        let ahead_s =
-            self.node.transport.peers.get(node).and_then(|peer| self.node.clock().clock_ahead_s(peer, now));
+        let ahead_s = self
+            .node
+            .transport
+            .peers
+            .get(node)
+            .and_then(|peer| self.node.clock().clock_ahead_s(peer, now));
         if ahead_s.is_some_and(|ahead_s| !agree(ahead_s, self.node.clock.correction_s)) {
             self.review_clock(now);
         }
@@ -127,7 +141,9 @@ impl ClockCommands<'_> {
 impl ClockQueries<'_> {
     /// How far a peer's clock is ahead of our system clock, in seconds, by its latest reading.
     pub(super) fn clock_ahead_s(self, peer: &Peer, now: Instant) -> Option<i64> {
-        peer.clock?.extrapolate(now).checked_signed_diff(self.node.clock.system_s(now))
+        peer.clock?
+            .extrapolate(now)
+            .checked_signed_diff(self.node.clock.system_s(now))
     }
 
     /// Our own vote, and those of the peers with a recent handshake. Anyone can become a public member, so those count
@@ -137,19 +153,34 @@ impl ClockQueries<'_> {
         let vote = |claims: &Claims, ahead_s: i64| {
             let unix_s = self.node.clock.system_s(now).saturating_add_signed(ahead_s);
             let is_plausible = unix_s.saturating_add(CLOCK_SKEW_S) >= claims.not_before_s;
-            Vote { ahead_s, is_plausible, precedence: claims.precedence() }
+            Vote {
+                ahead_s,
+                is_plausible,
+                precedence: claims.precedence(),
+            }
         };
         let reading = |peer: &Peer| {
             let is_recent = peer.is_connected() || now < peer.clock?.at + CLOCK_READING_LIFE;
             let ahead_s = self.clock_ahead_s(peer, now)?;
-            let claims = members.credentials(&peer.node).filter(|claims| !claims.roles.is_provisional)?;
+            let claims = members
+                .credentials(&peer.node)
+                .filter(|claims| !claims.roles.is_provisional)?;
             (is_recent && ahead_s.unsigned_abs() <= CLOCK_ERROR_S_MAX).then_some((claims, ahead_s))
         };
         let readings = self.node.transport.peers.values().filter_map(reading);
-        let (public, invited): (Vec<_>, Vec<_>) = readings.partition(|(claims, _)| claims.roles.is_public());
-        let voters = if invited.is_empty() && self.node.membership.is_public() { public } else { invited };
+        let (public, invited): (Vec<_>, Vec<_>) =
+            readings.partition(|(claims, _)| claims.roles.is_public());
+        let voters = if invited.is_empty() && self.node.membership.is_public() {
+            public
+        } else {
+            invited
+        };
         let own = (members.own().claims(), 0);
-        voters.into_iter().chain([own]).map(|(claims, ahead_s)| vote(claims, ahead_s)).collect()
+        voters
+            .into_iter()
+            .chain([own])
+            .map(|(claims, ahead_s)| vote(claims, ahead_s))
+            .collect()
     }
 }
 
@@ -158,9 +189,19 @@ impl ClockQueries<'_> {
 fn correction_s(mut votes: Vec<Vote>) -> i64 {
     votes.sort_by_key(|vote| vote.precedence);
     votes.truncate(CLOCK_VOTERS_MAX);
-    let support = |vote: &Vote| votes.iter().filter(|other| agree(vote.ahead_s, other.ahead_s)).count();
-    let winner = votes.iter().max_by_key(|vote| (support(vote), vote.is_plausible, Reverse(vote.precedence)));
-    winner.map(|vote| vote.ahead_s).filter(|ahead_s| !agree(*ahead_s, 0)).unwrap_or(0)
+    let support = |vote: &Vote| {
+        votes
+            .iter()
+            .filter(|other| agree(vote.ahead_s, other.ahead_s))
+            .count()
+    };
+    let winner = votes
+        .iter()
+        .max_by_key(|vote| (support(vote), vote.is_plausible, Reverse(vote.precedence)));
+    winner
+        .map(|vote| vote.ahead_s)
+        .filter(|ahead_s| !agree(*ahead_s, 0))
+        .unwrap_or(0)
 }
 
 fn agree(first_s: i64, second_s: i64) -> bool {

@@ -114,7 +114,9 @@ pub enum CommandError {
     #[error("an invite can have 1 to {USES_MAX} uses")]
     Uses,
     /// An invite for several machines has terms that suit only one.
-    #[error("an invite with a name, an address, the role admin or a machine to replace is for one machine")]
+    #[error(
+        "an invite with a name, an address, the role admin or a machine to replace is for one machine"
+    )]
     SingleUse,
     /// No invite has this id.
     #[error("no invite {0:?} in this network")]
@@ -123,7 +125,9 @@ pub enum CommandError {
     #[error("several invite IDs begin with {0:?}")]
     AmbiguousInvite(String),
     /// Too many guests.
-    #[error("this machine has {GUESTS_MAX} guests: remove some, or add the guest on another machine")]
+    #[error(
+        "this machine has {GUESTS_MAX} guests: remove some, or add the guest on another machine"
+    )]
     TooManyGuests,
     /// Another guest uses this key.
     #[error("guest {0} already uses this key: every device needs its own key")]
@@ -132,7 +136,9 @@ pub enum CommandError {
     #[error("{}", no_such_guest(.0, .1.as_ref()))]
     NoSuchGuest(Name, Option<Name>),
     /// The credential is too long for a record.
-    #[error("the machine's credential is full: remove service names, tags or prefixes from it first")]
+    #[error(
+        "the machine's credential is full: remove service names, tags or prefixes from it first"
+    )]
     TooLong,
     /// The selected node is this node.
     #[error("{0} is this machine itself")]
@@ -163,7 +169,9 @@ pub enum CommandError {
     #[error("the access policy still calls this machine {0}")]
     FormerNameInPolicy(Name),
     /// Admins would ignore a request for another name for this many seconds.
-    #[error("this machine has just been renamed: try again in {0} s, or rename it on an admin's machine")]
+    #[error(
+        "this machine has just been renamed: try again in {0} s, or rename it on an admin's machine"
+    )]
     RenamedRecently(u64),
     /// More tags than a credential can hold.
     #[error("a machine can have at most {TAGS_MAX} tags")]
@@ -231,7 +239,10 @@ pub struct Selected {
 
 impl From<&Claims> for Selected {
     fn from(claims: &Claims) -> Self {
-        Self { node: claims.node, name: claims.name.clone() }
+        Self {
+            node: claims.node,
+            name: claims.name.clone(),
+        }
     }
 }
 

@@ -91,7 +91,11 @@ pub(super) enum DirectoryOutput {
     /// Apply the content of a new record that is not a lease.
     Changed(Box<Content>),
     /// Apply a lease that has become the latest for its key. It may have to be written even if it changes no names.
-    LeaseChanged { record: Record, content: Box<Content>, must_be_written: bool },
+    LeaseChanged {
+        record: Record,
+        content: Box<Content>,
+        must_be_written: bool,
+    },
     /// These leases have expired, or now belong to the shards of other nodes.
     LeasesEnded(Vec<Key>),
     /// A peer still has an outdated record of ours: publish the current state.
@@ -205,7 +209,12 @@ impl Directory {
     }
 
     /// Does what is due. It may be called at any time.
-    pub(super) fn handle_timeout(&mut self, context: &Context<'_>, random: &mut Random, now: Instant) {
+    pub(super) fn handle_timeout(
+        &mut self,
+        context: &Context<'_>,
+        random: &mut Random,
+        now: Instant,
+    ) {
         self.run_sync(random, now);
         self.run_neighbours(random, now);
         self.run_sharding(context, now);
@@ -226,7 +235,10 @@ impl Directory {
             (self.lookups.deadline(), WaitReason::Find),
             (self.applications.next, WaitReason::AppRecords),
         ];
-        deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
+        deadlines
+            .into_iter()
+            .filter_map(|(at, reason)| Some((at?, reason)))
+            .min_by_key(|(at, _)| *at)
     }
 
     /// Returns the next action. Call it after each input, until there is none.
@@ -250,7 +262,13 @@ impl Directory {
     /// Sends a record to a peer if it can read it and may have it.
     pub(super) fn send_record(&mut self, to: &NodeId, record: &Record, age_s: Option<u32>) {
         if self.peers.audience(to).includes(record) {
-            self.send(to, Message::Record { bytes: record.bytes().to_vec().into(), age_s });
+            self.send(
+                to,
+                Message::Record {
+                    bytes: record.bytes().to_vec().into(),
+                    age_s,
+                },
+            );
         }
     }
 }

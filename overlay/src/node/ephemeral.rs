@@ -21,7 +21,9 @@ use wire::record::Content;
 impl Node {
     /// Does the regular upkeep.
     pub(super) fn review_ephemerals(&mut self, now: Instant) {
-        if self.claims().roles.is_ephemeral && self.directory.is_renewal_due(self.network_s(now), now) {
+        if self.claims().roles.is_ephemeral
+            && self.directory.is_renewal_due(self.network_s(now), now)
+        {
             self.renew_own_lease(now);
         }
         self.remove_ended_ephemerals(now);
@@ -36,19 +38,29 @@ impl Node {
     }
 
     fn renew_own_lease(&mut self, now: Instant) {
-        self.with_membership(|membership, context| membership.renew_member_record(context), now);
+        self.with_membership(
+            |membership, context| membership.renew_member_record(context),
+            now,
+        );
     }
 
     /// Removes the ephemeral members that have neither a lease nor a session with us.
     pub(super) fn remove_ended_ephemerals(&mut self, now: Instant) {
         // The lease of a machine that returns arrives after its first handshake.
         let is_present = |peer: &Peer| {
-            peer.is_connected() || peer.clock.is_some_and(|reading| now < reading.at + HANDSHAKE_LIFE)
+            peer.is_connected()
+                || peer
+                    .clock
+                    .is_some_and(|reading| now < reading.at + HANDSHAKE_LIFE)
         };
         let has_ended = |node: &NodeId| {
-            !self.directory.has_lease(*node) && !self.transport.peers.get(node).is_some_and(is_present)
+            !self.directory.has_lease(*node)
+                && !self.transport.peers.get(node).is_some_and(is_present)
         };
-        let others = self.members().ephemerals().filter(|node| *node != self.identity.node());
+        let others = self
+            .members()
+            .ephemerals()
+            .filter(|node| *node != self.identity.node());
         let ended: Vec<NodeId> = others.filter(has_ended).collect();
         for node in ended {
             self.remove_ephemeral(node, now);
@@ -56,19 +68,27 @@ impl Node {
     }
 
     fn remove_ephemeral(&mut self, node: NodeId, now: Instant) {
-        self.outputs.push_back(Output::Event(Event::Vanished(node, self.name_of(&node))));
+        self.outputs
+            .push_back(Output::Event(Event::Vanished(node, self.name_of(&node))));
         self.with_membership(|membership, _| membership.forget_ephemeral(&node, now), now);
         self.with_directory(|directory, _| directory.forget_ephemeral(node, now), now);
         self.peering.link_states.forget(node);
         self.presence_mut().forget_sightings(&node, now);
         self.forget_offers(node, now);
-        self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
+        self.with_peering(
+            |peering, context| peering.forget_peer(&node, context.transport, now),
+            now,
+        );
     }
 
     /// Applies the credentials that admins have reissued for an ephemeral member before it went away.
     pub(super) fn recall_reissues(&mut self, node: NodeId) {
         let network = self.members().id();
-        for content in self.directory.reissues_for(node).filter_map(|record| record.content(&network).ok()) {
+        for content in self
+            .directory
+            .reissues_for(node)
+            .filter_map(|record| record.content(&network).ok())
+        {
             if let Content::Reissue { chain } = content {
                 self.membership.handle_credential(chain);
             }

@@ -47,9 +47,19 @@ impl Node {
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn invite(&mut self, request: &InviteRequest, now: Instant) -> Result<Invite, CommandError> {
-        let invite = self.with_membership(|membership, context| membership.invite(request, context), now)?;
-        Ok(Invite { endpoints: self.peering().invite_endpoints(), ..invite })
+    pub fn invite(
+        &mut self,
+        request: &InviteRequest,
+        now: Instant,
+    ) -> Result<Invite, CommandError> {
+        let invite = self.with_membership(
+            |membership, context| membership.invite(request, context),
+            now,
+        )?;
+        Ok(Invite {
+            endpoints: self.peering().invite_endpoints(),
+            ..invite
+        })
     }
 
     /// Removes an invite whose state file could not be written.
@@ -69,8 +79,15 @@ impl Node {
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn cancel_invite(&mut self, prefix: &str, now: Instant) -> Result<InviteView, CommandError> {
-        self.with_membership(|membership, context| membership.cancel_invite(prefix, context), now)
+    pub fn cancel_invite(
+        &mut self,
+        prefix: &str,
+        now: Instant,
+    ) -> Result<InviteView, CommandError> {
+        self.with_membership(
+            |membership, context| membership.cancel_invite(prefix, context),
+            now,
+        )
     }
 
     /// Whether members may admit machines while no admin is reachable.
@@ -78,7 +95,12 @@ impl Node {
     /// # Errors
     /// [`CommandError::PolicyMissing`].
     pub fn allows_provisional(&self) -> Result<bool, CommandError> {
-        let files = self.access().policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
+        let files = self
+            .access()
+            .policy()
+            .files
+            .as_ref()
+            .ok_or(CommandError::PolicyMissing)?;
         Ok(!files.contains_key(PROVISIONAL_OFF))
     }
 
@@ -86,21 +108,42 @@ impl Node {
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn allow_provisional(&mut self, is_allowed: bool, now: Instant) -> Result<(), CommandError> {
+    pub fn allow_provisional(
+        &mut self,
+        is_allowed: bool,
+        now: Instant,
+    ) -> Result<(), CommandError> {
         self.membership.must_be_admin()?;
         if self.allows_provisional()? == is_allowed {
             return Ok(());
         }
         let current = self.access().policy().files.clone().unwrap_or_default();
-        let files = files::with(&current, PROVISIONAL_OFF, if is_allowed { "" } else { "yes\n" });
+        let files = files::with(
+            &current,
+            PROVISIONAL_OFF,
+            if is_allowed { "" } else { "yes\n" },
+        );
         let parents = self.access.policy().history.heads();
         self.access_mut().set_policy(&files, parents, now).map(drop)
     }
 
     /// Applies a record about an invite.
-    pub(super) fn apply_invite(&mut self, by: NodeId, invite: InviteId, fact: InviteFact, now: Instant) {
-        let chain = if let InviteFact::Provisional(chain) = &fact { Some(*chain.clone()) } else { None };
-        self.with_membership(|membership, _| membership.handle_fact(by, invite, fact), now);
+    pub(super) fn apply_invite(
+        &mut self,
+        by: NodeId,
+        invite: InviteId,
+        fact: InviteFact,
+        now: Instant,
+    ) {
+        let chain = if let InviteFact::Provisional(chain) = &fact {
+            Some(*chain.clone())
+        } else {
+            None
+        };
+        self.with_membership(
+            |membership, _| membership.handle_fact(by, invite, fact),
+            now,
+        );
         // Only its own lease makes an ephemeral node a member.
         if let Some(chain) = chain.filter(|chain| !chain.claims().roles.is_ephemeral) {
             self.apply(Content::Reissue { chain }, now);
@@ -126,9 +169,9 @@ impl Node {
             Some(Objection::Use(InvalidUse::Closed)) => Some(Problem::ProvisionalInviteClosed),
             Some(Objection::SwitchedOff) => Some(Problem::ProvisionalSwitchedOff),
             Some(Objection::Displaced) => Some(Problem::ProvisionalDisplaced),
-            None | Some(Objection::Unrecorded | Objection::Left) => {
-                (self.network_s(now) > expires_s + left_s).then_some(Problem::ProvisionalEndsSoon { left_s })
-            }
+            None | Some(Objection::Unrecorded | Objection::Left) => (self.network_s(now)
+                > expires_s + left_s)
+                .then_some(Problem::ProvisionalEndsSoon { left_s }),
         }
     }
 }

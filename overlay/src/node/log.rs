@@ -21,8 +21,14 @@ impl Node {
         let members = self.members();
         let registry = self.directory.registry();
         let credential = |chain: &Chain| {
-            let signer = chain.admin().map_or(NodeId(*chain.root()), |admin| admin.node);
-            let key = Key { kind: Kind::Reissue, owner: signer, name: chain.claims().node.to_string() };
+            let signer = chain
+                .admin()
+                .map_or(NodeId(*chain.root()), |admin| admin.node);
+            let key = Key {
+                kind: Kind::Reissue,
+                owner: signer,
+                name: chain.claims().node.to_string(),
+            };
             let credential = Credential {
                 claims: chain.claims().clone(),
                 signer: chain.admin().map(|admin| admin.node),
@@ -32,10 +38,20 @@ impl Node {
             };
             (chain.claims().node, credential)
         };
-        let chains = members.chains().filter(|chain| !chain.claims().roles.has_lease());
-        let date_s = |key: &Key| registry.get(key).map_or(0, |record| record.body().not_before_s);
-        let of_invites = members.invites().flat_map(|invite| invites::statements(invite, date_s));
-        let others = [Kind::Epoch, Kind::GuestRemoval].into_iter().flat_map(|kind| registry.of_kind(kind));
+        let chains = members
+            .chains()
+            .filter(|chain| !chain.claims().roles.has_lease());
+        let date_s = |key: &Key| {
+            registry
+                .get(key)
+                .map_or(0, |record| record.body().not_before_s)
+        };
+        let of_invites = members
+            .invites()
+            .flat_map(|invite| invites::statements(invite, date_s));
+        let others = [Kind::Epoch, Kind::GuestRemoval]
+            .into_iter()
+            .flat_map(|kind| registry.of_kind(kind));
         Ok(LogSources {
             entries: self.directory.log_entries().cloned().collect(),
             sealed: self.directory.sealed_logs().collect(),
@@ -43,13 +59,21 @@ impl Node {
             former_admins: self.former_admins(),
             credentials: chains.map(credential).collect(),
             revocations: registry.of_kind(Kind::Revocation).cloned().collect(),
-            statements: of_invites.chain(others.filter_map(Statement::of_record)).collect(),
+            statements: of_invites
+                .chain(others.filter_map(Statement::of_record))
+                .collect(),
             policies: self.access().policy().history.clone(),
         })
     }
 
     /// Publishes a record of membership, and adds it to our log unless it only renews a credential.
-    pub(super) fn publish_and_log(&mut self, content: &Content, key: &Key, with_root: bool, now: Instant) {
+    pub(super) fn publish_and_log(
+        &mut self,
+        content: &Content,
+        key: &Key,
+        with_root: bool,
+        now: Instant,
+    ) {
         let root = self.members().network.root.clone().filter(|_| with_root);
         if let Content::Revocation { node, by_root, .. } = content {
             self.log_revocation(*node, *by_root, now);
@@ -57,7 +81,10 @@ impl Node {
         let (Content::Reissue { chain } | Content::Demotion { chain, .. }) = content else {
             return self.publish_record(content, key, root.as_ref(), now);
         };
-        let signed = self.members().chain(&chain.claims().node).filter(|chain| !chain.is_provisional());
+        let signed = self
+            .members()
+            .chain(&chain.claims().node)
+            .filter(|chain| !chain.is_provisional());
         let before = signed.map(|chain| chain.claims().clone());
         // Ephemeral members would soon fill the log with their admissions, and with the conflicts that admins settle.
         let is_routine = chain.claims().roles.is_ephemeral
@@ -74,7 +101,9 @@ impl Node {
     fn log_credential(&mut self, before: Option<&Claims>, after: &Claims, now: Instant) {
         if let Some(mut change) = credential_change(before, after) {
             if before.is_none() {
-                change.claims.extend(invites::origin(&after.node, self.members()));
+                change
+                    .claims
+                    .extend(invites::origin(&after.node, self.members()));
             }
             self.append_to_log(Change::Credential(change), now);
         }
@@ -90,7 +119,9 @@ impl Node {
         }
         let members = self.members();
         let address = members.chain(&node).map(|chain| chain.claims().ipv6());
-        let has_successor = members.iter().any(|other| other.node != node && Some(other.ipv6()) == address);
+        let has_successor = members
+            .iter()
+            .any(|other| other.node != node && Some(other.ipv6()) == address);
         let verb = if members.is_revoked_by_others(&node, by_root) {
             Verb::ConfirmedRevocation
         } else if has_successor {
@@ -111,10 +142,14 @@ impl Node {
 
     /// Adds the first certificate for a name that we issue to a permanent member. Renewals are no events.
     pub(super) fn log_certificate(&mut self, node: NodeId, name: &Name, now: Instant) {
-        let action = Verb::Certified.of_node(node, self.name_of(&node).as_str()).with("name", name);
+        let action = Verb::Certified
+            .of_node(node, self.name_of(&node).as_str())
+            .with("name", name);
         let mut count = 0;
         for change in self.directory.own_entries_about(node) {
-            let Change::Other(other) = change else { continue };
+            let Change::Other(other) = change else {
+                continue;
+            };
             if other.name == action.name && other.details == action.details {
                 return;
             }
@@ -129,7 +164,10 @@ impl Node {
     /// member could flush our log.
     pub(super) fn may_log_request_of(&self, node: NodeId) -> bool {
         let changes = self.directory.own_entries_about(node);
-        changes.filter(|change| matches!(change, Change::Credential(_))).count() < REQUESTED_ENTRIES_MAX
+        changes
+            .filter(|change| matches!(change, Change::Credential(_)))
+            .count()
+            < REQUESTED_ENTRIES_MAX
     }
 
     /// Adds an action of this admin to the log.
@@ -138,7 +176,10 @@ impl Node {
     }
 
     fn append_to_log(&mut self, change: Change, now: Instant) {
-        self.with_directory(|directory, context| directory.append_to_log(change, context, now), now);
+        self.with_directory(
+            |directory, context| directory.append_to_log(change, context, now),
+            now,
+        );
     }
 
     /// Does an admin's regular upkeep. The root key seals the logs that it could not seal when their admins ended.
@@ -158,25 +199,42 @@ impl Node {
     /// holder of that key has promoted the admin again, and the new credential has not arrived yet.
     fn is_promotion_pending(&self, admin: NodeId) -> bool {
         let date_s = |kind| {
-            let key = Key { kind, owner: NodeId(*self.members().own().root()), name: admin.to_string() };
-            self.directory.registry().get(&key).map(|record| record.body().not_before_s)
+            let key = Key {
+                kind,
+                owner: NodeId(*self.members().own().root()),
+                name: admin.to_string(),
+            };
+            self.directory
+                .registry()
+                .get(&key)
+                .map(|record| record.body().not_before_s)
         };
-        !self.members().is_revoked_by_others(&admin, true) && date_s(Kind::LogSeal) > date_s(Kind::Demotion)
+        !self.members().is_revoked_by_others(&admin, true)
+            && date_s(Kind::LogSeal) > date_s(Kind::Demotion)
     }
 
     /// Adds the number of machines of each ephemeral invite that has expired, before nodes forget the invite.
     fn log_ephemeral_counts(&mut self, now: Instant) {
         let ended_s = self.network_s(now).saturating_sub(EPHEMERAL_COUNT_DELAY_S);
         let members = self.membership.members();
-        self.counted_invites.retain(|id| members.invite(id).is_some());
+        self.counted_invites
+            .retain(|id| members.invite(id).is_some());
         let mut counts = vec![];
-        for invite in members.invites().filter(|invite| invite.terms().expires_s <= ended_s) {
-            counts
-                .extend(invites::counted(invite).filter(|_| self.counted_invites.insert(invite.terms().id)));
+        for invite in members
+            .invites()
+            .filter(|invite| invite.terms().expires_s <= ended_s)
+        {
+            counts.extend(
+                invites::counted(invite).filter(|_| self.counted_invites.insert(invite.terms().id)),
+            );
         }
         for change in counts.into_iter().map(Change::Other) {
             // Another admin may have added it, or this one before a restart.
-            if !self.directory.log_entries().filter_map(Record::log_entry).any(|entry| entry.change == change)
+            if !self
+                .directory
+                .log_entries()
+                .filter_map(Record::log_entry)
+                .any(|entry| entry.change == change)
             {
                 self.append_to_log(change, now);
             }
@@ -184,11 +242,19 @@ impl Node {
     }
 
     fn set_sealed(&mut self, admin: NodeId, is_sealed: bool, now: Instant) {
-        let Some(root) = self.members().network.root.clone() else { return };
+        let Some(root) = self.members().network.root.clone() else {
+            return;
+        };
         if !is_sealed {
-            self.with_directory(|directory, context| directory.unseal_log(admin, &root, context, now), now);
+            self.with_directory(
+                |directory, context| directory.unseal_log(admin, &root, context, now),
+                now,
+            );
         } else if self.may_seal(admin) {
-            self.with_directory(|directory, context| directory.seal_log(admin, &root, context, now), now);
+            self.with_directory(
+                |directory, context| directory.seal_log(admin, &root, context, now),
+                now,
+            );
         }
     }
 
@@ -197,16 +263,26 @@ impl Node {
         let members = self.members();
         members.network.replaces == Some(admin)
             || self.directory.has_whole_log(admin)
-            || members.invited().all(|claims| [admin, self.identity.node()].contains(&claims.node))
+            || members
+                .invited()
+                .all(|claims| [admin, self.identity.node()].contains(&claims.node))
     }
 
     /// The admins that the root key has revoked or demoted.
     fn former_admins(&self) -> BTreeSet<NodeId> {
         let members = self.members();
-        let admins = members.revoked().filter(|claims| claims.roles.admin).map(|claims| claims.node);
-        let demoted =
-            members.chains().map(|chain| chain.claims().node).filter(|node| members.is_demoted(node));
-        admins.filter(|admin| members.is_revoked_by_others(admin, true)).chain(demoted).collect()
+        let admins = members
+            .revoked()
+            .filter(|claims| claims.roles.admin)
+            .map(|claims| claims.node);
+        let demoted = members
+            .chains()
+            .map(|chain| chain.claims().node)
+            .filter(|node| members.is_demoted(node));
+        admins
+            .filter(|admin| members.is_revoked_by_others(admin, true))
+            .chain(demoted)
+            .collect()
     }
 }
 

@@ -97,9 +97,16 @@ pub(super) enum MembershipOutput {
     /// Establish a session with an admin that we want to ask.
     NeedSession(NodeId),
     /// Sign a record with the next sequence and publish it. `with_root` uses the root key, if we have it.
-    Publish { content: Box<Content>, key: Key, with_root: bool },
+    Publish {
+        content: Box<Content>,
+        key: Key,
+        with_root: bool,
+    },
     /// Sign a record with this sequence and publish it.
-    Put { content: Box<Content>, sequence: u64 },
+    Put {
+        content: Box<Content>,
+        sequence: u64,
+    },
     /// Send a record to a peer.
     SendRecord { to: NodeId, record: Box<Record> },
     /// Write this state file now.
@@ -110,7 +117,10 @@ pub(super) enum MembershipOutput {
     LeaseRenewed,
     /// Write the network's file or that of the invites now. Pass the ticket to [`Membership::handle_ticket`] and the
     /// result to [`Membership::handle_written`], because something waits for them.
-    WriteFirst { file: StateFile, bytes: Zeroizing<Vec<u8>> },
+    WriteFirst {
+        file: StateFile,
+        bytes: Zeroizing<Vec<u8>>,
+    },
     /// Like [`MembershipOutput::WriteFirst`], for the file of the records.
     WriteRecordsFirst,
     /// Delete these records here, as all other nodes do.
@@ -118,7 +128,11 @@ pub(super) enum MembershipOutput {
     /// Provisional members were suspended, or no longer are.
     SuspensionsChanged,
     /// A machine was admitted: it may become a peer. `candidate` is its address, unless a member relayed its enrolment.
-    Admitted { node: NodeId, noise_key: NoisePublicKey, candidate: Option<Candidate> },
+    Admitted {
+        node: NodeId,
+        noise_key: NoisePublicKey,
+        candidate: Option<Candidate>,
+    },
     /// This admin is about to be revoked or demoted: publish its other records as our own.
     TakeOver(NodeId),
     /// The invites that workers accept have changed.
@@ -235,7 +249,10 @@ impl Membership {
     /// The MAC keys of all invites whose joiners may send us enrolments: our own, the replicated ones, and those
     /// that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        let own = self.invites.iter().map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
+        let own = self
+            .invites
+            .iter()
+            .map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
         let uses_link = self.is_entry_node() || self.is_renewing();
         let link_key = || wire::invite::mac_key(&wire::open::link_secret(&self.members.id()));
         let link = uses_link.then(|| (wire::open::LINK_ID, link_key()));
@@ -277,13 +294,22 @@ impl Membership {
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
             (self.epochs.deadline(), WaitReason::Epoch),
-            (self.wanted_name.as_ref().map(|wanted| wanted.next), WaitReason::Rename),
+            (
+                self.wanted_name.as_ref().map(|wanted| wanted.next),
+                WaitReason::Rename,
+            ),
             (self.issuer_state.deadline(), WaitReason::Enrolment),
             (self.relay.deadline(), WaitReason::Enrolment),
-            (self.lease.attempt.as_ref().map(|(_, next)| *next), WaitReason::Enrolment),
+            (
+                self.lease.attempt.as_ref().map(|(_, next)| *next),
+                WaitReason::Enrolment,
+            ),
             (Some(self.next_renewal), WaitReason::CredentialRenewal),
         ];
-        deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
+        deadlines
+            .into_iter()
+            .filter_map(|(at, reason)| Some((at?, reason)))
+            .min_by_key(|(at, _)| *at)
     }
 
     /// Continues work that had to wait for the effects of earlier outputs.
@@ -336,7 +362,11 @@ impl Membership {
     }
 
     fn publish(&mut self, content: Content, key: Key, with_root: bool) {
-        self.push(MembershipOutput::Publish { content: Box::new(content), key, with_root });
+        self.push(MembershipOutput::Publish {
+            content: Box::new(content),
+            key,
+            with_root,
+        });
     }
 
     fn count_drop(&mut self, reason: DropReason) {

@@ -36,8 +36,8 @@ pub use guest_removal::GuestRevocation;
 pub use reservations::NameReservation;
 pub(super) use routes::RouteChanges;
 pub use routes::{
-    Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal, RouteState,
-    RouteView, RouterView,
+    Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal,
+    RouteState, RouteView, RouterView,
 };
 pub use services::{NameStatus, PublishError};
 pub use whois::WhoIs;
@@ -144,7 +144,12 @@ impl NamingInputs<'_> {
 #[derive(Debug)]
 pub(super) enum NamingOutput {
     /// Sign a record of this node and publish it. `ttl_s` is 0 unless it is a lease that expires.
-    Publish { content: Box<Content>, key: Key, ttl_s: u32, labels: BTreeMap<String, String> },
+    Publish {
+        content: Box<Content>,
+        key: Key,
+        ttl_s: u32,
+        labels: BTreeMap<String, String>,
+    },
     /// Withdraw the lease with this key.
     Withdraw(Key),
     /// Look up a name of this node, unless all its records are here.
@@ -245,8 +250,9 @@ impl Naming {
         context: Context<'_>,
         now: Instant,
     ) -> bool {
-        let withdrawn =
-            self.is_of_removed_guest(content, context).then(|| Content::Withdrawn { key: record.key() });
+        let withdrawn = self
+            .is_of_removed_guest(content, context)
+            .then(|| Content::Withdrawn { key: record.key() });
         let content = withdrawn.as_ref().unwrap_or(content);
         let guests = record.body().kind == Kind::Guest && self.guests.handle_record(content);
         let names = self.services.handle_record(record, content) || guests;
@@ -261,7 +267,12 @@ impl Naming {
 
     /// Handles leases that have expired or left our shard.
     pub(super) fn handle_ends(&mut self, keys: &[Key], context: Context<'_>, now: Instant) {
-        if keys.iter().filter(|key| self.services.handle_end(key)).count() > 0 {
+        if keys
+            .iter()
+            .filter(|key| self.services.handle_end(key))
+            .count()
+            > 0
+        {
             self.services_changed(context, now);
         }
     }
@@ -292,7 +303,12 @@ impl Naming {
     fn publish_record(&mut self, content: Content, key: Key, ttl_s: u32) {
         let content = Box::new(content);
         let labels = BTreeMap::new();
-        self.outputs.push_back(NamingOutput::Publish { content, key, ttl_s, labels });
+        self.outputs.push_back(NamingOutput::Publish {
+            content,
+            key,
+            ttl_s,
+            labels,
+        });
     }
 }
 

@@ -33,7 +33,9 @@ pub(super) struct Sweep {
 
 /// The policy version without which a node denies everything. An open network always needs one.
 pub(super) fn required_policy(network: &Network) -> Option<u64> {
-    network.policy_number.or((network.chain.claims().roles.admission != Admission::Private).then_some(0))
+    network
+        .policy_number
+        .or((network.chain.claims().roles.admission != Admission::Private).then_some(0))
 }
 
 impl Node {
@@ -44,7 +46,10 @@ impl Node {
     pub fn link(&mut self, now: Instant) -> Result<Invite, CommandError> {
         self.must_be_open()?;
         let link = self.with_membership(|membership, context| membership.link(context), now);
-        Ok(Invite { endpoints: self.peering().invite_endpoints(), ..link })
+        Ok(Invite {
+            endpoints: self.peering().invite_endpoints(),
+            ..link
+        })
     }
 
     /// The state of admission.
@@ -53,10 +58,19 @@ impl Node {
     /// [`CommandError::NotOpen`] and [`CommandError::PolicyMissing`].
     pub fn admission(&self) -> Result<AdmissionView, CommandError> {
         self.must_be_open()?;
-        self.access().policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
+        self.access()
+            .policy()
+            .files
+            .as_ref()
+            .ok_or(CommandError::PolicyMissing)?;
         let Settings { is_open, limit, .. } = *self.membership.settings();
         let places = self.membership.share().map_or(0, |share| share.places);
-        Ok(AdmissionView { is_open, limit, places, places_taken: self.membership.places_taken() })
+        Ok(AdmissionView {
+            is_open,
+            limit,
+            places,
+            places_taken: self.membership.places_taken(),
+        })
     }
 
     /// Opens or closes an open network, or limits its public members. `None` leaves a setting as it is.
@@ -73,7 +87,14 @@ impl Node {
         self.membership.must_be_admin()?;
         let is_open = is_open.unwrap_or(current.is_open);
         let limit = limit.unwrap_or(current.limit);
-        self.publish_settings(&Settings { is_open, limit, ..self.membership.settings().clone() }, now)
+        self.publish_settings(
+            &Settings {
+                is_open,
+                limit,
+                ..self.membership.settings().clone()
+            },
+            now,
+        )
     }
 
     /// Fails on a public or revoked member, for commands whose records other nodes would reject.
@@ -84,19 +105,32 @@ impl Node {
         if self.membership.is_revoked() {
             return Err(CommandError::Revoked);
         }
-        if self.membership.is_public() { Err(CommandError::Public(self.name().clone())) } else { Ok(()) }
+        if self.membership.is_public() {
+            Err(CommandError::Public(self.name().clone()))
+        } else {
+            Ok(())
+        }
     }
 
     fn must_be_open(&self) -> Result<(), CommandError> {
-        if self.members().is_open() { Ok(()) } else { Err(CommandError::NotOpen) }
+        if self.members().is_open() {
+            Ok(())
+        } else {
+            Err(CommandError::NotOpen)
+        }
     }
 
     fn publish_settings(&mut self, settings: &Settings, now: Instant) -> Result<(), CommandError> {
         if settings == self.membership.settings() {
             return Ok(());
         }
-        let mut files =
-            self.access().policy().files.as_deref().cloned().ok_or(CommandError::PolicyMissing)?;
+        let mut files = self
+            .access()
+            .policy()
+            .files
+            .as_deref()
+            .cloned()
+            .ok_or(CommandError::PolicyMissing)?;
         settings.write(&mut files);
         let parents = self.access.policy().history.heads();
         self.access_mut().set_policy(&files, parents, now).map(drop)
@@ -105,7 +139,10 @@ impl Node {
     /// Signs the first policy of a new open network, or renews a lease that has run out while we were off.
     pub(super) fn start_open_network(&mut self, now: Instant) {
         let members = self.members();
-        if members.is_open() && members.network.root.is_some() && members.network.policy_number.is_none() {
+        if members.is_open()
+            && members.network.root.is_some()
+            && members.network.policy_number.is_none()
+        {
             let policy = first_policy(self.identity.node());
             // Without a policy, the node denies everything, admits no machine, and reports that in its status.
             let _ = self.access_mut().set_policy(&policy, vec![], now);
@@ -131,13 +168,22 @@ impl Node {
     /// its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
         let members = self.members();
-        if !members.is_open() || members.network.root.is_none() || self.access().policy().is_outdated {
+        if !members.is_open()
+            || members.network.root.is_none()
+            || self.access().policy().is_outdated
+        {
             return;
         }
         let mut settings = self.membership.settings().clone();
         let lacks_pool = |admin: &NodeId| !self.membership.settings().pools.contains(admin);
-        for admin in members.iter().filter(|it| it.roles.admin).map(|it| it.node).filter(lacks_pool) {
-            let is_free = |owner| members.is_revoked_by_others(owner, true) || members.is_demoted(owner);
+        for admin in members
+            .iter()
+            .filter(|it| it.roles.admin)
+            .map(|it| it.node)
+            .filter(lacks_pool)
+        {
+            let is_free =
+                |owner| members.is_revoked_by_others(owner, true) || members.is_demoted(owner);
             match settings.pools.iter().position(is_free) {
                 Some(at) => settings.pools[at] = admin,
                 None if settings.pools.len() < POOLS_MAX => settings.pools.push(admin),
@@ -150,11 +196,18 @@ impl Node {
 
     pub(super) fn review_lease(&mut self, now: Instant) {
         if self.membership.is_public() {
-            let publisher = self.naming().published_services().next().map(|_| Listing::Publisher);
+            let publisher = self
+                .naming()
+                .published_services()
+                .next()
+                .map(|_| Listing::Publisher);
             let can_be_uplink =
                 self.peering.relay.is_enabled() && self.peering.reachability().may_be_dialled();
             let listing = publisher.or(can_be_uplink.then_some(Listing::Uplink));
-            self.with_membership(|membership, context| membership.review_lease(listing, context, now), now);
+            self.with_membership(
+                |membership, context| membership.review_lease(listing, context, now),
+                now,
+            );
         }
     }
 
@@ -164,12 +217,17 @@ impl Node {
         self.naming.renew_services(now);
         // Only handshakes carry an unlisted member's credential to its peers.
         self.transport.peers.renew_sessions(now);
-        self.peering.link_states.handle_change(&mut self.transport.peers, now);
+        self.peering
+            .link_states
+            .handle_change(&mut self.transport.peers, now);
     }
 
     /// Tells the directory whether a peer or this node is listed.
     pub(super) fn report_listing(&mut self, node: NodeId, now: Instant) {
-        if self.directory.handle_listing(node, self.membership.members().is_listed(&node), now) {
+        if self
+            .directory
+            .handle_listing(node, self.membership.members().is_listed(&node), now)
+        {
             self.peering.connections.handle_change(now);
         }
     }
@@ -194,7 +252,8 @@ impl Node {
         let mut gone = vec![];
         // A contact whose credential we do not know yet may be our only way into the network. But if stored contacts
         // leave no room for a newcomer, we would stay alone forever.
-        let keeps_contacts = peers.is_alone() && self.directory.unlisted_count() < UNLISTED_PEERS_MAX;
+        let keeps_contacts =
+            peers.is_alone() && self.directory.unlisted_count() < UNLISTED_PEERS_MAX;
         for peer in peers.values().filter(|peer| !members.is_listed(&peer.node)) {
             let chain = members.chain(&peer.node);
             let is_absent = !peer.is_connected() && (chain.is_some() || !keeps_contacts);
@@ -207,8 +266,14 @@ impl Node {
             }
         }
         for node in gone {
-            self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
+            self.with_peering(
+                |peering, context| peering.forget_peer(&node, context.transport, now),
+                now,
+            );
         }
-        self.with_membership(|membership, context| membership.forget_unlisted(context), now);
+        self.with_membership(
+            |membership, context| membership.forget_unlisted(context),
+            now,
+        );
     }
 }

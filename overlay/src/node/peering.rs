@@ -174,7 +174,8 @@ impl<'a> Context<'a> {
 
     /// Sends a ping to a peer, over its primary path unless `to` is given.
     fn ping(&mut self, node: &NodeId, token: u64, to: Option<Remote>) {
-        self.transport.send(node, &self.directory.ping_to(node, token), to);
+        self.transport
+            .send(node, &self.directory.ping_to(node, token), to);
     }
 }
 

@@ -47,11 +47,21 @@ pub struct Presence {
 impl PresenceCommands<'_> {
     /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in the network.
     pub(super) fn encode_last_seen(&mut self, now: Instant) -> Zeroizing<Vec<u8>> {
-        let seen = |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));
-        self.node.sightings.last_seen =
-            self.node.presence().presence(now).into_iter().filter_map(seen).collect();
-        let stored =
-            self.node.sightings.last_seen.iter().map(|(&address, &unix_s)| LastSeen { address, unix_s });
+        let seen =
+            |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));
+        self.node.sightings.last_seen = self
+            .node
+            .presence()
+            .presence(now)
+            .into_iter()
+            .filter_map(seen)
+            .collect();
+        let stored = self
+            .node
+            .sightings
+            .last_seen
+            .iter()
+            .map(|(&address, &unix_s)| LastSeen { address, unix_s });
         state::encode(&stored.collect::<Vec<_>>())
     }
 }
@@ -76,11 +86,19 @@ impl PresenceQueries<'_> {
         let reports = Reports::new(&reported, network_s);
         let presence = |address: Ipv6Addr, is_online: Option<bool>, reported_s: Option<u64>| {
             let stored_s = self.node.sightings.last_seen.get(&address).copied();
-            let last_seen_s =
-                if is_online == Some(true) { Some(network_s) } else { stored_s.max(reported_s) };
-            let past_s = last_seen_s.filter(|seen_s| *seen_s <= network_s.saturating_add(CLOCK_SKEW_S));
+            let last_seen_s = if is_online == Some(true) {
+                Some(network_s)
+            } else {
+                stored_s.max(reported_s)
+            };
+            let past_s =
+                last_seen_s.filter(|seen_s| *seen_s <= network_s.saturating_add(CLOCK_SKEW_S));
             let age = past_s.map(|seen_s| Duration::from_secs(network_s.saturating_sub(seen_s)));
-            Presence { is_online, last_seen_s, age }
+            Presence {
+                is_online,
+                last_seen_s,
+                age,
+            }
         };
         let mut all = BTreeMap::new();
         let mut nodes = BTreeMap::new();
@@ -103,10 +121,19 @@ impl PresenceQueries<'_> {
         let peers = &self.node.transport.peers;
         let mut online: BTreeSet<NodeId> = peers.connected().map(|peer| peer.node).collect();
         if !online.is_empty() && !self.node.peering.connections.is_full_mesh(peers) {
-            let absent = reported.iter().filter_map(|(_, sighting)| self.absent_node(sighting));
-            let silent = peers.missing().filter(|peer| peer.state(now) == PeerState::Offline);
+            let absent = reported
+                .iter()
+                .filter_map(|(_, sighting)| self.absent_node(sighting));
+            let silent = peers
+                .missing()
+                .filter(|peer| peer.state(now) == PeerState::Offline);
             let gone: BTreeSet<NodeId> = absent.chain(silent.map(|peer| peer.node)).collect();
-            online = self.node.peering.link_states.topology().reachable(online, &gone);
+            online = self
+                .node
+                .peering
+                .link_states
+                .topology()
+                .reachable(online, &gone);
         }
         online.insert(self.node.identity.node());
         online
@@ -123,7 +150,9 @@ impl PresenceQueries<'_> {
         match reports.guests.get(&(guest.host, guest.key)) {
             Some(None) => (Some(is_host_online), host.last_seen_s),
             Some(seen_s) => (Some(false), *seen_s),
-            None if is_host_online && self.revision_of(&guest.host) < Some(Revision::SIXTH) => (None, None),
+            None if is_host_online && self.revision_of(&guest.host) < Some(Revision::SIXTH) => {
+                (None, None)
+            }
             None => (Some(false), None),
         }
     }

@@ -24,7 +24,12 @@ pub struct RoleChange {
 
 impl RoleChange {
     fn new(selected: Selected, is_changed: bool) -> Self {
-        Self { selected, is_changed, kept_members: vec![], warnings: vec![] }
+        Self {
+            selected,
+            is_changed,
+            kept_members: vec![],
+            warnings: vec![],
+        }
     }
 }
 
@@ -34,7 +39,9 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn promote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
-        self.membership.must_hold_root_key().map_err(|error| self.with_root_key_holder(error))?;
+        self.membership
+            .must_hold_root_key()
+            .map_err(|error| self.with_root_key_holder(error))?;
         let mut claims = self.membership.select_claims(selector, &self.naming)?;
         if claims.roles.is_ephemeral {
             return Err(CommandError::EphemeralAdmin);
@@ -51,7 +58,9 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn demote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
-        self.membership.must_hold_root_key().map_err(|error| self.with_root_key_holder(error))?;
+        self.membership
+            .must_hold_root_key()
+            .map_err(|error| self.with_root_key_holder(error))?;
         let claims = self.membership.select_claims(selector, &self.naming)?;
         // This machine holds the root key, so the network always keeps an admin.
         if self.presence().holds_root_key(&claims.node) {
@@ -60,9 +69,15 @@ impl Node {
         let selected = Selected::from(&claims);
         let mut change = RoleChange::new(selected, claims.roles.admin);
         if change.is_changed {
-            self.end_admin(&mut change, |membership, context| membership.demote(claims, context), now)?;
+            self.end_admin(
+                &mut change,
+                |membership, context| membership.demote(claims, context),
+                now,
+            )?;
         }
-        change.warnings.extend(self.demotion_warnings(&change.selected.node));
+        change
+            .warnings
+            .extend(self.demotion_warnings(&change.selected.node));
         Ok(change)
     }
 
@@ -71,10 +86,17 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
-        let mut change = RoleChange::new(self.membership.select_revocable(selector, &self.naming)?, true);
+        let mut change = RoleChange::new(
+            self.membership.select_revocable(selector, &self.naming)?,
+            true,
+        );
         let node = change.selected.node;
         if self.members().has_admin_role(&node) {
-            self.end_admin(&mut change, |membership, context| membership.revoke(node, context), now)?;
+            self.end_admin(
+                &mut change,
+                |membership, context| membership.revoke(node, context),
+                now,
+            )?;
         } else {
             self.with_membership(|membership, context| membership.revoke(node, context), now)?;
         }
@@ -112,21 +134,33 @@ impl Node {
         now: Instant,
     ) -> Result<(), CommandError> {
         let Selected { node, name } = &change.selected;
-        let mut signed = self.membership.chains_resting_on(*node, self.directory.registry());
-        signed.retain(|chain| !self.members().is_revoked(chain) && !chain.claims().roles.is_public());
+        let mut signed = self
+            .membership
+            .chains_resting_on(*node, self.directory.registry());
+        signed
+            .retain(|chain| !self.members().is_revoked(chain) && !chain.claims().roles.is_public());
         signed.sort_by(|one, other| one.claims().name.cmp(&other.claims().name));
         let revocations = self.members().revoked_only_by(node).len();
-        let removals = self.directory.registry().of_owner(Kind::GuestRemoval, *node).count();
+        let removals = self
+            .directory
+            .registry()
+            .of_owner(Kind::GuestRemoval, *node)
+            .count();
         let dropped = revocations.saturating_sub(self.room_for_take_over(Kind::Revocation))
             + removals.saturating_sub(self.room_for_take_over(Kind::GuestRemoval));
 
-        self.with_membership(end, now).map_err(|error| self.with_root_key_holder(error))?;
+        self.with_membership(end, now)
+            .map_err(|error| self.with_root_key_holder(error))?;
 
         let mut lost = vec![];
         for claims in signed.iter().map(Chain::claims) {
             let current = self.members().credentials(&claims.node);
             let is_kept = current.is_some_and(|current| current.serial > claims.serial);
-            let names = if is_kept { &mut change.kept_members } else { &mut lost };
+            let names = if is_kept {
+                &mut change.kept_members
+            } else {
+                &mut lost
+            };
             names.push(claims.name.clone());
         }
         if !lost.is_empty() {
@@ -151,15 +185,23 @@ impl Node {
         if error != CommandError::NotRoot {
             return error;
         }
-        let holder = self.members().invited().find(|claims| self.presence().holds_root_key(&claims.node));
-        holder.map_or(error, |claims| CommandError::RootKeyElsewhere(claims.name.clone()))
+        let holder = self
+            .members()
+            .invited()
+            .find(|claims| self.presence().holds_root_key(&claims.node));
+        holder.map_or(error, |claims| {
+            CommandError::RootKeyElsewhere(claims.name.clone())
+        })
     }
 
     /// Publishes an admin's decisions in records of our own, before its records become invalid.
     pub(super) fn take_over_records(&mut self, admin: NodeId, now: Instant) {
         self.take_over_revocations(admin, now);
         self.access_mut().take_over_policy(admin, now);
-        let removals = self.directory.registry().of_owner(Kind::GuestRemoval, admin);
+        let removals = self
+            .directory
+            .registry()
+            .of_owner(Kind::GuestRemoval, admin);
         let mut guests: Vec<_> = removals.filter_map(Record::removed_guest).collect();
         let hosts: BTreeSet<_> = self.members().iter().map(Claims::ipv6).collect();
         guests.sort_by_key(|guest| !hosts.contains(&guest.host));
@@ -180,15 +222,32 @@ impl Node {
         let action = Verb::KeptRevocations.of_node(admin, self.members().name_of(&admin).as_str());
         self.log_action(action.with("count", nodes.len()), now);
         for node in nodes {
-            let key = Key { kind: Kind::Revocation, owner: self.identity.node(), name: node.to_string() };
+            let key = Key {
+                kind: Kind::Revocation,
+                owner: self.identity.node(),
+                name: node.to_string(),
+            };
             let by = Box::new(self.members().own().clone());
-            self.publish_record(&Content::Revocation { node, by, by_root: false }, &key, None, now);
+            self.publish_record(
+                &Content::Revocation {
+                    node,
+                    by,
+                    by_root: false,
+                },
+                &key,
+                None,
+                now,
+            );
         }
     }
 
     /// How many of an admin's revocations, or removals of guests, we copy at most. Half of our free quota stays for our own.
     fn room_for_take_over(&self, kind: Kind) -> usize {
-        let used = self.directory.registry().of_owner(kind, self.identity.node()).count();
+        let used = self
+            .directory
+            .registry()
+            .of_owner(kind, self.identity.node())
+            .count();
         OWNER_VERDICTS_MAX.saturating_sub(used) / 2
     }
 
@@ -198,14 +257,20 @@ impl Node {
     /// keep them, and would otherwise send them again and again.
     pub(super) fn apply_demotion(&mut self, serial: u64, chain: Chain, now: Instant) {
         let node = chain.claims().node;
-        self.with_membership(|membership, _| membership.handle_demotion(node, serial), now);
+        self.with_membership(
+            |membership, _| membership.handle_demotion(node, serial),
+            now,
+        );
         self.apply(Content::Reissue { chain }, now);
         self.reapply_credentials_signed_by(node, now);
         self.with_membership(|membership, _| membership.review_revocation(), now);
         if !self.void_keys(Kind::Policy, node).is_empty() {
             self.access.handle_revoked_records(now);
         }
-        for key in [Kind::Epoch, Kind::GuestRemoval].map(|kind| self.void_keys(kind, node)).concat() {
+        for key in [Kind::Epoch, Kind::GuestRemoval]
+            .map(|kind| self.void_keys(kind, node))
+            .concat()
+        {
             self.directory.forget(&key);
         }
         self.forget_invented_nodes(node);
@@ -218,20 +283,29 @@ impl Node {
 
     fn void_keys(&self, kind: Kind, admin: NodeId) -> Vec<Key> {
         let records = self.directory.registry().of_owner(kind, admin);
-        records.filter(|record| self.members().is_void_record(record)).map(Record::key).collect()
+        records
+            .filter(|record| self.members().is_void_record(record))
+            .map(Record::key)
+            .collect()
     }
 
     /// Deletes the records that nodes who knew of the demotion have refused.
     fn forget_invented_nodes(&mut self, admin: NodeId) {
         for chain in self.members().chains_signed_by(admin) {
             if self.members().is_void(&chain) {
-                self.directory.forget_owner(Kind::Member, chain.claims().node);
-                self.directory.forget_owner(Kind::Revocation, chain.claims().node);
+                self.directory
+                    .forget_owner(Kind::Member, chain.claims().node);
+                self.directory
+                    .forget_owner(Kind::Revocation, chain.claims().node);
             }
         }
     }
 }
 
 fn list(names: &[Name]) -> String {
-    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
+    names
+        .iter()
+        .map(Name::as_str)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

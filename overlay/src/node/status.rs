@@ -5,8 +5,8 @@ mod mesh;
 mod problems;
 
 pub use diagnosis::{
-    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why, WhyAttempt,
-    describe_nat,
+    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why,
+    WhyAttempt, describe_nat,
 };
 pub use mesh::{MeshNode, MeshView};
 
@@ -157,18 +157,31 @@ impl StatusQueries<'_> {
             full_replication_max: registry.full_replication_max(),
             shards: 1 << registry.shard().depth(),
             overflows: registry.overflows(),
-            is_complete: registry.shard().is_within(self.node.directory.known_shard()),
+            is_complete: registry
+                .shard()
+                .is_within(self.node.directory.known_shard()),
         }
     }
 
     fn peer_view(self, claims: &Claims, now: Instant) -> PeerView {
         let is_revoked = self.node.members().is_former(&claims.node);
-        let peer = self.node.transport.peers.get(&claims.node).filter(|_| !is_revoked);
-        let absent = if is_revoked { PeerState::Revoked } else { PeerState::Offline };
+        let peer = self
+            .node
+            .transport
+            .peers
+            .get(&claims.node)
+            .filter(|_| !is_revoked);
+        let absent = if is_revoked {
+            PeerState::Revoked
+        } else {
+            PeerState::Offline
+        };
         let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
         let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
         let connected = peer.filter(|peer| peer.is_connected());
-        let mtu = connected.map(|peer| peer.path_mtu.mtu()).filter(|mtu| mtu.is_measured);
+        let mtu = connected
+            .map(|peer| peer.path_mtu.mtu())
+            .filter(|mtu| mtu.is_measured);
         PeerView {
             node: claims.node,
             name: claims.name.clone(),
@@ -179,12 +192,16 @@ impl StatusQueries<'_> {
             round_trip: connected.and_then(|peer| peer.paths.data_round_trip()),
             loss_per_mille: connected.and_then(|peer| peer.paths.loss_per_mille()),
             mtu: mtu.map(|mtu| mtu.length),
-            shaping: peer.map(|peer| self.node.peering.shaping.view(peer)).unwrap_or_default(),
+            shaping: peer
+                .map(|peer| self.node.peering.shaping.view(peer))
+                .unwrap_or_default(),
             rx_bytes,
             tx_bytes,
             rx_packets,
             tx_packets,
-            last_handshake: peer.and_then(|p| p.last_handshake).map(|at| now.saturating_duration_since(at)),
+            last_handshake: peer
+                .and_then(|p| p.last_handshake)
+                .map(|at| now.saturating_duration_since(at)),
             clock_ahead_s: peer.and_then(|peer| self.node.clock().clock_ahead_s(peer, now)),
             revision: peer.and_then(Peer::revision),
             revisions: peer.and_then(|peer| peer.revisions),

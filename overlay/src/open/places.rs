@@ -9,8 +9,9 @@
 
 use super::{AdminAllocation, Prefix};
 use crate::limits::{
-    ADDRESS_REST_S, LEASE_GROWTH, LEASE_S_MAX, LEASE_S_MIN, PLACES_PER_UPLINK, PLACES_UNWRITTEN_MAX,
-    PREFIX_PART, PREFIX_PLACES_MAX, PREFIX_PLACES_MIN, PREFIX_PUBLISHERS_MAX, PREFIX_UPLINKS_MAX,
+    ADDRESS_REST_S, LEASE_GROWTH, LEASE_S_MAX, LEASE_S_MIN, PLACES_PER_UPLINK,
+    PLACES_UNWRITTEN_MAX, PREFIX_PART, PREFIX_PLACES_MAX, PREFIX_PLACES_MIN, PREFIX_PUBLISHERS_MAX,
+    PREFIX_UPLINKS_MAX,
 };
 use ipnet::Ipv4Net;
 use minicbor::{Decode, Encode};
@@ -111,17 +112,29 @@ impl Places {
     /// Creates an empty set. `cursor` should be random, in case an earlier state file was lost.
     #[must_use]
     pub fn new(cursor: u32) -> Self {
-        Self { cursor, ..Self::default() }
+        Self {
+            cursor,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn restore(stored: StoredPlaces) -> Self {
-        let mut places = Self { skipped: 2 * PLACES_UNWRITTEN_MAX, ..Self::new(stored.cursor) };
-        stored.places.into_iter().for_each(|place| places.put(place));
+        let mut places = Self {
+            skipped: 2 * PLACES_UNWRITTEN_MAX,
+            ..Self::new(stored.cursor)
+        };
+        stored
+            .places
+            .into_iter()
+            .for_each(|place| places.put(place));
         places
     }
 
     pub(crate) fn stored(&self) -> StoredPlaces {
-        StoredPlaces { cursor: self.cursor, places: self.by_node.values().copied().collect() }
+        StoredPlaces {
+            cursor: self.cursor,
+            places: self.by_node.values().copied().collect(),
+        }
     }
 
     /// Gives a place to a machine, or renews its lease.
@@ -143,7 +156,8 @@ impl Places {
             Some(place) => place,
             None => self.new_place(applicant, known, share, unix_s)?,
         };
-        let life_s = (unix_s.saturating_sub(place.since_s) * LEASE_GROWTH).clamp(LEASE_S_MIN, LEASE_S_MAX);
+        let life_s =
+            (unix_s.saturating_sub(place.since_s) * LEASE_GROWTH).clamp(LEASE_S_MIN, LEASE_S_MAX);
         place.expires_s = place.expires_s.max(unix_s + life_s);
         let may_list = |listing: &Listing| self.may_list(*listing, place.prefix, share);
         place.listing = place.listing.or(applicant.listing.filter(may_list));
@@ -162,7 +176,12 @@ impl Places {
         share: AdminAllocation,
         unix_s: u64,
     ) -> Result<MemberPlace, EnrolmentRefusal> {
-        let Applicant { node, prefix, former, .. } = applicant;
+        let Applicant {
+            node,
+            prefix,
+            former,
+            ..
+        } = applicant;
         if !share.is_open && former.is_none() && ended.is_none() {
             return Err(EnrolmentRefusal::Closed);
         }
@@ -175,9 +194,12 @@ impl Places {
         {
             return Err(EnrolmentRefusal::Crowded);
         }
-        let former = former.filter(|address| share.pool.contains(address) && self.holder(*address).is_none());
+        let former = former
+            .filter(|address| share.pool.contains(address) && self.holder(*address).is_none());
         let kept = ended.map(|place| place.address).or(former.map(u32::from));
-        let address = kept.or_else(|| self.free_address(share.pool)).ok_or(EnrolmentRefusal::Full)?;
+        let address = kept
+            .or_else(|| self.free_address(share.pool))
+            .ok_or(EnrolmentRefusal::Full)?;
         let expires_s = ended.map_or(0, |place| place.expires_s);
         Ok(MemberPlace {
             node,
@@ -196,8 +218,10 @@ impl Places {
         let free = (mask as usize + 1).saturating_sub(self.by_address.len());
         let skipped = (std::mem::take(&mut self.skipped) as usize).min(free / 2);
         let circle = (0..=mask).map(|step| first | (self.cursor.wrapping_add(step) & mask));
-        let address =
-            circle.filter(|address| !self.by_address.contains_key(address)).take(free).nth(skipped)?;
+        let address = circle
+            .filter(|address| !self.by_address.contains_key(address))
+            .take(free)
+            .nth(skipped)?;
         self.cursor = address.wrapping_add(1);
         Some(address)
     }
@@ -205,7 +229,10 @@ impl Places {
     fn may_list(&self, listing: Listing, prefix: Prefix, share: AdminAllocation) -> bool {
         let (most, most_of_prefix) = match listing {
             Listing::Publisher => (share.listings, PREFIX_PUBLISHERS_MAX),
-            Listing::Uplink => (share.listings.min(self.taken() / PLACES_PER_UPLINK), PREFIX_UPLINKS_MAX),
+            Listing::Uplink => (
+                share.listings.min(self.taken() / PLACES_PER_UPLINK),
+                PREFIX_UPLINKS_MAX,
+            ),
         };
         self.count(Group::Listed(listing)) < most
             && self.count(Group::ListedWide(listing, prefix.wide())) < most_of_prefix
@@ -213,16 +240,34 @@ impl Places {
 
     /// Frees the place of a revoked member.
     pub(crate) fn handle_revocation(&mut self, node: &NodeId) {
-        if let Some(place) = self.by_node.get(node).filter(|place| place.state == PlaceState::Leased) {
-            self.put(MemberPlace { state: PlaceState::Revoked, ..*place });
+        if let Some(place) = self
+            .by_node
+            .get(node)
+            .filter(|place| place.state == PlaceState::Leased)
+        {
+            self.put(MemberPlace {
+                state: PlaceState::Revoked,
+                ..*place
+            });
         }
     }
 
     /// Ends leases and frees addresses that are due at this time, in seconds since 1970.
     pub fn expire(&mut self, unix_s: u64) {
-        while let Some((_, node)) = self.deadlines.first().copied().filter(|(due_s, _)| *due_s < unix_s) {
-            if let Some(place) = self.remove(&node).filter(|place| place.state != PlaceState::Ended) {
-                self.put(MemberPlace { state: PlaceState::Ended, ..place });
+        while let Some((_, node)) = self
+            .deadlines
+            .first()
+            .copied()
+            .filter(|(due_s, _)| *due_s < unix_s)
+        {
+            if let Some(place) = self
+                .remove(&node)
+                .filter(|place| place.state != PlaceState::Ended)
+            {
+                self.put(MemberPlace {
+                    state: PlaceState::Ended,
+                    ..place
+                });
             }
         }
     }
@@ -249,7 +294,10 @@ impl Places {
 
     fn put(&mut self, place: MemberPlace) {
         self.remove(&place.node);
-        place.groups().into_iter().for_each(|group| *self.counts.entry(group).or_default() += 1);
+        place
+            .groups()
+            .into_iter()
+            .for_each(|group| *self.counts.entry(group).or_default() += 1);
         self.deadlines.insert((place.due_s(), place.node));
         self.by_address.insert(place.address, place.node);
         self.by_node.insert(place.node, place);
@@ -270,15 +318,27 @@ impl Places {
 
 impl MemberPlace {
     fn due_s(&self) -> u64 {
-        self.expires_s.saturating_add(if self.state == PlaceState::Ended { ADDRESS_REST_S } else { 0 })
+        self.expires_s
+            .saturating_add(if self.state == PlaceState::Ended {
+                ADDRESS_REST_S
+            } else {
+                0
+            })
     }
 
     fn groups(&self) -> Vec<Group> {
         let wide = self.prefix.wide();
         let of_prefix = [Group::Narrow(self.prefix), Group::Wide(wide)];
-        let listed = self.listing.into_iter().flat_map(|it| [Group::Listed(it), Group::ListedWide(it, wide)]);
+        let listed = self
+            .listing
+            .into_iter()
+            .flat_map(|it| [Group::Listed(it), Group::ListedWide(it, wide)]);
         match self.state {
-            PlaceState::Leased => of_prefix.into_iter().chain(listed).chain([Group::All]).collect(),
+            PlaceState::Leased => of_prefix
+                .into_iter()
+                .chain(listed)
+                .chain([Group::All])
+                .collect(),
             PlaceState::Revoked => of_prefix.to_vec(),
             PlaceState::Ended => vec![],
         }

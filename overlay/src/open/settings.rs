@@ -50,14 +50,27 @@ impl Settings {
         Self {
             is_open: text(ADMISSION) == "open",
             limit: text(LIMIT).parse().unwrap_or(0),
-            pools: text(POOLS).lines().map_while(NodeId::parse).take(POOLS_MAX).collect(),
+            pools: text(POOLS)
+                .lines()
+                .map_while(NodeId::parse)
+                .take(POOLS_MAX)
+                .collect(),
         }
     }
 
     pub(crate) fn write(&self, files: &mut PolicyFiles) {
-        files.insert(ADMISSION.to_owned(), if self.is_open { "open" } else { "closed" }.to_owned());
+        files.insert(
+            ADMISSION.to_owned(),
+            if self.is_open { "open" } else { "closed" }.to_owned(),
+        );
         files.insert(LIMIT.to_owned(), self.limit.to_string());
-        files.insert(POOLS.to_owned(), self.pools.iter().map(|admin| format!("{admin}\n")).collect());
+        files.insert(
+            POOLS.to_owned(),
+            self.pools
+                .iter()
+                .map(|admin| format!("{admin}\n"))
+                .collect(),
+        );
     }
 
     /// An admin's share of a network with this range; `None` if it has no pool. Admins that are gone get no places.
@@ -74,18 +87,33 @@ impl Settings {
         let count = admins().count() as u32;
         let places = self.limit / count + u32::from(rank < self.limit % count);
         let places = places.min(pool.hostmask().to_bits() + 1);
-        Some(AdminAllocation { is_open: self.is_open, pool, places, listings: LISTED_MAX / count })
+        Some(AdminAllocation {
+            is_open: self.is_open,
+            pool,
+            places,
+            listings: LISTED_MAX / count,
+        })
     }
 }
 
 /// The address pools of a range.
 pub(crate) fn pools(range: Ipv4Net) -> impl Iterator<Item = Ipv4Net> {
-    range.subnets(range.prefix_len() + POOL_BITS).into_iter().flatten().skip(1).take(POOLS_MAX)
+    range
+        .subnets(range.prefix_len() + POOL_BITS)
+        .into_iter()
+        .flatten()
+        .skip(1)
+        .take(POOLS_MAX)
 }
 
 /// The policy of a new open network.
 pub(crate) fn first_policy(founder: NodeId) -> PolicyFiles {
     let mut files = PolicyFiles::from([(RULES.to_owned(), FIRST_RULES.to_owned())]);
-    Settings { is_open: true, limit: PUBLIC_MEMBERS_DEFAULT, pools: vec![founder] }.write(&mut files);
+    Settings {
+        is_open: true,
+        limit: PUBLIC_MEMBERS_DEFAULT,
+        pools: vec![founder],
+    }
+    .write(&mut files);
     files
 }

@@ -20,7 +20,11 @@ impl Uplinks {
     /// Creates a ranking from a random number.
     #[must_use]
     pub fn new(secret: u64) -> Self {
-        Self { secret, failed: BTreeMap::new(), failures: 0 }
+        Self {
+            secret,
+            failed: BTreeMap::new(),
+            failures: 0,
+        }
     }
 
     /// The best of these listed members, each given with whether it can be dialled.

@@ -44,8 +44,10 @@ struct LeasesForm {
 /// Encodes [`super::StateFile::Leases`].
 #[must_use]
 pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
-    let claim = |(record, age): &(Record, Duration)| (record.bytes().to_vec().into(), age.as_secs());
-    let sequence = |Sequence { key, floor }: &Sequence| (key.kind, key.owner, key.name.clone(), *floor);
+    let claim =
+        |(record, age): &(Record, Duration)| (record.bytes().to_vec().into(), age.as_secs());
+    let sequence =
+        |Sequence { key, floor }: &Sequence| (key.kind, key.owner, key.name.clone(), *floor);
     encode(&LeasesForm {
         written_s: leases.written_s,
         claims: leases.claims.iter().map(claim).collect(),
@@ -60,9 +62,13 @@ pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
 /// [`StateError::Malformed`].
 pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
     let form: LeasesForm = cbor::decode(bytes)?;
-    let claim =
-        |(bytes, age_s): &(ByteVec, u64)| Some((Record::verify(bytes).ok()?, Duration::from_secs(*age_s)));
-    let sequence = |(kind, owner, name, floor)| Sequence { key: Key { kind, owner, name }, floor };
+    let claim = |(bytes, age_s): &(ByteVec, u64)| {
+        Some((Record::verify(bytes).ok()?, Duration::from_secs(*age_s)))
+    };
+    let sequence = |(kind, owner, name, floor)| Sequence {
+        key: Key { kind, owner, name },
+        floor,
+    };
     Ok(Leases {
         written_s: form.written_s,
         claims: form.claims.iter().filter_map(claim).collect(),
@@ -103,17 +109,32 @@ mod tests {
             ..published.clone()
         };
         let target = Some("printer.office:631".parse().unwrap());
-        let passed_on = PublishedService { version: Some("3".parse().unwrap()), target, ..published.clone() };
-        let https =
-            PublishedService { protocol: Protocol::Tcp, ..published.clone() }.with_https(443).unwrap();
-        let fields = minicbor::Decoder::new(&cbor::encode(&https)).array().unwrap();
+        let passed_on = PublishedService {
+            version: Some("3".parse().unwrap()),
+            target,
+            ..published.clone()
+        };
+        let https = PublishedService {
+            protocol: Protocol::Tcp,
+            ..published.clone()
+        }
+        .with_https(443)
+        .unwrap();
+        let fields = minicbor::Decoder::new(&cbor::encode(&https))
+            .array()
+            .unwrap();
         assert_eq!(
             fields,
             Some(11),
             "versions without HTTPS must refuse it, and they know at most 10 fields"
         );
         let with_header = https.clone().with_proxy_header().unwrap();
-        assert_eq!(minicbor::Decoder::new(&cbor::encode(&with_header)).array().unwrap(), Some(12));
+        assert_eq!(
+            minicbor::Decoder::new(&cbor::encode(&with_header))
+                .array()
+                .unwrap(),
+            Some(12)
+        );
         let all = vec![published, plain, passed_on, https, with_header];
         assert_eq!(decode::<PublishedService>(&encode(&all)), Ok(all));
         assert_eq!(decode::<PublishedService>(b"x"), Err(StateError::Malformed));
@@ -129,7 +150,10 @@ mod tests {
         ]
         .concat();
         let read = decode::<PublishedService>(&before).unwrap();
-        assert_eq!((read[0].port, &read[0].target, read[0].proxies_loopback), (80, &None, false));
+        assert_eq!(
+            (read[0].port, &read[0].target, read[0].proxies_loopback),
+            (80, &None, false)
+        );
         assert_eq!(encode(&read).to_vec(), before);
     }
 
@@ -152,13 +176,29 @@ mod tests {
     fn claims_and_sequences_round_trip() {
         let key = SigningKey::from_bytes(&[1; 32]);
         let node = NodeId(key.verifying_key().to_bytes());
-        let claim = Content::Claim { node, name: "web".parse().unwrap(), sharing: Sharing::Owner };
-        let lease = Lease { sequence: 3, not_before_s: 4, ttl_s: TTL_S_MAX, labels: [].into() };
+        let claim = Content::Claim {
+            node,
+            name: "web".parse().unwrap(),
+            sharing: Sharing::Owner,
+        };
+        let lease = Lease {
+            sequence: 3,
+            not_before_s: 4,
+            ttl_s: TTL_S_MAX,
+            labels: [].into(),
+        };
         let record = claim.sign_lease(lease, &key).unwrap();
-        let sequence = Sequence { key: record.key(), floor: 3 };
+        let sequence = Sequence {
+            key: record.key(),
+            floor: 3,
+        };
         let age = Duration::from_secs(7);
-        let leases =
-            Leases { written_s: 5, claims: vec![(record, age)], sequences: vec![sequence], places: None };
+        let leases = Leases {
+            written_s: 5,
+            claims: vec![(record, age)],
+            sequences: vec![sequence],
+            places: None,
+        };
         let read = decode_leases(&encode_leases(&leases)).unwrap();
         assert_eq!(read.claims, leases.claims);
         assert_eq!((read.written_s, read.sequences), (5, leases.sequences));

@@ -78,8 +78,12 @@ impl Form<'_> {
 
         Some(construct_der(|writer| {
             writer.write_sequence(|fields| {
-                fields.next().write_tagged(Tag::context(0), |version| version.write_u8(VERSION_3));
-                fields.next().write_bigint_bytes(&self.serial_number(), true);
+                fields
+                    .next()
+                    .write_tagged(Tag::context(0), |version| version.write_u8(VERSION_3));
+                fields
+                    .next()
+                    .write_bigint_bytes(&self.serial_number(), true);
                 write_oids(fields.next(), &[ECDSA_WITH_SHA256]);
                 self.write_issuer(fields.next());
                 self.write_validity(fields.next());
@@ -96,12 +100,20 @@ impl Form<'_> {
     fn serial_number(&self) -> Vec<u8> {
         let first = self.first_day.to_be_bytes();
         let end = self.level.end_day(self.first_day).to_be_bytes();
-        let name = if let Level::Leaf { name, .. } = self.level { name.as_str() } else { "" };
+        let name = if let Level::Leaf { name, .. } = self.level {
+            name.as_str()
+        } else {
+            ""
+        };
         hash(&[&self.key[..], &first, &end, name.as_bytes()].concat(), 16)
     }
 
     fn write_issuer(&self, writer: DERWriter<'_>) {
-        let role = if matches!(self.level, Level::Leaf { .. }) { "admin" } else { "CA" };
+        let role = if matches!(self.level, Level::Leaf { .. }) {
+            "admin"
+        } else {
+            "CA"
+        };
         self.write_name_of_signer(writer, role, issuer_key(self.level, self.key));
     }
 
@@ -122,11 +134,21 @@ impl Form<'_> {
 
     fn write_name_of_signer(&self, writer: DERWriter<'_>, role: &str, key: &PublicKey) {
         // Networks with the same name, and the admins of one network, must have different subjects.
-        let unit: String = hash(&key[..], 8).iter().map(|byte| format!("{byte:02x}")).collect();
+        let unit: String = hash(&key[..], 8)
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
         // A common name has at most 64 characters.
         let name = format!("Hopmesh {role} of {:.47}", self.zone);
 
-        write_name(writer, &[(ORGANIZATION, "Hopmesh"), (ORGANIZATIONAL_UNIT, &unit), (COMMON_NAME, &name)]);
+        write_name(
+            writer,
+            &[
+                (ORGANIZATION, "Hopmesh"),
+                (ORGANIZATIONAL_UNIT, &unit),
+                (COMMON_NAME, &name),
+            ],
+        );
     }
 
     fn write_extensions(&self, list: &mut DERWriterSeq<'_>) {
@@ -138,16 +160,24 @@ impl Form<'_> {
         if let Level::Leaf { name, .. } = self.level {
             let name = format!("{name}.{}", self.zone);
             write_extension(list, SUBJECT_ALT_NAME, Critical::No, |value| {
-                value.write_sequence(|names| write_tagged_bytes(names.next(), DNS_NAME, name.as_bytes()));
+                value.write_sequence(|names| {
+                    write_tagged_bytes(names.next(), DNS_NAME, name.as_bytes())
+                });
             });
         }
 
         let is_ca = self.path_length().is_some();
-        let usage = if is_ca { KEY_CERT_SIGN } else { DIGITAL_SIGNATURE };
+        let usage = if is_ca {
+            KEY_CERT_SIGN
+        } else {
+            DIGITAL_SIGNATURE
+        };
         write_extension(list, KEY_USAGE, Critical::Yes, |value| {
             value.write_bitvec_bytes(&[0x80 >> usage], usage + 1);
         });
-        write_extension(list, EXTENDED_KEY_USAGE, Critical::No, |value| write_oids(value, &[SERVER_AUTH]));
+        write_extension(list, EXTENDED_KEY_USAGE, Critical::No, |value| {
+            write_oids(value, &[SERVER_AUTH])
+        });
         if is_ca {
             write_extension(list, NAME_CONSTRAINTS, Critical::Yes, |value| {
                 self.write_name_constraints(value)
@@ -157,7 +187,9 @@ impl Form<'_> {
         write_extension(list, SUBJECT_KEY_IDENTIFIER, Critical::No, |value| {
             value.write_bytes(&key_identifier(self.key));
         });
-        write_extension(list, BASIC_CONSTRAINTS, Critical::Yes, |value| self.write_basic_constraints(value));
+        write_extension(list, BASIC_CONSTRAINTS, Critical::Yes, |value| {
+            self.write_basic_constraints(value)
+        });
     }
 
     /// A type of name without a constraint would be unrestricted.
@@ -168,8 +200,14 @@ impl Form<'_> {
         let excluded = [(IP_ADDRESS, &[0; 8][..]), (IP_ADDRESS, &[0; 32])];
 
         writer.write_sequence(|fields| {
-            fields.next().write_tagged_implicit(Tag::context(0), |writer| write_subtrees(writer, &permitted));
-            fields.next().write_tagged_implicit(Tag::context(1), |writer| write_subtrees(writer, &excluded));
+            fields
+                .next()
+                .write_tagged_implicit(Tag::context(0), |writer| {
+                    write_subtrees(writer, &permitted)
+                });
+            fields
+                .next()
+                .write_tagged_implicit(Tag::context(1), |writer| write_subtrees(writer, &excluded));
         });
     }
 
@@ -251,7 +289,8 @@ fn write_extension(
 fn write_subtrees(writer: DERWriter<'_>, names: &[(u64, &[u8])]) {
     writer.write_sequence(|list| {
         for (tag, name) in names {
-            list.next().write_sequence(|fields| write_tagged_bytes(fields.next(), *tag, name));
+            list.next()
+                .write_sequence(|fields| write_tagged_bytes(fields.next(), *tag, name));
         }
     });
 }

@@ -102,10 +102,15 @@ impl Zone {
     /// exactly, at most 128.
     #[must_use]
     pub fn reverse(prefix: IpNet) -> Vec<Self> {
-        let label = if prefix.addr().is_ipv4() { OCTET } else { NIBBLE };
+        let label = if prefix.addr().is_ipv4() {
+            OCTET
+        } else {
+            NIBBLE
+        };
         let length = prefix.prefix_len().next_multiple_of(label);
-        let parts =
-            prefix.subnets(length).expect("no shorter than the prefix, and whole labels fit an address");
+        let parts = prefix
+            .subnets(length)
+            .expect("no shorter than the prefix, and whole labels fit an address");
         parts.map(|part| Self(reverse_name(part))).collect()
     }
 
@@ -131,13 +136,27 @@ pub fn zone_of_search_domain(domain: &str) -> Option<&str> {
 /// The reverse name of a prefix whose length is a whole number of labels.
 fn reverse_name(prefix: IpNet) -> String {
     let (mut labels, bits, zone): (Vec<String>, _, _) = match prefix.addr() {
-        IpAddr::V4(ip) => (ip.octets().iter().map(u8::to_string).collect(), OCTET, "in-addr.arpa"),
-        IpAddr::V6(ip) => {
-            (format!("{:032x}", ip.to_bits()).chars().map(String::from).collect(), NIBBLE, "ip6.arpa")
-        }
+        IpAddr::V4(ip) => (
+            ip.octets().iter().map(u8::to_string).collect(),
+            OCTET,
+            "in-addr.arpa",
+        ),
+        IpAddr::V6(ip) => (
+            format!("{:032x}", ip.to_bits())
+                .chars()
+                .map(String::from)
+                .collect(),
+            NIBBLE,
+            "ip6.arpa",
+        ),
     };
     labels.truncate((prefix.prefix_len() / bits).into());
-    labels.iter().rev().map(|label| format!("{label}.")).collect::<String>() + zone
+    labels
+        .iter()
+        .rev()
+        .map(|label| format!("{label}."))
+        .collect::<String>()
+        + zone
 }
 
 #[cfg(test)]
@@ -145,7 +164,10 @@ mod tests {
     use super::*;
 
     fn reverse(prefix: &str) -> Vec<String> {
-        Zone::reverse(prefix.parse().unwrap()).iter().map(Zone::to_string).collect()
+        Zone::reverse(prefix.parse().unwrap())
+            .iter()
+            .map(Zone::to_string)
+            .collect()
     }
 
     #[test]
@@ -183,11 +205,23 @@ mod tests {
 
     #[test]
     fn only_host_names_are_zones() {
-        assert_eq!(Zone::new("Home.Internal").unwrap().as_str(), "home.internal");
+        assert_eq!(
+            Zone::new("Home.Internal").unwrap().as_str(),
+            "home.internal"
+        );
         let long = "a".repeat(64);
-        for wrong in
-            ["", ".", "home.", "home..internal", "-home", "home-", "home/internal", "a b", "~.", &long]
-        {
+        for wrong in [
+            "",
+            ".",
+            "home.",
+            "home..internal",
+            "-home",
+            "home-",
+            "home/internal",
+            "a b",
+            "~.",
+            &long,
+        ] {
             assert_eq!(Zone::new(wrong), None, "{wrong:?}");
         }
         assert_eq!(Zone::new(&["a"; 128].join(".")), None);

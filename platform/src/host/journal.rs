@@ -67,8 +67,15 @@ pub(crate) struct JournalFile {
 impl JournalFile {
     /// The changes that an earlier run has not undone. Moves a damaged file aside, so that it does not block the next
     /// start.
-    pub(crate) fn read<T: for<'a> Decode<'a, ()>>(&self, journal: &dyn Journal) -> anyhow::Result<Option<T>> {
-        let Self { name, subject, remedy } = self;
+    pub(crate) fn read<T: for<'a> Decode<'a, ()>>(
+        &self,
+        journal: &dyn Journal,
+    ) -> anyhow::Result<Option<T>> {
+        let Self {
+            name,
+            subject,
+            remedy,
+        } = self;
         let changes = match journal.read(name) {
             Ok(Some(content)) if !content.is_empty() => minicbor::decode(&content).ok(),
             Ok(_) => return Ok(None),
@@ -85,12 +92,23 @@ impl JournalFile {
     }
 
     /// Records changes. Must be called before they are made.
-    pub(crate) fn write(&self, journal: &dyn Journal, changes: &impl Encode<()>) -> Result<(), JournalError> {
-        journal.write(self.name, &minicbor::to_vec(changes).expect("writing to memory does not fail"))
+    pub(crate) fn write(
+        &self,
+        journal: &dyn Journal,
+        changes: &impl Encode<()>,
+    ) -> Result<(), JournalError> {
+        journal.write(
+            self.name,
+            &minicbor::to_vec(changes).expect("writing to memory does not fail"),
+        )
     }
 
     /// Records that everything is undone. Creates no file on a machine that was never changed.
     pub(crate) fn clear(&self, journal: &dyn Journal) -> Result<(), JournalError> {
-        if matches!(journal.read(self.name), Ok(None)) { Ok(()) } else { journal.write(self.name, &[]) }
+        if matches!(journal.read(self.name), Ok(None)) {
+            Ok(())
+        } else {
+            journal.write(self.name, &[])
+        }
     }
 }

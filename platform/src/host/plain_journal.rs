@@ -24,7 +24,10 @@ impl PlainJournal {
 impl Journal for PlainJournal {
     fn read(&self, name: &'static str) -> Result<Option<Vec<u8>>, JournalError> {
         let path = self.path(name);
-        path.exists().then(|| fs::read(path)).transpose().map_err(storage)
+        path.exists()
+            .then(|| fs::read(path))
+            .transpose()
+            .map_err(storage)
     }
 
     fn write(&self, name: &'static str, content: &[u8]) -> Result<(), JournalError> {

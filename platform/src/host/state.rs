@@ -110,7 +110,8 @@ pub struct Table {
 /// The default routes of both address families.
 #[must_use]
 pub fn everything() -> [IpNet; 2] {
-    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()].map(|any: IpAddr| IpNet::new_assert(any, 0))
+    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
+        .map(|any: IpAddr| IpNet::new_assert(any, 0))
 }
 
 /// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps several networks on

@@ -60,11 +60,17 @@ impl Changes {
     /// Also notifies about the files in `folders`. One that appears later is watched from the next notification on.
     pub(super) fn of_files(path: &Path, folders: &'static [&'static str]) -> io::Result<Self> {
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-        let events =
-            WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
+        let events = WatchFlags::CLOSE_WRITE
+            | WatchFlags::MOVED_TO
+            | WatchFlags::MOVED_FROM
+            | WatchFlags::DELETE;
         inotify::add_watch(&inotify, path.parent().unwrap_or(Path::new("/")), events)?;
-        let changes =
-            Self { source: register(inotify)?, file: Some(path.to_owned()), folders, settled: None };
+        let changes = Self {
+            source: register(inotify)?,
+            file: Some(path.to_owned()),
+            folders,
+            settled: None,
+        };
         changes.watch_file();
         Ok(changes)
     }
@@ -84,7 +90,12 @@ impl Changes {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
         bind(&socket, &SocketAddrNetlink::new(0, groups))?;
-        Ok(Self { source: register(socket)?, file: None, folders: &[], settled: None })
+        Ok(Self {
+            source: register(socket)?,
+            file: None,
+            folders: &[],
+            settled: None,
+        })
     }
 
     /// Watches the file itself too. If it is a mount point, as in containers, writing to it causes no event in its
@@ -97,7 +108,10 @@ impl Changes {
             let _absent = inotify::add_watch(self.source.get_ref(), path, events);
         }
         for folder in self.folders {
-            let events = WatchFlags::CREATE | WatchFlags::CLOSE_WRITE | WatchFlags::MOVE | WatchFlags::DELETE;
+            let events = WatchFlags::CREATE
+                | WatchFlags::CLOSE_WRITE
+                | WatchFlags::MOVE
+                | WatchFlags::DELETE;
             let _absent = inotify::add_watch(self.source.get_ref(), *folder, events);
         }
     }
@@ -115,9 +129,13 @@ impl Changes {
         for _ in 0..NOTICES_MAX {
             match readable.try_io(|source| Ok(rustix::io::read(source, &mut buffer)?)) {
                 Ok(Ok(_)) if self.file.is_some() => matters = true,
-                Ok(Ok(length)) => matters = matters || !netlink::is_route_of_others(&buffer[..length]),
+                Ok(Ok(length)) => {
+                    matters = matters || !netlink::is_route_of_others(&buffer[..length])
+                }
                 // The socket's buffer has overflowed, so a relevant message may be lost.
-                Ok(Err(error)) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => matters = true,
+                Ok(Err(error)) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => {
+                    matters = true
+                }
                 Ok(Err(error)) => return Err(error),
                 Err(_empty) => break,
             }
@@ -136,7 +154,10 @@ impl NetworkChanges for Changes {
 }
 
 /// Lets the current tokio runtime wait until a descriptor is readable.
-#[expect(unsafe_code, reason = "tokio asks that the descriptor stays open while it is registered")]
+#[expect(
+    unsafe_code,
+    reason = "tokio asks that the descriptor stays open while it is registered"
+)]
 pub(super) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the `AsyncFd` owns the descriptor from here on, and an `OwnedFd` refers to the same open file until it is
     // dropped.
@@ -164,7 +185,10 @@ mod tests {
                 "removed" => fs::remove_file(&path).unwrap(),
                 _ => fs::write(&path, way).unwrap(),
             }
-            tokio::time::timeout(Duration::from_secs(30), watch.next()).await.expect(way).unwrap();
+            tokio::time::timeout(Duration::from_secs(30), watch.next())
+                .await
+                .expect(way)
+                .unwrap();
         }
     }
 
@@ -179,6 +203,9 @@ mod tests {
         let _in_use = fs::File::open(&target).unwrap();
         let mut watch = Changes::of_files(&link, &[]).unwrap();
         crate::durable::install(&target, "new").unwrap();
-        tokio::time::timeout(Duration::from_secs(30), watch.next()).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(30), watch.next())
+            .await
+            .unwrap()
+            .unwrap();
     }
 }

@@ -15,7 +15,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rustix::io::{FdFlags, fcntl_setfd, retry_on_intr};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr};
+use rustix::net::{
+    SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr,
+};
 
 pub use memory_file::MemoryFile;
 
@@ -32,8 +34,8 @@ type Message = (String, Option<Arc<dyn AsFd + Send + Sync>>);
 #[expect(unsafe_code, reason = "inherited descriptors are only numbers")]
 pub fn inherit() -> Inherited {
     static IS_TAKEN: AtomicBool = AtomicBool::new(false);
-    let [pid, count, names] =
-        ["LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"].map(|name| env::var(name).unwrap_or_default());
+    let [pid, count, names] = ["LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"]
+        .map(|name| env::var(name).unwrap_or_default());
     if pid.parse() != Ok(std::process::id()) || IS_TAKEN.swap(true, Relaxed) {
         return Inherited::new();
     }
@@ -43,7 +45,12 @@ pub fn inherit() -> Inherited {
         let _is_valid = fcntl_setfd(&descriptor, FdFlags::CLOEXEC);
         (name.to_owned(), descriptor)
     };
-    names.split(':').zip(FIRST..).take(count.parse().unwrap_or(0)).map(own).collect()
+    names
+        .split(':')
+        .zip(FIRST..)
+        .take(count.parse().unwrap_or(0))
+        .map(own)
+        .collect()
 }
 
 /// Sends changes of the store in order, from a thread of its own.
@@ -69,11 +76,16 @@ impl DescriptorStore {
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         let (messages, queue) = mpsc::sync_channel(waiting_max);
-        let thread = std::thread::Builder::new().name("fd-store".to_owned()).spawn(move || {
-            for error in queue.iter().filter_map(|message| send(&socket, &address, &message).err()) {
-                tracing::warn!(%error, "cannot update systemd's file descriptor store");
-            }
-        })?;
+        let thread = std::thread::Builder::new()
+            .name("fd-store".to_owned())
+            .spawn(move || {
+                for error in queue
+                    .iter()
+                    .filter_map(|message| send(&socket, &address, &message).err())
+                {
+                    tracing::warn!(%error, "cannot update systemd's file descriptor store");
+                }
+            })?;
         Ok(Some(Self { messages, thread }))
     }
 
@@ -100,7 +112,11 @@ impl DescriptorStore {
     }
 }
 
-fn send(socket: &UnixDatagram, to: &SocketAddrUnix, (text, descriptor): &Message) -> io::Result<usize> {
+fn send(
+    socket: &UnixDatagram,
+    to: &SocketAddrUnix,
+    (text, descriptor): &Message,
+) -> io::Result<usize> {
     let rights = descriptor.as_ref().map(|descriptor| [descriptor.as_fd()]);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -108,5 +124,7 @@ fn send(socket: &UnixDatagram, to: &SocketAddrUnix, (text, descriptor): &Message
         control.push(SendAncillaryMessage::ScmRights(rights));
     }
     let text = [IoSlice::new(text.as_bytes())];
-    Ok(retry_on_intr(|| sendmsg_addr(socket, to, &text, &mut control, SendFlags::NOSIGNAL))?)
+    Ok(retry_on_intr(|| {
+        sendmsg_addr(socket, to, &text, &mut control, SendFlags::NOSIGNAL)
+    })?)
 }

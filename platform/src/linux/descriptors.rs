@@ -75,7 +75,11 @@ impl DescriptorStream {
     /// Keeps the latest `received_max` descriptors that were not taken, and closes older ones.
     #[must_use]
     pub fn new(stream: UnixStream, received_max: usize) -> Self {
-        Self { stream, descriptors: Descriptors::default(), received_max }
+        Self {
+            stream,
+            descriptors: Descriptors::default(),
+            received_max,
+        }
     }
 
     /// A handle that stays usable when another layer owns the stream.
@@ -95,10 +99,14 @@ impl DescriptorStream {
         )?;
         // After a lost descriptor, all later numbers would name the wrong one.
         if message.flags.contains(ReturnFlags::CTRUNC) {
-            return Err(io::Error::other("cannot receive a descriptor: raise the limit of open files"));
+            return Err(io::Error::other(
+                "cannot receive a descriptor: raise the limit of open files",
+            ));
         }
         for rights in control.drain() {
-            let RecvAncillaryMessage::ScmRights(descriptors) = rights else { continue };
+            let RecvAncillaryMessage::ScmRights(descriptors) = rights else {
+                continue;
+            };
             let queues = &mut *self.descriptors.lock();
             for descriptor in descriptors {
                 queues.inbound.insert(queues.received, descriptor);
@@ -120,8 +128,12 @@ impl DescriptorStream {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&rights));
-        let sent =
-            rustix::net::sendmsg(&self.stream, &[IoSlice::new(byte)], &mut control, SendFlags::NOSIGNAL)?;
+        let sent = rustix::net::sendmsg(
+            &self.stream,
+            &[IoSlice::new(byte)],
+            &mut control,
+            SendFlags::NOSIGNAL,
+        )?;
         outbound.pop_front();
         Ok(sent)
     }
@@ -135,7 +147,9 @@ impl AsyncRead for DescriptorStream {
     ) -> Poll<io::Result<()>> {
         loop {
             ready!(self.stream.poll_read_ready(context))?;
-            match self.stream.try_io(Interest::READABLE, || self.receive(buffer.initialize_unfilled())) {
+            match self.stream.try_io(Interest::READABLE, || {
+                self.receive(buffer.initialize_unfilled())
+            }) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return Poll::Ready(result.map(|length| buffer.advance(length))),
             }
@@ -144,7 +158,11 @@ impl AsyncRead for DescriptorStream {
 }
 
 impl AsyncWrite for DescriptorStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.stream.poll_write_ready(context))?;
             match self.stream.try_io(Interest::WRITABLE, || self.send(bytes)) {
@@ -165,7 +183,10 @@ impl AsyncWrite for DescriptorStream {
 
 impl Drop for DescriptorStream {
     fn drop(&mut self) {
-        *self.descriptors.lock() = Queues { is_closed: true, ..Queues::default() };
+        *self.descriptors.lock() = Queues {
+            is_closed: true,
+            ..Queues::default()
+        };
     }
 }
 
@@ -187,8 +208,11 @@ mod tests {
         }
         near.write_u64(7).await.unwrap();
         assert_eq!(far.read_u64().await.unwrap(), 7);
-        let length =
-            |number| far.descriptors().take(number).map(|file| File::from(file).metadata().unwrap().len());
+        let length = |number| {
+            far.descriptors()
+                .take(number)
+                .map(|file| File::from(file).metadata().unwrap().len())
+        };
         assert_eq!([0, 2, 1, 1].map(length), [None, Some(2), Some(1), None]);
     }
 }

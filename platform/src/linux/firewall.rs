@@ -55,16 +55,31 @@ struct Inspection<'a> {
 impl Inspection<'_> {
     fn findings(&self) -> Findings {
         let mut obstacles = self.underlay();
-        obstacles.extend(self.needs.ranges.iter().flat_map(|range| self.members(*range)));
+        obstacles.extend(
+            self.needs
+                .ranges
+                .iter()
+                .flat_map(|range| self.members(*range)),
+        );
         let mut faults = vec![];
         for (&prefix, &subnet) in &self.needs.routes {
             let family = Family::of(prefix);
-            let Some(&range) = self.needs.ranges.iter().find(|range| Family::of(**range) == family) else {
+            let Some(&range) = self
+                .needs
+                .ranges
+                .iter()
+                .find(|range| Family::of(**range) == family)
+            else {
                 continue;
             };
-            let Some(interfaces) = self.egress.subnets.get(&subnet) else { continue };
+            let Some(interfaces) = self.egress.subnets.get(&subnet) else {
+                continue;
+            };
             if interfaces.is_empty() {
-                faults.push(ForwardingFault { prefix, cause: FaultCause::NoRoute });
+                faults.push(ForwardingFault {
+                    prefix,
+                    cause: FaultCause::NoRoute,
+                });
                 continue;
             }
             let mut found = self.forwarding(range, prefix, subnet, interfaces);
@@ -72,18 +87,30 @@ impl Inspection<'_> {
                 found.extend(self.names(range));
             }
             if !found.is_empty() {
-                faults.push(ForwardingFault { prefix, cause: FaultCause::Firewall });
+                faults.push(ForwardingFault {
+                    prefix,
+                    cause: FaultCause::Firewall,
+                });
             } else if self.needs.two_way.contains(&prefix) {
                 found = self.subnet_clients(range, subnet, interfaces);
             }
             obstacles.extend(found);
         }
-        Findings { obstacles, faults, unread: self.ruleset.unread.clone() }
+        Findings {
+            obstacles,
+            faults,
+            unread: self.ruleset.unread.clone(),
+        }
     }
 
     /// The datagrams and streams that carry the mesh.
     fn underlay(&self) -> Vec<Obstacle> {
-        let Needs { interface, port, stream_port, .. } = self.needs;
+        let Needs {
+            interface,
+            port,
+            stream_port,
+            ..
+        } = self.needs;
         let mut families: Vec<Family> = self.egress.underlay.keys().copied().collect();
         if families.is_empty() {
             families.push(Family::V4);
@@ -91,7 +118,13 @@ impl Inspection<'_> {
         let mut found = vec![];
         for &family in &families {
             // The node works without IPv6 if it has IPv4, and without streams unless its owner has chosen their port.
-            let urgency = |urgency| if family == families[0] { urgency } else { Urgency::Never };
+            let urgency = |urgency| {
+                if family == families[0] {
+                    urgency
+                } else {
+                    Urgency::Never
+                }
+            };
             let device = self.egress.underlay.get(&family).map(String::as_str);
             let first = Packet {
                 arrives: device,
@@ -99,14 +132,30 @@ impl Inspection<'_> {
                 port: Some(*port),
                 ..Packet::new(family, interface)
             };
-            let reply = Packet { is_new: false, ..first };
-            let sent = Packet { direction: Direction::Output, arrives: None, leaves: device, ..first };
+            let reply = Packet {
+                is_new: false,
+                ..first
+            };
+            let sent = Packet {
+                direction: Direction::Output,
+                arrives: None,
+                leaves: device,
+                ..first
+            };
             found.extend(self.obstacles(Traffic::Incoming, &first, urgency(Urgency::IfDialled)));
             found.extend(self.obstacles(Traffic::Incoming, &reply, urgency(Urgency::Always)));
             found.extend(self.obstacles(Traffic::Outgoing, &sent, urgency(Urgency::Always)));
             if let Some(stream_port) = stream_port {
-                let stream = Packet { protocol: Protocol::Tcp, port: Some(*stream_port), ..first };
-                let need = if stream_port == port { Urgency::Never } else { Urgency::IfDialled };
+                let stream = Packet {
+                    protocol: Protocol::Tcp,
+                    port: Some(*stream_port),
+                    ..first
+                };
+                let need = if stream_port == port {
+                    Urgency::Never
+                } else {
+                    Urgency::IfDialled
+                };
                 found.extend(self.obstacles(Traffic::Incoming, &stream, urgency(need)));
             }
         }
@@ -116,14 +165,28 @@ impl Inspection<'_> {
     /// Connections between this machine and other members.
     fn members(&self, range: IpNet) -> Vec<Obstacle> {
         let first = self.member_packet(range);
-        let reply = Packet { is_new: false, ..first };
-        let sent = Packet { direction: Direction::Output, arrives: None, leaves: first.arrives, ..first };
+        let reply = Packet {
+            is_new: false,
+            ..first
+        };
+        let sent = Packet {
+            direction: Direction::Output,
+            arrives: None,
+            leaves: first.arrives,
+            ..first
+        };
         let is_closed = |server: &SocketAddr| {
-            let packet = Packet { port: Some(server.port()), ..first };
+            let packet = Packet {
+                port: Some(server.port()),
+                ..first
+            };
             servers::listens_in(*server, range) && !walk::denials(self.ruleset, &packet).is_empty()
         };
-        let urgency =
-            if self.servers.iter().any(is_closed) { Urgency::IfServer } else { Urgency::IfExpected };
+        let urgency = if self.servers.iter().any(is_closed) {
+            Urgency::IfServer
+        } else {
+            Urgency::IfExpected
+        };
         let mut found = self.obstacles(Traffic::FromMembers, &first, urgency);
         found.extend(self.obstacles(Traffic::FromMembers, &reply, Urgency::Always));
         found.extend(self.obstacles(Traffic::ToMembers, &sent, Urgency::Always));
@@ -145,7 +208,11 @@ impl Inspection<'_> {
             let there = Packet {
                 direction: Direction::Forward,
                 leaves: Some(interface),
-                destination: Some(if is_exit { Family::of(prefix).internet_host() } else { subnet }),
+                destination: Some(if is_exit {
+                    Family::of(prefix).internet_host()
+                } else {
+                    subnet
+                }),
                 is_translated: prefix != subnet,
                 ..self.member_packet(range)
             };
@@ -157,7 +224,8 @@ impl Inspection<'_> {
                 is_new: false,
                 ..there
             };
-            let both = [there, back].map(|it| self.obstacles(Traffic::Forwarded, &it, Urgency::Always));
+            let both =
+                [there, back].map(|it| self.obstacles(Traffic::Forwarded, &it, Urgency::Always));
             if both.iter().all(Vec::is_empty) {
                 return vec![];
             }
@@ -167,7 +235,12 @@ impl Inspection<'_> {
     }
 
     /// Connections from the hosts of a subnet to members.
-    fn subnet_clients(&self, range: IpNet, subnet: IpNet, interfaces: &BTreeSet<String>) -> Vec<Obstacle> {
+    fn subnet_clients(
+        &self,
+        range: IpNet,
+        subnet: IpNet,
+        interfaces: &BTreeSet<String>,
+    ) -> Vec<Obstacle> {
         let mut found = vec![];
         for interface in interfaces.iter().filter(|interface| *interface != "lo") {
             let first = Packet {
@@ -184,7 +257,11 @@ impl Inspection<'_> {
 
     /// The DNS queries of an exit's users.
     fn names(&self, range: IpNet) -> Vec<Obstacle> {
-        let query = Packet { protocol: Protocol::Udp, port: Some(DNS_PORT), ..self.member_packet(range) };
+        let query = Packet {
+            protocol: Protocol::Udp,
+            port: Some(DNS_PORT),
+            ..self.member_packet(range)
+        };
         self.obstacles(Traffic::Queries, &query, Urgency::Always)
     }
 
@@ -204,7 +281,8 @@ impl Inspection<'_> {
         let mut found = vec![];
         for denial in walk::denials(self.ruleset, packet) {
             // A rule that names the mesh interface shows that the owner wants no connections from members.
-            let is_wanted = denial.is_specific && matches!(urgency, Urgency::IfServer | Urgency::IfExpected);
+            let is_wanted =
+                denial.is_specific && matches!(urgency, Urgency::IfServer | Urgency::IfExpected);
             found.push(Obstacle {
                 traffic,
                 target: packet.target(),

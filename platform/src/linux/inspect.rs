@@ -22,7 +22,10 @@ const LISTED_MAX: usize = 65_536;
 #[must_use]
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let credentials = socket_peercred(UnixStream::connect(socket).ok()?).ok()?;
-    Some((u32::try_from(credentials.pid.as_raw_nonzero().get()).ok()?, credentials.uid.as_raw()))
+    Some((
+        u32::try_from(credentials.pid.as_raw_nonzero().get()).ok()?,
+        credentials.uid.as_raw(),
+    ))
 }
 
 /// The inodes of the UDP sockets that are bound to `port`, in both families.
@@ -45,19 +48,32 @@ fn sockets_of(table: &str, port: u16) -> Vec<u64> {
         (u16::from_str_radix(local_port, 16) == Ok(port)).then_some(())?;
         fields.get(9)?.parse().ok()
     };
-    table.lines().skip(1).take(LISTED_MAX).filter_map(inode).collect()
+    table
+        .lines()
+        .skip(1)
+        .take(LISTED_MAX)
+        .filter_map(inode)
+        .collect()
 }
 
 /// The processes that have one of these sockets open, with their names, as far as we have permission to see them.
 #[must_use]
 pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
-    let wanted: Vec<PathBuf> =
-        inodes.iter().map(|inode| PathBuf::from(format!("socket:[{inode}]"))).collect();
-    let Ok(processes) = fs::read_dir("/proc") else { return vec![] };
+    let wanted: Vec<PathBuf> = inodes
+        .iter()
+        .map(|inode| PathBuf::from(format!("socket:[{inode}]")))
+        .collect();
+    let Ok(processes) = fs::read_dir("/proc") else {
+        return vec![];
+    };
     let pids = processes.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
     let holds = |pid: &u32| {
-        let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-        let mut targets = files.take(OPEN_FILES_MAX).filter_map(|file| fs::read_link(file.ok()?.path()).ok());
+        let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else {
+            return false;
+        };
+        let mut targets = files
+            .take(OPEN_FILES_MAX)
+            .filter_map(|file| fs::read_link(file.ok()?.path()).ok());
         targets.any(|target| wanted.contains(&target))
     };
     let name = |pid| {
@@ -97,15 +113,26 @@ mod tests {
     #[test]
     fn the_process_that_holds_a_port_is_found() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
-            let Ok(socket) = UdpSocket::bind(address) else { continue };
+            let Ok(socket) = UdpSocket::bind(address) else {
+                continue;
+            };
             let port = socket.local_addr().unwrap().port();
             let inodes = udp_sockets(port).unwrap();
             assert_eq!(inodes.len(), 1, "{address}");
             let holders = holders(&inodes);
-            assert!(holders.iter().any(|(pid, _)| *pid == std::process::id()), "{holders:?}");
+            assert!(
+                holders.iter().any(|(pid, _)| *pid == std::process::id()),
+                "{holders:?}"
+            );
         }
-        assert_eq!(sockets_of("head\n1: 0100007F:A028 0:0 07 0 0 0 0 0 77 2\n", 41000), [77]);
-        assert_eq!(sockets_of("head\nshort\n1: 0100007F:A028 0:0\n", 41000), Vec::<u64>::new());
+        assert_eq!(
+            sockets_of("head\n1: 0100007F:A028 0:0 07 0 0 0 0 0 77 2\n", 41000),
+            [77]
+        );
+        assert_eq!(
+            sockets_of("head\nshort\n1: 0100007F:A028 0:0\n", 41000),
+            Vec::<u64>::new()
+        );
     }
 
     #[test]
@@ -115,7 +142,10 @@ mod tests {
         let path = directory.path().join("socket");
         assert_eq!(listener(&path), None);
         let _listening = UnixListener::bind(&path).unwrap();
-        assert_eq!(listener(&path), Some((own, crate::process::effective_uid())));
+        assert_eq!(
+            listener(&path),
+            Some((own, crate::process::effective_uid()))
+        );
         assert!(free_space(directory.path()).is_ok());
         assert!(free_space(&path.join("absent")).is_err());
     }

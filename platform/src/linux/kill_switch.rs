@@ -30,7 +30,10 @@ pub(super) async fn set_rules(plan: &KillSwitch) -> Result<()> {
 
 /// Sets the nftables rules again if another program has changed them. Returns whether it has.
 pub(super) async fn hold_rules(plan: &KillSwitch, baseline: &mut Baseline) -> Result<bool> {
-    baseline.hold(&plan.name, &ruleset(plan)).await.map_err(rules_error)
+    baseline
+        .hold(&plan.name, &ruleset(plan))
+        .await
+        .map_err(rules_error)
 }
 
 /// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns whether any was
@@ -42,31 +45,45 @@ pub(super) async fn hold_routes(name: &str, mesh: &Table, netlink: &Netlink) -> 
 /// Restores both layers after a reboot, even if one of them fails. Keeps the exceptions of a kill switch that is still
 /// in place.
 pub(super) async fn close_again(plan: &KillSwitch) -> Result<()> {
-    if nftables::list(&plan.name).await.is_some_and(|rules| rules.contains("drop")) {
+    if nftables::list(&plan.name)
+        .await
+        .is_some_and(|rules| rules.contains("drop"))
+    {
         return Ok(());
     }
     let rules = set_rules(plan).await;
-    hold_routes(&plan.name, &Table::default(), &Netlink::open().map_err(routes_error)?)
-        .await
-        .map_err(routes_error)?;
+    hold_routes(
+        &plan.name,
+        &Table::default(),
+        &Netlink::open().map_err(routes_error)?,
+    )
+    .await
+    .map_err(routes_error)?;
     rules
 }
 
 /// Removes both layers, even if one of them fails. Unless this process `has_set_rules`, a machine without nftables has
 /// none to remove. Its owner could not even install nftables behind a closed kill switch.
 pub(super) async fn open(name: &str, has_set_rules: bool) -> Result<()> {
-    let mut rules = nftables::apply(&nftables::removal(name)).await.map_err(rules_error);
+    let mut rules = nftables::apply(&nftables::removal(name))
+        .await
+        .map_err(rules_error);
     if rules.is_err() && !has_set_rules && nftables::list(name).await.is_none() {
         rules = Ok(());
     }
-    let routes = Netlink::open().map_err(routes_error)?.undivert(routing_table(name)).await;
+    let routes = Netlink::open()
+        .map_err(routes_error)?
+        .undivert(routing_table(name))
+        .await;
     rules.and(routes.map_err(routes_error))
 }
 
 /// The number of the routing table: "HK" and a hash of the name, because nothing else may be readable. Later versions
 /// must find the same table.
 fn routing_table(name: &str) -> u32 {
-    let hash = name.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    let hash = name.bytes().fold(0_u16, |hash, byte| {
+        hash.wrapping_mul(31).wrapping_add(byte.into())
+    });
     let [high, low] = hash.to_be_bytes();
     u32::from_be_bytes([b'H', b'K', high, low])
 }
@@ -75,15 +92,29 @@ fn routing_table(name: &str) -> u32 {
 /// This machine may also send the datagrams that carry the mesh, and configure its addresses. It may also forward packets
 /// from the mesh, and across a bridge. All other packets are dropped.
 fn ruleset(plan: &KillSwitch) -> String {
-    let mesh = plan.interface.as_ref().map(|interface| format!(", \"{interface}\"")).unwrap_or_default();
+    let mesh = plan
+        .interface
+        .as_ref()
+        .map(|interface| format!(", \"{interface}\""))
+        .unwrap_or_default();
     let to_mesh = format!("oifname {{ \"lo\"{mesh} }} accept");
-    let from_mesh = plan.interface.iter().map(|interface| format!("iifname \"{interface}\" accept"));
+    let from_mesh = plan
+        .interface
+        .iter()
+        .map(|interface| format!("iifname \"{interface}\" accept"));
     let mut output = vec![to_mesh.clone(), format!("meta mark {MARK:#x} accept")];
     output.extend(ADDRESS_CONFIGURATION.map(String::from));
-    let forward = from_mesh.chain([to_mesh]).chain(nftables::accept_bridged(&plan.bridges)).collect();
+    let forward = from_mesh
+        .chain([to_mesh])
+        .chain(nftables::accept_bridged(&plan.bridges))
+        .collect();
     let containers = nftables::container_interfaces(&plan.bridges);
     let chains = [("output", output), ("forward", forward)].map(|(hook, mut rules)| {
-        rules.extend(containers.iter().map(|containers| format!("oifname {containers} accept")));
+        rules.extend(
+            containers
+                .iter()
+                .map(|containers| format!("oifname {containers} accept")),
+        );
         rules.extend(plan.lan.as_deref().into_iter().flat_map(lan_rules));
         rules.push("counter drop".to_owned());
         nftables::chain(hook, &format!("filter hook {hook} priority filter"), rules)
@@ -94,8 +125,14 @@ fn ruleset(plan: &KillSwitch) -> String {
 /// Accepts local networks, but not DNS: their name servers would send our queries to the internet.
 fn lan_rules(lan: &[IpNet]) -> [String; 3] {
     let of = |is_ipv4: bool, more: &[&str]| {
-        let prefixes = lan.iter().filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).map(IpNet::to_string);
-        prefixes.chain(more.iter().map(ToString::to_string)).collect::<Vec<_>>().join(", ")
+        let prefixes = lan
+            .iter()
+            .filter(|prefix| prefix.addr().is_ipv4() == is_ipv4)
+            .map(IpNet::to_string);
+        prefixes
+            .chain(more.iter().map(ToString::to_string))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     [
         "meta l4proto { tcp, udp } th dport { 53, 853 } drop".to_owned(),
@@ -156,9 +193,19 @@ table inet hopmesh-home-exit {
 
     #[test]
     fn no_rule_accepts_the_interface_before_it_exists() {
-        let rules = ruleset(&KillSwitch { interface: None, ..plan(None) });
-        assert_eq!(rules.matches("oifname { \"lo\" } accept").count(), 2, "{rules}");
-        assert!(!rules.contains("iifname") && !rules.contains("hm-home\""), "{rules}");
+        let rules = ruleset(&KillSwitch {
+            interface: None,
+            ..plan(None)
+        });
+        assert_eq!(
+            rules.matches("oifname { \"lo\" } accept").count(),
+            2,
+            "{rules}"
+        );
+        assert!(
+            !rules.contains("iifname") && !rules.contains("hm-home\""),
+            "{rules}"
+        );
         assert_eq!(rules.matches("counter drop").count(), 2, "{rules}");
     }
 
@@ -166,9 +213,16 @@ table inet hopmesh-home-exit {
     fn allowed_local_networks_pass_except_their_name_servers() {
         let rules = ruleset(&plan(Some(&["192.168.1.0/24", "fd09::/64"])));
         let names = rules.find("th dport { 53, 853 } drop").unwrap();
-        let v4 = rules.find("ip daddr { 192.168.1.0/24, 224.0.0.0/24, 255.255.255.255 } accept").unwrap();
-        let v6 = rules.find("ip6 daddr { fd09::/64, fe80::/10, ff02::/16 } accept").unwrap();
-        assert!(names < v4 && v4 < v6 && v6 < rules.find("counter drop").unwrap(), "{rules}");
+        let v4 = rules
+            .find("ip daddr { 192.168.1.0/24, 224.0.0.0/24, 255.255.255.255 } accept")
+            .unwrap();
+        let v6 = rules
+            .find("ip6 daddr { fd09::/64, fe80::/10, ff02::/16 } accept")
+            .unwrap();
+        assert!(
+            names < v4 && v4 < v6 && v6 < rules.find("counter drop").unwrap(),
+            "{rules}"
+        );
         assert!(ruleset(&plan(Some(&[]))).contains("ip daddr { 224.0.0.0/24, 255.255.255.255 }"));
     }
 }

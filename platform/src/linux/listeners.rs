@@ -60,7 +60,9 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
 /// The addresses of the TCP servers, except for those that carry a mesh.
 pub(super) fn tcp_servers() -> io::Result<Vec<SocketAddr>> {
     dump(libc::IPPROTO_TCP, STATE_LISTEN, |message| {
-        server_socket(message).filter(|_| mark(message) != Some(MARK)).map(|server| server.address)
+        server_socket(message)
+            .filter(|_| mark(message) != Some(MARK))
+            .map(|server| server.address)
     })
 }
 
@@ -101,24 +103,40 @@ pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::
 /// one user, and one of them must be able to send such a datagram without that option.
 fn udp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
     let sockets = dump_states(libc::IPPROTO_UDP, u32::MAX, |message| {
-        let local = address(message, LOCAL_ADDRESS, LOCAL_PORT).filter(|it| it.port() == client.port())?;
+        let local =
+            address(message, LOCAL_ADDRESS, LOCAL_PORT).filter(|it| it.port() == client.port())?;
         let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
-        let has_family =
-            local.is_ipv4() == client.is_ipv4() || attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]);
+        let has_family = local.is_ipv4() == client.is_ipv4()
+            || attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]);
         let has_source = local == client || (local.ip().is_unspecified() && has_family);
         let may_send = has_source && (remote.port() == 0 || remote == server);
         Some((u32::from_ne_bytes(field(message, UID)?), may_send))
     })?;
-    let sender = sockets.iter().find_map(|(uid, may_send)| may_send.then_some(*uid));
+    let sender = sockets
+        .iter()
+        .find_map(|(uid, may_send)| may_send.then_some(*uid));
     Ok(sender.filter(|sender| sockets.iter().all(|(uid, _)| uid == sender)))
 }
 
 /// Asks for one connection. A dump would walk the kernel's whole table.
 fn tcp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
-    let family = if client.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
-    let mut request = request(family as u8, libc::IPPROTO_TCP as u8, libc::NLM_F_REQUEST, u32::MAX);
+    let family = if client.is_ipv4() {
+        libc::AF_INET
+    } else {
+        libc::AF_INET6
+    };
+    let mut request = request(
+        family as u8,
+        libc::IPPROTO_TCP as u8,
+        libc::NLM_F_REQUEST,
+        u32::MAX,
+    );
     request.truncate(REQUEST_ID);
-    request.extend([client.port(), server.port()].map(u16::to_be_bytes).as_flattened());
+    request.extend(
+        [client.port(), server.port()]
+            .map(u16::to_be_bytes)
+            .as_flattened(),
+    );
     for end in [client, server] {
         match end.ip() {
             IpAddr::V4(ip) => request.extend(ip.octets().into_iter().chain([0; 12])),
@@ -137,7 +155,9 @@ fn tcp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> 
         && address(message, REMOTE_ADDRESS, REMOTE_PORT) == Some(server);
     // A connection that its program has closed has no inode, and may be reported as root's.
     let is_open = field(message, INODE) != Some([0; 4]);
-    Ok(field(message, UID).map(u32::from_ne_bytes).filter(|uid| is_found && (is_open || *uid != 0)))
+    Ok(field(message, UID)
+        .map(u32::from_ne_bytes)
+        .filter(|uid| is_found && (is_open || *uid != 0)))
 }
 
 /// Parses each socket of a protocol that is in a state.
@@ -146,7 +166,11 @@ fn dump<T>(protocol: i32, state: u32, parse: impl Fn(&[u8]) -> Option<T>) -> io:
 }
 
 /// Like [`dump`], with one bit for each state.
-fn dump_states<T>(protocol: i32, states: u32, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+fn dump_states<T>(
+    protocol: i32,
+    states: u32,
+    parse: impl Fn(&[u8]) -> Option<T>,
+) -> io::Result<Vec<T>> {
     let mut socket = open()?;
     let mut found = Vec::new();
     for family in [libc::AF_INET, libc::AF_INET6] {
@@ -164,7 +188,13 @@ fn dump_states<T>(protocol: i32, states: u32, parse: impl Fn(&[u8]) -> Option<T>
 /// Never blocks: the kernel creates each part of a dump during the call that reads the previous one.
 fn open() -> io::Result<Socket> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(SOCK_DIAG))?.into())
+    Ok(socket_with(
+        AddressFamily::NETLINK,
+        SocketType::RAW,
+        flags,
+        Some(SOCK_DIAG),
+    )?
+    .into())
 }
 
 fn request(family: u8, protocol: u8, flags: i32, states: u32) -> Vec<u8> {
@@ -204,7 +234,10 @@ fn server_socket(message: &[u8]) -> Option<ServerSocket> {
     if address.ip().is_unspecified() && field(message, INTERFACE)? != [0; 4] {
         return None;
     }
-    Some(ServerSocket { address, uid: u32::from_ne_bytes(field(message, UID)?) })
+    Some(ServerSocket {
+        address,
+        uid: u32::from_ne_bytes(field(message, UID)?),
+    })
 }
 
 fn address(message: &[u8], ip_offset: usize, port_offset: usize) -> Option<SocketAddr> {
@@ -212,7 +245,10 @@ fn address(message: &[u8], ip_offset: usize, port_offset: usize) -> Option<Socke
         libc::AF_INET => IpAddr::from(field::<4>(message, ip_offset)?),
         _ => IpAddr::from(field::<16>(message, ip_offset)?).to_canonical(),
     };
-    Some(SocketAddr::new(ip, u16::from_be_bytes(field(message, port_offset)?)))
+    Some(SocketAddr::new(
+        ip,
+        u16::from_be_bytes(field(message, port_offset)?),
+    ))
 }
 
 /// The mark of a socket. The kernel reveals it only to `CAP_NET_ADMIN`.
@@ -224,7 +260,9 @@ fn mark(message: &[u8]) -> Option<u32> {
 fn attribute<const N: usize>(message: &[u8], kind: u16) -> Option<[u8; N]> {
     let mut at = ATTRIBUTES;
     while u16::from_ne_bytes(field(message, at + 2)?) != kind {
-        at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(1).next_multiple_of(4);
+        at += usize::from(u16::from_ne_bytes(field(message, at)?))
+            .max(1)
+            .next_multiple_of(4);
     }
     field(message, at + 4)
 }
@@ -247,13 +285,21 @@ mod tests {
             let server = listener.local_addr().unwrap();
             let tcp = TcpStream::connect(server).unwrap();
             let udp = UdpSocket::bind(address).unwrap();
-            let clients =
-                [(Protocol::Tcp, tcp.local_addr().unwrap()), (Protocol::Udp, udp.local_addr().unwrap())];
+            let clients = [
+                (Protocol::Tcp, tcp.local_addr().unwrap()),
+                (Protocol::Udp, udp.local_addr().unwrap()),
+            ];
             let owners = || clients.map(|(protocol, client)| owner(protocol, client, server).ok());
             assert_eq!(owners(), [Some(own); 2]);
-            assert!(owner(Protocol::Tcp, server, server).is_err(), "a listener must not count as a client");
+            assert!(
+                owner(Protocol::Tcp, server, server).is_err(),
+                "a listener must not count as a client"
+            );
             drop((tcp, udp));
-            assert!(!owners().contains(&Some(0)), "a closed socket must not count as root's");
+            assert!(
+                !owners().contains(&Some(0)),
+                "a closed socket must not count as root's"
+            );
         }
     }
 
@@ -264,7 +310,10 @@ mod tests {
             let client = SocketAddr::new(server.ip(), socket.local_addr().unwrap().port());
             owner(Protocol::Udp, client, server).is_ok()
         };
-        assert!(!vouches(&crate::proxy::receive("[::]:0".parse().unwrap(), None).unwrap()), "it lacks IPv4");
+        assert!(
+            !vouches(&crate::proxy::receive("[::]:0".parse().unwrap(), None).unwrap()),
+            "it lacks IPv4"
+        );
         let socket = UdpSocket::bind("[::]:0").unwrap();
         assert!(vouches(&socket));
         socket.connect("[::ffff:127.0.0.1]:9").unwrap();
@@ -275,14 +324,29 @@ mod tests {
 
     #[test]
     fn lists_listening_sockets_of_both_protocols_and_families() {
-        let ours = |address| ServerSocket { address, uid: crate::process::effective_uid() };
+        let ours = |address| ServerSocket {
+            address,
+            uid: crate::process::effective_uid(),
+        };
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let tcp = TcpListener::bind(address).unwrap();
-            assert!(list(Protocol::Tcp).unwrap().contains(&ours(tcp.local_addr().unwrap())));
+            assert!(
+                list(Protocol::Tcp)
+                    .unwrap()
+                    .contains(&ours(tcp.local_addr().unwrap()))
+            );
             let udp = UdpSocket::bind(address).unwrap();
-            assert!(list(Protocol::Udp).unwrap().contains(&ours(udp.local_addr().unwrap())));
+            assert!(
+                list(Protocol::Udp)
+                    .unwrap()
+                    .contains(&ours(udp.local_addr().unwrap()))
+            );
             udp.connect(tcp.local_addr().unwrap()).unwrap();
-            assert!(!list(Protocol::Udp).unwrap().contains(&ours(udp.local_addr().unwrap())));
+            assert!(
+                !list(Protocol::Udp)
+                    .unwrap()
+                    .contains(&ours(udp.local_addr().unwrap()))
+            );
         }
     }
 }

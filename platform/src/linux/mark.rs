@@ -15,7 +15,9 @@ pub(super) use crate::mark::MARK;
 /// Any other error of the kernel.
 pub fn mark(socket: &impl AsFd) -> io::Result<()> {
     match setsockopt(&socket.as_fd(), sockopt::Mark, &MARK) {
-        Err(Errno::EPERM | Errno::EACCES | Errno::ENOPROTOOPT | Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
+        Err(
+            Errno::EPERM | Errno::EACCES | Errno::ENOPROTOOPT | Errno::EOPNOTSUPP | Errno::ENOSYS,
+        ) => Ok(()),
         outcome => Ok(outcome?),
     }
 }

@@ -15,7 +15,13 @@ pub(super) async fn check(rules: &str) -> Result<(), String> {
 
 /// The rules of an `inet` table, without counters and the elements of named sets. `None` if `nft` cannot list it.
 pub(super) async fn list(table: &str) -> Option<String> {
-    subprocess::exchange("nft", &["--stateless", "--terse", "list", "table", "inet", table], "").await.ok()
+    subprocess::exchange(
+        "nft",
+        &["--stateless", "--terse", "list", "table", "inet", table],
+        "",
+    )
+    .await
+    .ok()
 }
 
 /// How `nft` has listed one of our tables while it was intact. `nft` rewords rules, so their text cannot be compared
@@ -26,7 +32,10 @@ pub(super) struct Baseline(Option<String>);
 impl Baseline {
     /// Applies `rules` again if another program has removed or changed their table. Returns whether it has.
     pub(super) async fn hold(&mut self, table: &str, rules: &str) -> Result<bool, String> {
-        if list(table).await.is_some_and(|listing| self.accepts(&listing, rules)) {
+        if list(table)
+            .await
+            .is_some_and(|listing| self.accepts(&listing, rules))
+        {
             return Ok(false);
         }
         self.0 = None;
@@ -57,26 +66,39 @@ pub(super) fn removal(table: &str) -> String {
 
 /// Rules that replace an `inet` table as a whole, so that it is never partly in place.
 pub(super) fn table(name: &str, chains: &[String]) -> String {
-    format!("{}table inet {name} {{\n{}}}\n", removal(name), chains.concat())
+    format!(
+        "{}table inet {name} {{\n{}}}\n",
+        removal(name),
+        chains.concat()
+    )
 }
 
 /// A base chain that accepts by default. `kind` has the form `TYPE hook HOOK priority PRIORITY`.
 pub(super) fn chain(name: &str, kind: &str, rules: impl IntoIterator<Item = String>) -> String {
-    let rules: String = rules.into_iter().map(|rule| format!("\t\t{rule}\n")).collect();
+    let rules: String = rules
+        .into_iter()
+        .map(|rule| format!("\t\t{rule}\n"))
+        .collect();
     format!("\tchain {name} {{\n\t\ttype {kind}; policy accept;\n{rules}\t}}\n")
 }
 
 /// The set of the interfaces that lead only to containers. `None` if there are none, because a set cannot be empty.
 pub(super) fn container_interfaces(bridges: &[Bridge]) -> Option<String> {
-    let with_containers = bridges.iter().filter(|bridge| !bridge.containers.is_empty());
-    let names: Vec<String> = with_containers.map(|bridge| format!("\"{}\"", bridge.name)).collect();
+    let with_containers = bridges
+        .iter()
+        .filter(|bridge| !bridge.containers.is_empty());
+    let names: Vec<String> = with_containers
+        .map(|bridge| format!("\"{}\"", bridge.name))
+        .collect();
     (!names.is_empty()).then(|| format!("{{ {} }}", names.join(", ")))
 }
 
 /// Rules that accept packets which stay on a bridge. Once a container engine has loaded `br_netfilter`, these pass the
 /// forward hook on every bridge, although nothing routes them.
 pub(super) fn accept_bridged(bridges: &[Bridge]) -> impl Iterator<Item = String> {
-    bridges.iter().map(|Bridge { name, .. }| format!("iifname \"{name}\" oifname \"{name}\" accept"))
+    bridges
+        .iter()
+        .map(|Bridge { name, .. }| format!("iifname \"{name}\" oifname \"{name}\" accept"))
 }
 
 #[cfg(test)]
@@ -86,7 +108,14 @@ mod tests {
     #[test]
     fn only_a_complete_listing_becomes_the_baseline() {
         let of = |rules: &[&str]| {
-            table("t", &[chain("c", "filter hook input priority 0", rules.iter().map(ToString::to_string))])
+            table(
+                "t",
+                &[chain(
+                    "c",
+                    "filter hook input priority 0",
+                    rules.iter().map(ToString::to_string),
+                )],
+            )
         };
         let rules = of(&["meta mark 0x1 drop"]);
         let reworded = of(&["meta mark 0x00000001 drop"]);

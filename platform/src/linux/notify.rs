@@ -35,7 +35,9 @@ impl Notifier {
     #[must_use]
     pub fn from_environment() -> Self {
         let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty());
-        let Some(socket) = socket else { return Self::default() };
+        let Some(socket) = socket else {
+            return Self::default();
+        };
         let watchdog = watchdog(
             env::var(WATCHDOG).ok().as_deref(),
             env::var(WATCHDOG_PID).ok().as_deref(),
@@ -54,14 +56,21 @@ impl Notifier {
         };
         let datagram = UnixDatagram::unbound()?;
         datagram.set_nonblocking(true)?;
-        Ok(Self { manager: Some((datagram, address)), watchdog, status: String::new() })
+        Ok(Self {
+            manager: Some((datagram, address)),
+            watchdog,
+            status: String::new(),
+        })
     }
 
     /// How often to call [`Notifier::tick`]. `None` if there is no service manager.
     #[must_use]
     pub fn interval(&self) -> Option<Duration> {
         self.manager.as_ref()?;
-        Some(self.watchdog.map_or(STATUS_INTERVAL, |watchdog| watchdog / TICKS_PER_WATCHDOG))
+        Some(
+            self.watchdog
+                .map_or(STATUS_INTERVAL, |watchdog| watchdog / TICKS_PER_WATCHDOG),
+        )
     }
 
     /// Reports that the node is up, with a status line.
@@ -87,7 +96,9 @@ impl Notifier {
     }
 
     fn send(&self, message: &str) {
-        let Some((socket, manager)) = &self.manager else { return };
+        let Some((socket, manager)) = &self.manager else {
+            return;
+        };
         if let Err(error) = socket.send_to_addr(message.as_bytes(), manager) {
             tracing::debug!(%error, "cannot notify the service manager");
         }
@@ -102,7 +113,10 @@ fn one_line(text: &str) -> String {
 /// The watchdog interval, if there is a watchdog for this process (`us`).
 fn watchdog(microseconds: Option<&str>, pid: Option<&str>, us: u32) -> Option<Duration> {
     let is_for_us = pid.is_none_or(|pid| pid.parse() == Ok(us));
-    let microseconds = microseconds?.parse::<u64>().ok().filter(|time| is_for_us && *time > 0)?;
+    let microseconds = microseconds?
+        .parse::<u64>()
+        .ok()
+        .filter(|time| is_for_us && *time > 0)?;
     Some(Duration::from_micros(microseconds))
 }
 
@@ -147,7 +161,8 @@ mod tests {
     fn works_with_an_abstract_socket_and_without_a_watchdog() {
         let name = format!("hopmesh-notify-test-{}", std::process::id());
         let manager =
-            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name.as_bytes()).unwrap()).unwrap();
+            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name.as_bytes()).unwrap())
+                .unwrap();
         let mut notifier = Notifier::new(format!("@{name}").as_bytes(), None).unwrap();
         assert_eq!(notifier.interval(), Some(STATUS_INTERVAL));
         notifier.ready("up");
@@ -167,7 +182,10 @@ mod tests {
         assert_eq!(nobody.interval(), None);
         nobody.ready("up");
         nobody.stopping();
-        assert!(Notifier::new(&[b'x'; 200], None).is_err(), "an overlong socket path must be rejected");
+        assert!(
+            Notifier::new(&[b'x'; 200], None).is_err(),
+            "an overlong socket path must be rejected"
+        );
     }
 
     #[test]
@@ -183,10 +201,17 @@ mod tests {
     fn the_watchdog_applies_only_to_the_named_process() {
         assert_eq!(watchdog(Some("30000000"), None, 7), Some(WATCHDOG));
         assert_eq!(watchdog(Some("30000000"), Some("7"), 7), Some(WATCHDOG));
-        for (microseconds, pid) in
-            [(None, None), (Some("0"), None), (Some("-1"), None), (Some("30000000"), Some("8"))]
-        {
-            assert_eq!(watchdog(microseconds, pid, 7), None, "{microseconds:?} {pid:?}");
+        for (microseconds, pid) in [
+            (None, None),
+            (Some("0"), None),
+            (Some("-1"), None),
+            (Some("30000000"), Some("8")),
+        ] {
+            assert_eq!(
+                watchdog(microseconds, pid, 7),
+                None,
+                "{microseconds:?} {pid:?}"
+            );
         }
     }
 }

@@ -42,7 +42,9 @@ impl Wake {
     /// # Errors
     /// When the process has no free descriptors.
     pub fn new() -> io::Result<Self> {
-        Ok(Self { event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)? })
+        Ok(Self {
+            event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        })
     }
 
     /// Ends the current or the next wait on this.
@@ -91,9 +93,21 @@ impl<'a> Poll<'a> {
     }
 
     fn on(epoll: &'a SocketSet, device: Option<Readiness<'a>>, wake: &'a Wake) -> io::Result<Self> {
-        let events = vec![Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }; EVENTS_MAX];
+        let events = vec![
+            Event {
+                flags: EventFlags::empty(),
+                data: EventData::new_u64(0)
+            };
+            EVENTS_MAX
+        ];
         let sockets = Vec::with_capacity(EVENTS_MAX);
-        let poll = Self { device, epoll, wake, events, sockets };
+        let poll = Self {
+            device,
+            epoll,
+            wake,
+            events,
+            sockets,
+        };
         poll.epoll.add(&wake.event, Token::Wake)?;
         if let Some(Readiness(device)) = device {
             poll.epoll.add(device, Token::Device)?;
@@ -133,7 +147,10 @@ impl<'a> Poll<'a> {
         if ready.wake {
             self.wake.clear();
         }
-        Ok(Ready { sockets: &self.sockets, ..ready })
+        Ok(Ready {
+            sockets: &self.sockets,
+            ..ready
+        })
     }
 }
 
@@ -155,7 +172,10 @@ impl Timer {
     /// Creates a timer. Fails if the process has no free descriptors.
     pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
-        Ok(Self(register(timerfd_create(TimerfdClockId::Monotonic, flags)?)?))
+        Ok(Self(register(timerfd_create(
+            TimerfdClockId::Monotonic,
+            flags,
+        )?)?))
     }
 
     /// Waits until `deadline`. Cancel-safe.
@@ -169,10 +189,17 @@ impl Timer {
 
     async fn sleep(&self, time: Duration) -> io::Result<usize> {
         let it_value = time.try_into().map_err(io::Error::other)?;
-        let once = Itimerspec { it_value, it_interval: Timespec::default() };
+        let once = Itimerspec {
+            it_value,
+            it_interval: Timespec::default(),
+        };
         // This also discards an expiry that a cancelled call has not read.
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
-        self.0.async_io(Interest::READABLE, |timer| Ok(rustix::io::read(timer, &mut [0; 8])?)).await
+        self.0
+            .async_io(Interest::READABLE, |timer| {
+                Ok(rustix::io::read(timer, &mut [0; 8])?)
+            })
+            .await
     }
 }
 
@@ -198,7 +225,10 @@ impl Token {
             VWIRES => Self::Vwires,
             udp => {
                 let id = u16::try_from(udp >> 1).expect("only what `to_u64` gave is in a set");
-                Self::Udp(SocketId(id), if udp & 1 == 1 { Family::V6 } else { Family::V4 })
+                Self::Udp(
+                    SocketId(id),
+                    if udp & 1 == 1 { Family::V6 } else { Family::V4 },
+                )
             }
         }
     }
@@ -222,7 +252,12 @@ impl SocketSet {
     /// Adds `source`, and wakes a thread that sleeps on the set if it is readable. Fails if `source` is in the set
     /// already, or if the kernel has no memory for it.
     pub(crate) fn add(&self, source: impl AsFd, token: Token) -> io::Result<()> {
-        Ok(epoll::add(&self.0, source, EventData::new_u64(token.to_u64()), EventFlags::IN)?)
+        Ok(epoll::add(
+            &self.0,
+            source,
+            EventData::new_u64(token.to_u64()),
+            EventFlags::IN,
+        )?)
     }
 
     /// Removes `source` from the set, if it is there.
@@ -244,8 +279,13 @@ mod tests {
     #[test]
     fn tokens_round_trip() {
         let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
-        let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
-        for token in [Token::Device, Token::Wake, Token::Vwires].into_iter().chain(udp) {
+        let udp = sockets
+            .into_iter()
+            .flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
+        for token in [Token::Device, Token::Wake, Token::Vwires]
+            .into_iter()
+            .chain(udp)
+        {
             assert_eq!(Token::from_u64(token.to_u64()), token);
         }
     }

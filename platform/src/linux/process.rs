@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use nix::libc::{
-    SCHED_OTHER, SCHED_RESET_ON_FORK, SCHED_RR, SYS_sched_getscheduler, SYS_sched_setscheduler, c_int,
-    syscall,
+    SCHED_OTHER, SCHED_RESET_ON_FORK, SCHED_RR, SYS_sched_getscheduler, SYS_sched_setscheduler,
+    c_int, syscall,
 };
 use rustix::process::{DumpableBehavior, Resource, Rlimit, Signal};
 use rustix::process::{set_dumpable_behavior, set_parent_process_death_signal, setrlimit};
@@ -24,16 +24,23 @@ const OS_RELEASE: [&str; 2] = ["/etc/os-release", "/usr/lib/os-release"];
 /// The operating system and its release, short enough for a table: `Debian 12`.
 #[must_use]
 pub fn system_name() -> String {
-    let text = OS_RELEASE.iter().find_map(|path| std::fs::read_to_string(path).ok());
+    let text = OS_RELEASE
+        .iter()
+        .find_map(|path| std::fs::read_to_string(path).ok());
     distribution(&text.unwrap_or_default())
 }
 
 fn distribution(os_release: &str) -> String {
     let value = |key: &str| {
-        let value = os_release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        let value = os_release
+            .lines()
+            .find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
         value.map(|value| value.trim().trim_matches(['"', '\'']))
     };
-    let name = value("NAME").unwrap_or("Linux").trim_end_matches(" GNU/Linux").trim_end_matches(" Linux");
+    let name = value("NAME")
+        .unwrap_or("Linux")
+        .trim_end_matches(" GNU/Linux")
+        .trim_end_matches(" Linux");
     value("VERSION_ID").map_or_else(|| name.to_owned(), |version| format!("{name} {version}"))
 }
 
@@ -44,7 +51,13 @@ fn distribution(os_release: &str) -> String {
 /// Any error of the kernel.
 pub fn protect_memory() -> io::Result<()> {
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(0),
+            maximum: Some(0),
+        },
+    )?;
     Ok(())
 }
 
@@ -61,7 +74,10 @@ pub fn limit_memory(bytes: u64) -> io::Result<()> {
 ///
 /// Nothing changes if the administrator has chosen another policy. Returns false if the kernel refuses, for example
 /// because the thread has neither `CAP_SYS_NICE` nor an `RLIMIT_RTPRIO`.
-#[expect(unsafe_code, reason = "neither rustix nor nix wraps these calls, and musl's wrappers always fail")]
+#[expect(
+    unsafe_code,
+    reason = "neither rustix nor nix wraps these calls, and musl's wrappers always fail"
+)]
 #[must_use]
 pub fn set_realtime(is_realtime: bool) -> bool {
     let [normal, realtime] = [SCHED_OTHER, SCHED_RR].map(|policy| policy | SCHED_RESET_ON_FORK);
@@ -86,11 +102,18 @@ pub fn this_program() -> tokio::process::Command {
 ///
 /// # Errors
 /// If the program cannot be run.
-#[expect(unsafe_code, reason = "only the child can ask for a signal at the end of its parent")]
+#[expect(
+    unsafe_code,
+    reason = "only the child can ask for a signal at the end of its parent"
+)]
 pub fn delegate(program: &Path, arguments: &[OsString]) -> io::Result<Output> {
     let mut command = Command::new(program);
     // The variable describes how systemd has started this process, and not the child.
-    command.args(arguments).env_remove(AFTER_SERVICE).stdin(Stdio::inherit()).stderr(Stdio::inherit());
+    command
+        .args(arguments)
+        .env_remove(AFTER_SERVICE)
+        .stdin(Stdio::inherit())
+        .stderr(Stdio::inherit());
     // SAFETY: the closure makes one system call. It neither allocates nor locks, so it may run between fork and exec.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?)) };
     command.output()
@@ -105,7 +128,10 @@ mod tests {
     #[test]
     fn a_distribution_has_a_short_name() {
         for (os_release, expected) in [
-            ("PRETTY_NAME=\"x\"\nNAME=\"Debian GNU/Linux\"\nVERSION_ID=\"12\"\n", "Debian 12"),
+            (
+                "PRETTY_NAME=\"x\"\nNAME=\"Debian GNU/Linux\"\nVERSION_ID=\"12\"\n",
+                "Debian 12",
+            ),
             ("NAME='Arch Linux'\n", "Arch"),
             ("", "Linux"),
         ] {

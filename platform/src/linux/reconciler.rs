@@ -72,9 +72,15 @@ impl Host for Reconciler {
         let before = std::mem::replace(&mut self.desired, desired.clone());
         let closed = self.apply_kill_switch().await;
         let mut is_readdressed = false;
-        if let Some(interface) = desired.interface.as_ref().filter(|_| desired.interface != before.interface)
+        if let Some(interface) = desired
+            .interface
+            .as_ref()
+            .filter(|_| desired.interface != before.interface)
         {
-            is_readdressed = self.apply_interface(interface).await.map_err(HostError::Interface)?;
+            is_readdressed = self
+                .apply_interface(interface)
+                .await
+                .map_err(HostError::Interface)?;
         }
         let is_rerouted = is_readdressed || desired.routing != before.routing;
         if is_rerouted && let Some(routing) = &desired.routing {
@@ -120,7 +126,9 @@ impl Host for Reconciler {
             mtu: link.map_or(0, |link| link.mtu),
             is_ipv4_only: link.is_some_and(|link| link.is_ipv4_only),
             can_forward_ipv6: self.can_forward_ipv6,
-            refused_routes: link.map(|link| link.forwarding.refused_routes()).unwrap_or_default(),
+            refused_routes: link
+                .map(|link| link.forwarding.refused_routes())
+                .unwrap_or_default(),
             redirects_ports: link.is_some_and(|link| link.forwarding.redirects_ports()),
             confines_names: link.is_some_and(|link| link.forwarding.confines_names()),
             sends_all_queries: self.dns.sends_all_queries(),
@@ -137,11 +145,19 @@ impl Host for Reconciler {
         }
     }
 
-    async fn recover(&mut self, is_restart: bool, journal: &dyn Journal) -> Vec<Result<&'static str>> {
+    async fn recover(
+        &mut self,
+        is_restart: bool,
+        journal: &dyn Journal,
+    ) -> Vec<Result<&'static str>> {
         let names = resolver::restore(&resolver::System::default(), journal).await;
         let routes = forwarding::restore(journal, is_restart).await;
-        let outcomes = [("resolver configuration", names), ("forwarding settings", routes)];
-        let outcomes = outcomes.map(|(part, outcome)| outcome.map(|had_changes| had_changes.then_some(part)));
+        let outcomes = [
+            ("resolver configuration", names),
+            ("forwarding settings", routes),
+        ];
+        let outcomes =
+            outcomes.map(|(part, outcome)| outcome.map(|had_changes| had_changes.then_some(part)));
         outcomes.into_iter().filter_map(Result::transpose).collect()
     }
 
@@ -167,7 +183,9 @@ async fn next(changes: &mut Option<Changes>) -> io::Result<()> {
 
 async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
-        Some(deadline) => tokio::time::sleep(deadline.saturating_duration_since(clock::now())).await,
+        Some(deadline) => {
+            tokio::time::sleep(deadline.saturating_duration_since(clock::now())).await
+        }
         None => pending().await,
     }
 }
@@ -189,7 +207,12 @@ impl Reconciler {
 
     /// Sets the rules of the desired kill switch. Returns whether another program had changed them.
     async fn hold_kill_switch_rules(&mut self) -> Result<bool> {
-        let Some(plan) = self.desired.kill_switch.as_ref().or(self.kill_switch.as_ref()) else {
+        let Some(plan) = self
+            .desired
+            .kill_switch
+            .as_ref()
+            .or(self.kill_switch.as_ref())
+        else {
             return Ok(false);
         };
         if self.kill_switch.as_ref() == Some(plan) {
@@ -211,13 +234,23 @@ impl Reconciler {
         self.network_changes = Some(Changes::of_routing()?);
         self.firewall_changes = Changes::of_firewall().ok();
         // The first repair restores anything that has changed before the subscription.
-        self.upkeep.suspect(&[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver], clock::now());
+        self.upkeep.suspect(
+            &[
+                Part::Interface,
+                Part::Routes,
+                Part::Forwarding,
+                Part::Resolver,
+            ],
+            clock::now(),
+        );
         link.update(interface).await
     }
 
     async fn apply_routing(&mut self, routing: &Routing, journal: &dyn Journal) {
         let Some(link) = &mut self.link else { return };
-        let routed = link.apply_routing(routing, self.dns.contested_plan(), journal).await;
+        let routed = link
+            .apply_routing(routing, self.dns.contested_plan(), journal)
+            .await;
         let blocked = self.hold_kill_switch_routes().await;
         self.note_outcome(Part::Routes, &routed.and(blocked));
     }
@@ -234,10 +267,17 @@ impl Reconciler {
     /// Sets the routes of a closed kill switch, with the same exceptions as the table of the mesh. Returns whether any
     /// was missing.
     async fn hold_kill_switch_routes(&self) -> Result<bool> {
-        let HostState { kill_switch: Some(plan), routing: Some(routing), .. } = &self.desired else {
+        let HostState {
+            kill_switch: Some(plan),
+            routing: Some(routing),
+            ..
+        } = &self.desired
+        else {
             return Ok(false);
         };
-        let Some(link) = &self.link else { return Ok(false) };
+        let Some(link) = &self.link else {
+            return Ok(false);
+        };
         Ok(kill_switch::hold_routes(&plan.name, &routing.table, &link.netlink).await?)
     }
 
@@ -249,20 +289,28 @@ impl Reconciler {
             Part::Firewall => self.hold_kill_switch_rules().await,
             Part::Interface | Part::Refused | Part::Forwarding | Part::Resolver => Ok(false),
         };
-        let Some(link) = &mut self.link else { return kill_switch };
+        let Some(link) = &mut self.link else {
+            return kill_switch;
+        };
         let mesh = match (part, &self.desired.routing) {
             (Part::Interface, _) => link.hold_addresses().await,
             (Part::Resolver, _) => {
                 let is_restored = self.dns.hold(journal).await;
                 // A failed attempt changes files too, and must not cause the next one.
-                if let Some(changes) = self.resolver_changes.as_ref().filter(|_| self.dns.problem.is_some()) {
+                if let Some(changes) = self
+                    .resolver_changes
+                    .as_ref()
+                    .filter(|_| self.dns.problem.is_some())
+                {
                     changes.discard();
                 }
                 Ok(is_restored)
             }
             (_, None) => Ok(false),
             (Part::Routes, Some(routing)) => {
-                let noted = link.forwarding.note_table(Some(routing.table_number), journal);
+                let noted = link
+                    .forwarding
+                    .note_table(Some(routing.table_number), journal);
                 noted.and(link.hold_routes(routing).await)
             }
             (Part::Firewall, Some(_)) => Ok(link.forwarding.hold_rules(journal).await),
@@ -272,7 +320,8 @@ impl Reconciler {
             }
             (Part::Forwarding, Some(routing)) => {
                 // The plan depends on the reverse-path filter, which `sysctl --system` may have turned on.
-                link.apply_forwarding(routing, self.dns.contested_plan(), journal).await;
+                link.apply_forwarding(routing, self.dns.contested_plan(), journal)
+                    .await;
                 Ok(link.forwarding.hold_switches())
             }
         };
@@ -282,24 +331,35 @@ impl Reconciler {
     fn note_outcome<T>(&mut self, part: Part, outcome: &Result<T>) {
         match outcome {
             Ok(_) => self.failures.remove(&part),
-            Err(error) => self
-                .failures
-                .insert(part, Problem::HostNotConfigured { part: part.of_host(), reason: error.to_string() }),
+            Err(error) => self.failures.insert(
+                part,
+                Problem::HostNotConfigured {
+                    part: part.of_host(),
+                    reason: error.to_string(),
+                },
+            ),
         };
     }
 
     /// Logs new problems, and schedules the checks that no notification would cause.
     fn follow_problems(&mut self) {
         let problems = self.problems();
-        for problem in problems.iter().filter(|problem| !self.logged.contains(problem)) {
+        for problem in problems
+            .iter()
+            .filter(|problem| !self.logged.contains(problem))
+        {
             tracing::warn!("{problem}");
         }
         self.logged = problems;
         let forwarding = self.link.as_ref().map(|link| &link.forwarding);
         for part in Part::ALL {
             let is_polled = match part {
-                Part::Interface | Part::Routes | Part::Firewall => self.failures.contains_key(&part),
-                Part::Refused => forwarding.is_some_and(|forwarding| !forwarding.problems().is_empty()),
+                Part::Interface | Part::Routes | Part::Firewall => {
+                    self.failures.contains_key(&part)
+                }
+                Part::Refused => {
+                    forwarding.is_some_and(|forwarding| !forwarding.problems().is_empty())
+                }
                 // The kernel reports no change of `accept_ra` and `src_valid_mark`.
                 Part::Forwarding => forwarding.is_some_and(Forwarding::has_switches),
                 // The machine may have run out of inotify instances.
@@ -310,13 +370,24 @@ impl Reconciler {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        let mut problems: Vec<Problem> = self.failures.values().chain(&self.dns.problem).cloned().collect();
+        let mut problems: Vec<Problem> = self
+            .failures
+            .values()
+            .chain(&self.dns.problem)
+            .cloned()
+            .collect();
         if let Some(link) = &self.link {
             problems.extend(link.problem.clone());
             problems.extend(link.forwarding.problems());
             problems.extend(link.is_ipv4_only.then_some(Problem::Ipv6Off));
         }
-        if self.lacks_marks && self.desired.routing.as_ref().is_some_and(|it| it.underlay_port.is_some()) {
+        if self.lacks_marks
+            && self
+                .desired
+                .routing
+                .as_ref()
+                .is_some_and(|it| it.underlay_port.is_some())
+        {
             problems.push(Problem::MarksRefused);
         }
         problems.extend(self.upkeep.problems(clock::now()));
@@ -334,10 +405,18 @@ mod tests {
     async fn the_status_reads_no_files_and_follows_repairs() {
         let root = tempfile::tempdir().unwrap();
         let journal = PlainJournal::open(&root.path().join("etc")).unwrap();
-        let overwrite =
-            || std::fs::write(root.path().join("etc/resolv.conf"), "nameserver 192.0.2.1\n").unwrap();
+        let overwrite = || {
+            std::fs::write(
+                root.path().join("etc/resolv.conf"),
+                "nameserver 192.0.2.1\n",
+            )
+            .unwrap()
+        };
         overwrite();
-        let system = System { root: root.path().into(), bus: "unix:path=/nonexistent".into() };
+        let system = System {
+            root: root.path().into(),
+            bus: "unix:path=/nonexistent".into(),
+        };
         let plan = ResolverPlan {
             interface: "hm0".into(),
             index: 7,
@@ -348,9 +427,20 @@ mod tests {
         };
         let mut host = Reconciler::default();
         host.dns.managed = Some((Resolver::detect(system).await, plan.clone()));
-        host.apply(&HostState { dns: Some(plan), ..HostState::default() }, &journal).await.unwrap();
+        host.apply(
+            &HostState {
+                dns: Some(plan),
+                ..HostState::default()
+            },
+            &journal,
+        )
+        .await
+        .unwrap();
         let applied = host.status();
-        assert!(applied.resolver.as_ref().unwrap().contains("home.internal"), "{applied:?}");
+        assert!(
+            applied.resolver.as_ref().unwrap().contains("home.internal"),
+            "{applied:?}"
+        );
         overwrite();
         assert_eq!(host.status(), applied);
         host.repair(&journal).await;

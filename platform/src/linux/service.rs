@@ -76,7 +76,16 @@ pub fn log() -> impl Write {
 /// unless the service manager has started this process for that.
 pub async fn serve_resolver(open: OpenJournal<'_>) -> Option<io::Result<()>> {
     let states = systemd::state_directory()?;
-    Some(serve(System::default(), &states, open, stdin().lock(), stdout().lock()).await)
+    Some(
+        serve(
+            System::default(),
+            &states,
+            open,
+            stdin().lock(),
+            stdout().lock(),
+        )
+        .await,
+    )
 }
 
 fn manager() -> Systemd {

@@ -31,7 +31,8 @@ pub(crate) fn set_receive_buffer(socket: &impl AsFd, size: usize) {
 
 /// The index of the interface with this name, if it exists.
 pub(crate) fn interface_index(name: &str) -> Option<u32> {
-    rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound().ok()?, name).ok()
+    rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound().ok()?, name)
+        .ok()
 }
 
 /// Lets further sockets of this user bind the same port.
@@ -66,7 +67,11 @@ pub(crate) fn prepare_server(
     if let Some(interface) = interface {
         socket.bind_device(Some(interface.as_bytes()))?;
     }
-    if address.is_ipv6() { socket.set_freebind_v6(true) } else { socket.set_freebind_v4(true) }
+    if address.is_ipv6() {
+        socket.set_freebind_v6(true)
+    } else {
+        socket.set_freebind_v4(true)
+    }
 }
 
 /// Accepts writes only while fewer than `bytes` have not been sent yet.
@@ -87,13 +92,19 @@ pub(crate) fn select_multicast_interface(
 }
 
 /// Binds the group's port, and receives the group's datagrams from this interface.
-pub(crate) fn join_group(socket: &Socket, interface: &Interface, group: SocketAddr) -> io::Result<()> {
+pub(crate) fn join_group(
+    socket: &Socket,
+    interface: &Interface,
+    group: SocketAddr,
+) -> io::Result<()> {
     // With address reuse, each program receives its own copy of a multicast datagram.
     socket.set_reuse_address(true)?;
     // Bind to the group's address, so that the socket receives only datagrams to the group.
     socket.bind(&group.into())?;
     match group.ip() {
-        IpAddr::V4(ip) => socket.join_multicast_v4_n(&ip, &InterfaceIndexOrAddress::Index(interface.index)),
+        IpAddr::V4(ip) => {
+            socket.join_multicast_v4_n(&ip, &InterfaceIndexOrAddress::Index(interface.index))
+        }
         IpAddr::V6(ip) => socket.join_multicast_v6(&ip, interface.index),
     }
 }

@@ -63,7 +63,10 @@ const SYSTEM_STORES: [SystemStore; 4] = [
 
 impl Change {
     fn new(store: &Path, outcome: Result<(), String>) -> Self {
-        Self { store: store.display().to_string(), error: outcome.err() }
+        Self {
+            store: store.display().to_string(),
+            error: outcome.err(),
+        }
     }
 }
 
@@ -73,7 +76,8 @@ impl Change {
 #[must_use]
 pub fn install(network: &str, pem: &str) -> Vec<Change> {
     // Installers of other programs create the folders of other distributions.
-    let exists = |store: &&SystemStore| Path::new(store.folder).is_dir() && is_installed(store.add[0]);
+    let exists =
+        |store: &&SystemStore| Path::new(store.folder).is_dir() && is_installed(store.add[0]);
     let store = SYSTEM_STORES.iter().find(exists);
     let system = match store {
         Some(store) => Change::new(&store.file(network), store.install(network, pem)),
@@ -82,14 +86,20 @@ pub fn install(network: &str, pem: &str) -> Vec<Change> {
             error: Some("none was found: install the package ca-certificates".to_owned()),
         },
     };
-    let browsers = nss::install(network, pem, store.is_some_and(|store| store.serves_browsers));
+    let browsers = nss::install(
+        network,
+        pem,
+        store.is_some_and(|store| store.serves_browsers),
+    );
     std::iter::once(system).chain(browsers).collect()
 }
 
 /// Undoes [`install`]. The result lists only the stores that had the CA.
 #[must_use]
 pub fn remove(network: &str) -> Vec<Change> {
-    let stores = SYSTEM_STORES.iter().filter(|store| store.file(network).exists());
+    let stores = SYSTEM_STORES
+        .iter()
+        .filter(|store| store.file(network).exists());
     let system = stores.map(|store| Change::new(&store.file(network), store.remove(network)));
     system.chain(nss::remove(network)).collect()
 }
@@ -97,9 +107,21 @@ pub fn remove(network: &str) -> Vec<Change> {
 /// The networks whose CAs are in the system's store.
 #[must_use]
 pub fn installed() -> Vec<String> {
-    let files = SYSTEM_STORES.iter().flat_map(|store| fs::read_dir(store.folder)).flatten().flatten();
-    let network = |name: &str| Some(name.strip_prefix(FILE_PREFIX)?.strip_suffix(".crt")?.to_owned());
-    files.filter_map(|file| network(file.file_name().to_str()?)).collect()
+    let files = SYSTEM_STORES
+        .iter()
+        .flat_map(|store| fs::read_dir(store.folder))
+        .flatten()
+        .flatten();
+    let network = |name: &str| {
+        Some(
+            name.strip_prefix(FILE_PREFIX)?
+                .strip_suffix(".crt")?
+                .to_owned(),
+        )
+    };
+    files
+        .filter_map(|file| network(file.file_name().to_str()?))
+        .collect()
 }
 
 impl SystemStore {

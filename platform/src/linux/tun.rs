@@ -64,14 +64,25 @@ impl Tun {
             Err(Errno::NODEV) => {}
             found => return Err(found.err().unwrap_or(Errno::EXIST).into()),
         }
-        let builder = DeviceBuilder::new().name(name).packet_information(false).inherit_enable_state();
+        let builder = DeviceBuilder::new()
+            .name(name)
+            .packet_information(false)
+            .inherit_enable_state();
         let set_queues = |builder: &mut DeviceBuilderGuard<'_>| {
             builder.multi_queue(queues == Queues::Several);
         };
-        let device = builder.offload(true).with(set_queues).build_sync().or_else(|_| open_plain(name))?;
+        let device = builder
+            .offload(true)
+            .with(set_queues)
+            .build_sync()
+            .or_else(|_| open_plain(name))?;
         device.set_nonblocking(true)?;
         let index = device.if_index()?;
-        Ok(Self { device, name: name.to_owned(), index })
+        Ok(Self {
+            device,
+            name: name.to_owned(),
+            index,
+        })
     }
 
     /// The index of the interface in its network namespace.
@@ -101,7 +112,11 @@ impl Device for Tun {
     fn another_queue(&self) -> io::Result<Self> {
         let device = self.device.try_clone()?;
         device.set_nonblocking(true)?;
-        Ok(Self { device, name: self.name.clone(), index: self.index })
+        Ok(Self {
+            device,
+            name: self.name.clone(),
+            index: self.index,
+        })
     }
 
     fn readiness(&self) -> Readiness<'_> {
@@ -112,13 +127,20 @@ impl Device for Tun {
     #[inline]
     fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
         if self.offloads() == Offloads::None {
-            return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
+            return Ok((
+                Offload::NONE,
+                self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?,
+            ));
         }
         super::vwire::read(self.device.as_fd(), buffer)
     }
 
     /// Fails with `InvalidInput` if this is not an IP packet, and with EIO while the interface is down.
-    fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
+    fn send<'a>(
+        &self,
+        offload: Offload,
+        parts: impl Iterator<Item = &'a [u8]>,
+    ) -> io::Result<usize> {
         let header = (self.offloads() != Offloads::None).then_some(offload);
         super::vwire::write(self.device.as_fd(), header, parts)
     }
@@ -126,7 +148,10 @@ impl Device for Tun {
 
 impl fmt::Debug for Tun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tun").field("name", &self.name).field("index", &self.index).finish_non_exhaustive()
+        f.debug_struct("Tun")
+            .field("name", &self.name)
+            .field("index", &self.index)
+            .finish_non_exhaustive()
     }
 }
 
@@ -142,7 +167,10 @@ pub(super) fn is_name(name: &str) -> bool {
 
 /// Creates a device with one queue and no offload. tun-rs cannot do that on a kernel that refuses `TUNSETOFFLOAD`, as
 /// sandboxes do, because it uses that call to turn offload off.
-#[expect(unsafe_code, reason = "no library creates a device without further calls")]
+#[expect(
+    unsafe_code,
+    reason = "no library creates a device without further calls"
+)]
 fn open_plain(name: &str) -> io::Result<SyncDevice> {
     let file = File::options().read(true).write(true).open(DEVICE)?;
     let mut request = [0u8; IFREQ_LENGTH];
@@ -177,9 +205,19 @@ mod tests {
 
     #[test]
     fn invalid_and_template_names_are_rejected_early() {
-        for name in
-            ["", "a-name-of-16-chr", ".", "..", "a b", "a/b", "a:b", "hm%d", "a\tb", "a\0b", "é\u{a0}"]
-        {
+        for name in [
+            "",
+            "a-name-of-16-chr",
+            ".",
+            "..",
+            "a b",
+            "a/b",
+            "a:b",
+            "hm%d",
+            "a\tb",
+            "a\0b",
+            "é\u{a0}",
+        ] {
             assert!(
                 Tun::create(name, Queues::One)
                     .unwrap_err()
@@ -196,7 +234,12 @@ mod tests {
     #[test]
     fn an_interface_that_exists_is_left_alone() {
         let error = Tun::create("lo", Queues::One).unwrap_err();
-        assert!(error.to_string().contains("interface named lo already exists"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("interface named lo already exists"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -62,8 +62,16 @@ impl FamilySocket {
         contents: &[u8],
         segment_size: Option<usize>,
     ) -> io::Result<()> {
-        let transmit = Transmit { destination: remote, ecn: None, contents, segment_size, src_ip: None };
-        self.state.load().try_send(UdpSockRef::from(&self.socket), &transmit)
+        let transmit = Transmit {
+            destination: remote,
+            ecn: None,
+            contents,
+            segment_size,
+            src_ip: None,
+        };
+        self.state
+            .load()
+            .try_send(UdpSockRef::from(&self.socket), &transmit)
     }
 
     /// Sends datagrams of `segment_size` bytes one by one, with this treatment if they are too long.
@@ -75,13 +83,20 @@ impl FamilySocket {
         segment_size: usize,
     ) -> io::Result<()> {
         self.with_fragmenting(fragmenting, || {
-            contents.chunks(segment_size.max(1)).try_for_each(|datagram| self.send(remote, datagram, None))
+            contents
+                .chunks(segment_size.max(1))
+                .try_for_each(|datagram| self.send(remote, datagram, None))
         })
     }
 
     /// Sends one datagram, which the router that is `ttl` hops away drops. The TTL is passed with the datagram, because
     /// the socket option would affect other threads that are sending at the same time.
-    pub(crate) fn send_with_ttl(&self, remote: SocketAddr, bytes: &[u8], ttl: u8) -> io::Result<()> {
+    pub(crate) fn send_with_ttl(
+        &self,
+        remote: SocketAddr,
+        bytes: &[u8],
+        ttl: u8,
+    ) -> io::Result<()> {
         let hops = i32::from(ttl);
         let control = if remote.is_ipv4() {
             ControlMessage::Ipv4Ttl(&hops)
@@ -123,7 +138,10 @@ impl FamilySocket {
             return;
         }
         let renewed = self.with_fragmenting(Fragmenting::WhereKnown, || {
-            self.state.store(Arc::new(UdpSocketState::new(UdpSockRef::from(&self.socket))?));
+            self.state
+                .store(Arc::new(UdpSocketState::new(UdpSockRef::from(
+                    &self.socket,
+                ))?));
             Ok(())
         });
         if let Err(error) = renewed {
@@ -137,7 +155,11 @@ impl FamilySocket {
         let mut slices: [_; SEGMENT_BATCHES_MAX] = std::array::from_fn(|_| {
             IoSliceMut::new(parts.next().expect("SEGMENT_BATCHES_MAX buffers were made"))
         });
-        match self.state.load().recv(UdpSockRef::from(&self.socket), &mut slices, &mut buffers.meta) {
+        match self.state.load().recv(
+            UdpSockRef::from(&self.socket),
+            &mut slices,
+            &mut buffers.meta,
+        ) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             received => received,
         }

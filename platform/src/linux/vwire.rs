@@ -46,7 +46,10 @@ impl VwireDevice {
     ///
     /// # Errors
     /// Unless it belongs to an existing TUN or TAP device with IFF_VNET_HDR.
-    #[expect(unsafe_code, reason = "no library reads the flags of a device in another namespace")]
+    #[expect(
+        unsafe_code,
+        reason = "no library reads the flags of a device in another namespace"
+    )]
     pub fn adopt(descriptor: OwnedFd) -> io::Result<Self> {
         let file = fstat(&descriptor)?;
         if FileType::from_raw_mode(file.st_mode) != FileType::CharacterDevice
@@ -62,10 +65,18 @@ impl VwireDevice {
             return Err(io::Error::other("it lacks IFF_VNET_HDR"));
         }
         rustix::io::ioctl_fionbio(&descriptor, true)?;
-        let name = request[..IFNAMSIZ].split(|byte| *byte == 0).next().unwrap_or_default();
+        let name = request[..IFNAMSIZ]
+            .split(|byte| *byte == 0)
+            .next()
+            .unwrap_or_default();
         let name = String::from_utf8_lossy(name).into_owned();
         let is_ethernet = flags & IFF_TAP != 0;
-        Ok(Self { descriptor: Some(descriptor), name, is_ethernet, open: watch::Sender::new(()) })
+        Ok(Self {
+            descriptor: Some(descriptor),
+            name,
+            is_ethernet,
+            open: watch::Sender::new(()),
+        })
     }
 
     /// The name of the interface when it was adopted.
@@ -92,21 +103,32 @@ impl VwireDevice {
     }
 
     /// See [`crate::device::Device::send`].
-    pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
+    pub fn send<'a>(
+        &self,
+        offload: Offload,
+        parts: impl Iterator<Item = &'a [u8]>,
+    ) -> io::Result<usize> {
         write(self.as_fd(), Some(offload), parts)
     }
 }
 
 impl AsFd for VwireDevice {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.descriptor.as_ref().expect("only the drop takes the descriptor").as_fd()
+        self.descriptor
+            .as_ref()
+            .expect("only the drop takes the descriptor")
+            .as_fd()
     }
 }
 
 pub(super) fn read(device: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
     let read = rustix::io::read(device, &mut *buffer)?;
-    let header = buffer.get(..read).and_then(|bytes| Offload::parse(bytes.first_chunk()?).ok());
-    Ok(header.map_or((Offload::NONE, 0), |offload| (offload, read - OFFLOAD_LENGTH)))
+    let header = buffer
+        .get(..read)
+        .and_then(|bytes| Offload::parse(bytes.first_chunk()?).ok());
+    Ok(header.map_or((Offload::NONE, 0), |offload| {
+        (offload, read - OFFLOAD_LENGTH)
+    }))
 }
 
 /// `offload` is `None` for a device without that header.
@@ -122,7 +144,10 @@ pub(super) fn write<'a>(
         *slice = IoSlice::new(part);
         end += 1;
     }
-    Ok(rustix::io::writev(device, &slices[usize::from(offload.is_none())..end])?)
+    Ok(rustix::io::writev(
+        device,
+        &slices[usize::from(offload.is_none())..end],
+    )?)
 }
 
 /// The descriptors that wait to be closed, and the number of threads that close them.
@@ -132,18 +157,27 @@ struct Closing {
 }
 
 fn closing() -> MutexGuard<'static, Closing> {
-    static CLOSING: Mutex<Closing> = Mutex::new(Closing { queue: VecDeque::new(), threads: 0 });
+    static CLOSING: Mutex<Closing> = Mutex::new(Closing {
+        queue: VecDeque::new(),
+        threads: 0,
+    });
     CLOSING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Drop for VwireDevice {
     fn drop(&mut self) {
         let mut state = closing();
-        state.queue.push_back((self.descriptor.take(), self.open.clone()));
+        state
+            .queue
+            .push_back((self.descriptor.take(), self.open.clone()));
         if state.threads < CLOSERS_MAX {
             state.threads += 1;
             drop(state);
-            if std::thread::Builder::new().name("closer".to_owned()).spawn(close_queued).is_err() {
+            if std::thread::Builder::new()
+                .name("closer".to_owned())
+                .spawn(close_queued)
+                .is_err()
+            {
                 close_queued();
             }
         }
@@ -172,8 +206,17 @@ impl DeviceSet {
     /// Reports a device as `token` when it is deleted and, unless it `is_paused`, while it has packets.
     pub fn add(&self, device: &VwireDevice, token: u32, is_paused: bool) -> io::Result<()> {
         // A device never has priority data, but its deletion only wakes threads that poll for some kind of input.
-        let flags = if is_paused { EventFlags::PRI } else { EventFlags::IN };
-        Ok(epoll::add(&self.0, device, EventData::new_u64(token.into()), flags)?)
+        let flags = if is_paused {
+            EventFlags::PRI
+        } else {
+            EventFlags::IN
+        };
+        Ok(epoll::add(
+            &self.0,
+            device,
+            EventData::new_u64(token.into()),
+            flags,
+        )?)
     }
 
     /// Removes a device, if it is there.
@@ -183,9 +226,15 @@ impl DeviceSet {
 
     /// The tokens of some ready devices. Does not wait.
     pub fn ready(&self) -> impl Iterator<Item = u32> {
-        let mut events = [Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }; READY_MAX];
+        let mut events = [Event {
+            flags: EventFlags::empty(),
+            data: EventData::new_u64(0),
+        }; READY_MAX];
         let count = epoll::wait(&self.0, &mut events, Some(&Timespec::default())).unwrap_or(0);
-        events.into_iter().take(count).map(|Event { data, .. }| data.u64() as u32)
+        events
+            .into_iter()
+            .take(count)
+            .map(|Event { data, .. }| data.u64() as u32)
     }
 }
 

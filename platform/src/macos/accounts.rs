@@ -25,12 +25,21 @@ impl Accounts {
 
     /// The name of user `uid`, if there is such a user.
     pub fn names_of(&self, uid: u32) -> Vec<String> {
-        Vec::from_iter(User::from_uid(uid.into()).ok().flatten().map(|user| user.name))
+        Vec::from_iter(
+            User::from_uid(uid.into())
+                .ok()
+                .flatten()
+                .map(|user| user.name),
+        )
     }
 
     /// The IDs of the groups of user `uid`.
     pub fn groups_of(&self, uid: u32) -> Vec<u32> {
-        User::from_uid(uid.into()).ok().flatten().and_then(groups).unwrap_or_default()
+        User::from_uid(uid.into())
+            .ok()
+            .flatten()
+            .and_then(groups)
+            .unwrap_or_default()
     }
 }
 
@@ -42,5 +51,11 @@ fn groups(user: User) -> Option<Vec<u32>> {
     let mut count = GROUPS_MAX as c_int;
     // SAFETY: the name ends with a zero, and the call writes at most `count` entries.
     unsafe { getgrouplist(name.as_ptr(), primary, groups.as_mut_ptr(), &raw mut count) };
-    Some(groups.into_iter().take(count.try_into().ok()?).map(c_int::cast_unsigned).collect())
+    Some(
+        groups
+            .into_iter()
+            .take(count.try_into().ok()?)
+            .map(c_int::cast_unsigned)
+            .collect(),
+    )
 }

@@ -20,5 +20,8 @@ pub fn thread_cpu() -> Duration {
 }
 
 fn read(id: clockid_t) -> Duration {
-    ClockId::from_raw(id).now().map(Duration::from).unwrap_or_default()
+    ClockId::from_raw(id)
+        .now()
+        .map(Duration::from)
+        .unwrap_or_default()
 }

@@ -14,7 +14,10 @@ pub use crate::unix::file::free_space;
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let stream = UnixStream::connect(socket).ok()?;
     let pid = getsockopt(&stream, LocalPeerPid).ok()?;
-    Some((pid.try_into().ok()?, getsockopt(&stream, LocalPeerCred).ok()?.uid()))
+    Some((
+        pid.try_into().ok()?,
+        getsockopt(&stream, LocalPeerCred).ok()?.uid(),
+    ))
 }
 
 /// The MTU of an interface in bytes, or `None` if there is no such interface.
@@ -22,5 +25,9 @@ pub fn listener(socket: &Path) -> Option<(u32, u32)> {
 pub fn interface_mtu(interface: &str) -> Option<u32> {
     // The first line is like `utun4: flags=8051<UP,POINTOPOINT,RUNNING,MULTICAST> mtu 1420`.
     let text = subprocess::run("ifconfig", &[interface]).ok()?;
-    text.split_whitespace().skip_while(|word| *word != "mtu").nth(1)?.parse().ok()
+    text.split_whitespace()
+        .skip_while(|word| *word != "mtu")
+        .nth(1)?
+        .parse()
+        .ok()
 }

@@ -37,7 +37,10 @@ pub(super) struct Launchd {
 
 impl Launchd {
     pub(super) fn at(root: &Path, timeout: Duration) -> Self {
-        Self { root: root.to_owned(), timeout }
+        Self {
+            root: root.to_owned(),
+            timeout,
+        }
     }
 
     pub(super) fn is_enabled(&self, network: &str) -> bool {
@@ -46,7 +49,8 @@ impl Launchd {
 
     pub(super) fn is_active(&self, network: &str) -> bool {
         let job = self.describe(network).unwrap_or_default();
-        job.lines().any(|line| line.trim_start().starts_with("pid = "))
+        job.lines()
+            .any(|line| line.trim_start().starts_with("pid = "))
     }
 
     /// Copies the daemon, and returns the path of the copy. Running nodes keep their old one.
@@ -65,7 +69,11 @@ impl Launchd {
     pub(super) fn start(&self, network: &str, is_ready: impl Fn() -> bool) -> Result<()> {
         let was_enabled = self.is_enabled(network);
         let outcome = self.launch(network).and_then(|()| {
-            ensure!(self.wait_until(is_ready), "the node did not start: see `sudo tail {}`", log_of(network));
+            ensure!(
+                self.wait_until(is_ready),
+                "the node did not start: see `sudo tail {}`",
+                log_of(network)
+            );
             Ok(())
         });
         // Otherwise launchd would restart the failing node again and again.
@@ -92,9 +100,9 @@ impl Launchd {
         }
         self.launchctl(&["enable", &target])?;
         let loaded = self.launchctl(&["bootstrap", "system", &plist.to_string_lossy()]);
-        loaded
-            .map(drop)
-            .map_err(|error| anyhow!("{error}; allow hopmeshd in System Settings, under Login Items"))
+        loaded.map(drop).map_err(|error| {
+            anyhow!("{error}; allow hopmeshd in System Settings, under Login Items")
+        })
     }
 
     /// Stops and removes a job, and the daemon with the last one. Returns the removed files.
@@ -103,7 +111,10 @@ impl Launchd {
         // This also fails while the node is still stopping.
         let _checked_below = self.launchctl(&["bootout", &target(network)]);
         if !self.wait_until(|| self.describe(network).is_none()) {
-            bail!("the node does not stop: run `sudo launchctl bootout {}`", target(network));
+            bail!(
+                "the node does not stop: run `sudo launchctl bootout {}`",
+                target(network)
+            );
         }
         removed.extend(self.remove_unused_daemon()?);
         Ok(removed)
@@ -119,18 +130,35 @@ impl Launchd {
     }
 
     fn remove_unused_daemon(&self) -> Result<Option<PathBuf>> {
-        if self.networks().is_empty() { remove_file(self.root.join(DAEMON)) } else { Ok(None) }
+        if self.networks().is_empty() {
+            remove_file(self.root.join(DAEMON))
+        } else {
+            Ok(None)
+        }
     }
 
     /// The networks whose nodes start at boot.
     fn networks(&self) -> Vec<String> {
-        let files = fs::read_dir(self.root.join(JOBS)).into_iter().flatten().flatten();
-        let network = |name: &str| Some(name.strip_prefix(PREFIX)?.strip_suffix(".plist")?.to_owned());
-        files.filter_map(|file| network(file.file_name().to_str()?)).collect()
+        let files = fs::read_dir(self.root.join(JOBS))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let network = |name: &str| {
+            Some(
+                name.strip_prefix(PREFIX)?
+                    .strip_suffix(".plist")?
+                    .to_owned(),
+            )
+        };
+        files
+            .filter_map(|file| network(file.file_name().to_str()?))
+            .collect()
     }
 
     fn plist(&self, network: &str) -> PathBuf {
-        self.root.join(JOBS).join(format!("{}.plist", label(network)))
+        self.root
+            .join(JOBS)
+            .join(format!("{}.plist", label(network)))
     }
 
     /// The state of a job. `None` unless it is loaded.

@@ -15,8 +15,15 @@ use crate::listeners::ServerSocket;
 /// # Errors
 /// If the kernel does not provide the list.
 pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
-    let servers = rows(protocol)?.into_iter().filter(|row| row.is_server(protocol));
-    Ok(servers.map(|row| ServerSocket { address: row.local, uid: row.uid }).collect())
+    let servers = rows(protocol)?
+        .into_iter()
+        .filter(|row| row.is_server(protocol));
+    Ok(servers
+        .map(|row| ServerSocket {
+            address: row.local,
+            uid: row.uid,
+        })
+        .collect())
 }
 
 /// The user whose socket at `client` has connected, or sent a datagram, to `server`.
@@ -45,8 +52,16 @@ fn rows(protocol: Protocol) -> io::Result<Vec<Row>> {
 #[expect(unsafe_code, reason = "neither rustix nor nix wraps this call")]
 fn read(name: &CStr, buffer: &mut [u8]) -> io::Result<usize> {
     let mut length = buffer.len();
-    let start = if buffer.is_empty() { ptr::null_mut() } else { buffer.as_mut_ptr().cast() };
+    let start = if buffer.is_empty() {
+        ptr::null_mut()
+    } else {
+        buffer.as_mut_ptr().cast()
+    };
     // SAFETY: the name ends with a zero, and the call writes at most `length` bytes from `start` on.
     let result = unsafe { sysctlbyname(name.as_ptr(), start, &raw mut length, ptr::null_mut(), 0) };
-    if result == 0 { Ok(length) } else { Err(io::Error::last_os_error()) }
+    if result == 0 {
+        Ok(length)
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }

@@ -42,20 +42,28 @@ pub fn limit_memory(bytes: u64) -> io::Result<()> {
     limit(Resource::Core, 0)?;
     let watch = move || {
         // macOS counts bytes here, and not kilobytes.
-        while getrusage(UsageWho::RUSAGE_SELF).is_ok_and(|usage| usage.max_rss().unsigned_abs() <= bytes) {
+        while getrusage(UsageWho::RUSAGE_SELF)
+            .is_ok_and(|usage| usage.max_rss().unsigned_abs() <= bytes)
+        {
             thread::sleep(MEMORY_CHECK_INTERVAL);
         }
         std::process::abort();
     };
-    thread::Builder::new().name("memory".to_owned()).spawn(watch).map(drop)
+    thread::Builder::new()
+        .name("memory".to_owned())
+        .spawn(watch)
+        .map(drop)
 }
 
 /// Gives the calling thread the highest quality of service, or the normal one. Returns false if the kernel refuses.
 #[expect(unsafe_code, reason = "neither rustix nor nix wraps this call")]
 #[must_use]
 pub fn set_realtime(is_realtime: bool) -> bool {
-    let class =
-        if is_realtime { qos_class_t::QOS_CLASS_USER_INTERACTIVE } else { qos_class_t::QOS_CLASS_DEFAULT };
+    let class = if is_realtime {
+        qos_class_t::QOS_CLASS_USER_INTERACTIVE
+    } else {
+        qos_class_t::QOS_CLASS_DEFAULT
+    };
     // SAFETY: the call takes no pointers.
     unsafe { pthread_set_qos_class_self_np(class, 0) == 0 }
 }
@@ -72,5 +80,9 @@ pub fn this_program() -> tokio::process::Command {
 /// # Errors
 /// If the program cannot be run.
 pub fn delegate(program: &Path, arguments: &[OsString]) -> io::Result<Output> {
-    Command::new(program).args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit()).output()
+    Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::inherit())
+        .stderr(Stdio::inherit())
+        .output()
 }

@@ -37,7 +37,9 @@ pub(super) struct ResolverFiles {
 
 impl ResolverFiles {
     pub(super) fn at(directory: &Path) -> Self {
-        Self { directory: directory.to_owned() }
+        Self {
+            directory: directory.to_owned(),
+        }
     }
 
     /// Writes the files of a plan, and removes those of the earlier one.
@@ -64,7 +66,9 @@ impl ResolverFiles {
 
     /// Removes the files in the journal. Returns whether it had any.
     pub(super) fn remove(&self, journal: &dyn Journal) -> Result<bool> {
-        let Some(names) = JOURNAL.read::<BTreeSet<String>>(journal)? else { return Ok(false) };
+        let Some(names) = JOURNAL.read::<BTreeSet<String>>(journal)? else {
+            return Ok(false);
+        };
         for name in &names {
             self.remove_one(name)?;
         }
@@ -74,9 +78,9 @@ impl ResolverFiles {
 
     /// Whether all files of a plan are in place.
     pub(super) fn are_written(&self, plan: &ResolverPlan) -> bool {
-        files(plan)
-            .iter()
-            .all(|(name, text)| fs::read(self.directory.join(name)).is_ok_and(|it| it == text.as_bytes()))
+        files(plan).iter().all(|(name, text)| {
+            fs::read(self.directory.join(name)).is_ok_and(|it| it == text.as_bytes())
+        })
     }
 
     fn write_one(&self, name: &str, text: &str) -> Result<()> {
@@ -84,7 +88,9 @@ impl ResolverFiles {
         let shown = path.display();
         match fs::read(&path) {
             Ok(found) if found == text.as_bytes() => return Ok(()),
-            Ok(found) if !found.starts_with(MARK.as_bytes()) => bail!("{shown} is not ours: move it away"),
+            Ok(found) if !found.starts_with(MARK.as_bytes()) => {
+                bail!("{shown} is not ours: move it away")
+            }
             Err(error) if error.kind() != NotFound => bail!("cannot read {shown}: {error}"),
             Ok(_) | Err(_) => {}
         }
@@ -108,12 +114,24 @@ impl ResolverFiles {
 
 /// The names and texts of the files for a plan. Its first zone is that of the network.
 fn files(plan: &ResolverPlan) -> BTreeMap<String, String> {
-    let Some(network) = plan.zones.first() else { return BTreeMap::new() };
-    let servers: String =
-        plan.servers.iter().take(SERVERS_MAX).map(|server| format!("nameserver {server}\n")).collect();
-    let zones = plan.zones.iter().map(|zone| format!("{MARK}domain {zone}\n{servers}"));
+    let Some(network) = plan.zones.first() else {
+        return BTreeMap::new();
+    };
+    let servers: String = plan
+        .servers
+        .iter()
+        .take(SERVERS_MAX)
+        .map(|server| format!("nameserver {server}\n"))
+        .collect();
+    let zones = plan
+        .zones
+        .iter()
+        .map(|zone| format!("{MARK}domain {zone}\n{servers}"));
     // macOS adds the domains of such a file to the machine's search list.
-    let search = plan.search.iter().map(|domain| format!("{MARK}search {domain}\n"));
+    let search = plan
+        .search
+        .iter()
+        .map(|domain| format!("{MARK}search {domain}\n"));
     zones
         .chain(search)
         .enumerate()
@@ -122,7 +140,10 @@ fn files(plan: &ResolverPlan) -> BTreeMap<String, String> {
 }
 
 /// Parses resolv.conf. `index_of` finds the interface of a link-local server.
-pub(super) fn parse_settings(text: &str, index_of: impl Fn(&str) -> Option<u32>) -> ResolverSettings {
+pub(super) fn parse_settings(
+    text: &str,
+    index_of: impl Fn(&str) -> Option<u32>,
+) -> ResolverSettings {
     let server = |word: &str| match word.split_once('%') {
         Some((ip, interface)) => {
             Some(SocketAddrV6::new(ip.parse().ok()?, PORT, 0, index_of(interface)?).into())
@@ -134,8 +155,9 @@ pub(super) fn parse_settings(text: &str, index_of: impl Fn(&str) -> Option<u32>)
         match words.next() {
             Some("nameserver") => settings.servers.extend(words.next().and_then(server)),
             Some("search" | "domain") => {
-                settings.search =
-                    words.map(|domain| domain.trim_end_matches('.').to_ascii_lowercase()).collect();
+                settings.search = words
+                    .map(|domain| domain.trim_end_matches('.').to_ascii_lowercase())
+                    .collect();
             }
             Some(_) | None => {}
         }
@@ -171,8 +193,13 @@ mod tests {
     /// The sorted texts of all files, without our mark.
     fn texts(files: &ResolverFiles) -> Vec<String> {
         let entries = fs::read_dir(&files.directory).unwrap();
-        let mut texts: Vec<_> =
-            entries.map(|file| fs::read_to_string(file.unwrap().path()).unwrap().replace(MARK, "")).collect();
+        let mut texts: Vec<_> = entries
+            .map(|file| {
+                fs::read_to_string(file.unwrap().path())
+                    .unwrap()
+                    .replace(MARK, "")
+            })
+            .collect();
         texts.sort();
         texts
     }
@@ -180,16 +207,25 @@ mod tests {
     #[test]
     fn the_files_follow_the_plan_and_the_next_run_removes_them() {
         let (_root, files, journal) = machine();
-        files.write(&plan(&["home.internal", "corp.example"]), &journal).unwrap();
+        files
+            .write(&plan(&["home.internal", "corp.example"]), &journal)
+            .unwrap();
         assert_eq!(texts(&files).len(), 3);
         let smaller = plan(&["home.internal"]);
         files.write(&smaller, &journal).unwrap();
         assert_eq!(
             texts(&files),
-            ["domain home.internal\nnameserver 10.7.0.1\n", "search short-names.home.internal\n"]
+            [
+                "domain home.internal\nnameserver 10.7.0.1\n",
+                "search short-names.home.internal\n"
+            ]
         );
         assert!(files.are_written(&smaller));
-        assert!(ResolverFiles::at(&files.directory).remove(&journal).unwrap());
+        assert!(
+            ResolverFiles::at(&files.directory)
+                .remove(&journal)
+                .unwrap()
+        );
         assert!(texts(&files).is_empty() && !files.are_written(&smaller));
         assert!(!files.remove(&journal).unwrap());
     }
@@ -204,7 +240,13 @@ mod tests {
         files.write(&home, &journal).unwrap();
         let edited = files.directory.join("hopmesh.home.internal.0");
         fs::write(&edited, "precious").unwrap();
-        assert!(files.write(&home, &journal).unwrap_err().to_string().ends_with("is not ours: move it away"));
+        assert!(
+            files
+                .write(&home, &journal)
+                .unwrap_err()
+                .to_string()
+                .ends_with("is not ours: move it away")
+        );
         files.remove(&journal).unwrap();
         assert_eq!(fs::read_to_string(edited).unwrap(), "precious");
         assert!(files.are_written(&lab));
@@ -213,8 +255,17 @@ mod tests {
     #[test]
     fn a_plan_for_all_names_is_refused_but_its_zones_work() {
         let (_root, files, journal) = machine();
-        let everything = ResolverPlan { is_everything: true, ..plan(&["home.internal"]) };
-        assert!(files.write(&everything, &journal).unwrap_err().to_string().contains("all other names"));
+        let everything = ResolverPlan {
+            is_everything: true,
+            ..plan(&["home.internal"])
+        };
+        assert!(
+            files
+                .write(&everything, &journal)
+                .unwrap_err()
+                .to_string()
+                .contains("all other names")
+        );
         assert!(files.are_written(&everything));
     }
 
@@ -222,7 +273,13 @@ mod tests {
     fn parses_the_servers_and_the_search_list() {
         let text = "#\n# macOS Notice\nsearch Lan. corp.example\nnameserver fe80::1%en0\nnameserver\nnameserver 192.168.1.1\n";
         let settings = parse_settings(text, |name| (name == "en0").then_some(4));
-        assert_eq!(settings.servers, ["[fe80::1%4]:53".parse().unwrap(), "192.168.1.1:53".parse().unwrap()]);
+        assert_eq!(
+            settings.servers,
+            [
+                "[fe80::1%4]:53".parse().unwrap(),
+                "192.168.1.1:53".parse().unwrap()
+            ]
+        );
         assert_eq!(settings.search, ["lan", "corp.example"]);
     }
 }

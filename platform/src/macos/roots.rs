@@ -38,6 +38,7 @@ pub(crate) fn remove(file: &Path, der: &[u8]) -> io::Result<()> {
 }
 
 fn security(arguments: &[&str]) -> io::Result<()> {
-    let output = subprocess::run_command(Command::new("security").args(arguments), "", TOOL_TIME_MAX);
+    let output =
+        subprocess::run_command(Command::new("security").args(arguments), "", TOOL_TIME_MAX);
     output.map(drop).map_err(io::Error::other)
 }

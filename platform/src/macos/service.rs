@@ -55,8 +55,13 @@ pub fn disable(network: &str) -> Result<()> {
 /// # Errors
 /// A sentence with a solution.
 pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
-    ensure!(effective_uid() == 0, "only root can install the service: run it with sudo");
-    Ok(vec![Launchd::at(root, CHANGE_TIMEOUT).copy_daemon(&daemon_beside(binary))?])
+    ensure!(
+        effective_uid() == 0,
+        "only root can install the service: run it with sudo"
+    );
+    Ok(vec![
+        Launchd::at(root, CHANGE_TIMEOUT).copy_daemon(&daemon_beside(binary))?,
+    ])
 }
 
 /// Stops the nodes of all networks, and removes their services. Returns the removed files. Keeps their state.
@@ -64,7 +69,10 @@ pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
 /// # Errors
 /// A sentence with a solution. Services that were not reached are kept.
 pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
-    ensure!(effective_uid() == 0, "only root can remove the service: run it with sudo");
+    ensure!(
+        effective_uid() == 0,
+        "only root can remove the service: run it with sudo"
+    );
     let removed = Launchd::at(root, CHANGE_TIMEOUT).remove_all()?;
     ensure!(!removed.is_empty(), "the service is not installed");
     Ok(removed)

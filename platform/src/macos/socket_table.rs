@@ -48,25 +48,40 @@ pub(super) fn parse(mut table: &[u8]) -> Vec<Row> {
         && let Some(record) = table.get(..length as usize)
     {
         records.push(record);
-        table = table.get(record.len().next_multiple_of(8)..).unwrap_or_default();
+        table = table
+            .get(record.len().next_multiple_of(8)..)
+            .unwrap_or_default();
     }
     // In the header, the number of sockets takes the place of the kind.
-    records.array_windows().skip(1).filter_map(|[addresses, socket]| row(addresses, socket)).collect()
+    records
+        .array_windows()
+        .skip(1)
+        .filter_map(|[addresses, socket]| row(addresses, socket))
+        .collect()
 }
 
 /// The only user who has a socket that can have sent from `client` to `server`.
-pub(super) fn owner(rows: &[Row], protocol: Protocol, client: SocketAddr, server: SocketAddr) -> Option<u32> {
-    let [client, server] = [client, server].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+pub(super) fn owner(
+    rows: &[Row],
+    protocol: Protocol,
+    client: SocketAddr,
+    server: SocketAddr,
+) -> Option<u32> {
+    let [client, server] =
+        [client, server].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
     let is_client = |row: &&Row| match protocol {
         Protocol::Tcp => row.local == client && row.remote == server,
         // A datagram from another machine may have the port of a local socket that is bound to all addresses.
         Protocol::Udp if !client.ip().is_loopback() => false,
         Protocol::Udp => {
-            row.local == client || (row.local.ip().is_unspecified() && row.local.port() == client.port())
+            row.local == client
+                || (row.local.ip().is_unspecified() && row.local.port() == client.port())
         }
     };
     let mut users = rows.iter().filter(is_client).map(|row| row.uid);
-    users.next().filter(|first| users.all(|other| other == *first))
+    users
+        .next()
+        .filter(|first| users.all(|other| other == *first))
 }
 
 fn row(addresses: &[u8], socket: &[u8]) -> Option<Row> {
@@ -80,7 +95,10 @@ fn row(addresses: &[u8], socket: &[u8]) -> Option<Row> {
         } else {
             IpAddr::from(field::<4>(addresses, address + 12)?)
         };
-        Some(SocketAddr::new(ip.to_canonical(), u16::from_be_bytes(field(addresses, port)?)))
+        Some(SocketAddr::new(
+            ip.to_canonical(),
+            u16::from_be_bytes(field(addresses, port)?),
+        ))
     };
     Some(Row {
         local: end(LOCAL_ADDRESS, LOCAL_PORT)?,
@@ -123,11 +141,18 @@ mod tests {
 
     #[test]
     fn finds_servers_and_the_users_of_their_clients() {
-        let sockets = [socket(1080, 0, 501), socket(1080, 50000, 501), socket(50000, 1080, 502)];
+        let sockets = [
+            socket(1080, 0, 501),
+            socket(1080, 50000, 501),
+            socket(50000, 1080, 502),
+        ];
         let table = [record(24, 3, &[]), sockets.concat(), record(24, 3, &[])].concat();
         let rows = parse(&table);
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.is_server(Protocol::Tcp))), [true, false, false]);
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|row| row.is_server(Protocol::Tcp))),
+            [true, false, false]
+        );
         assert_eq!(owner(&rows, Protocol::Tcp, at(50000), at(1080)), Some(502));
         assert_eq!(owner(&rows, Protocol::Tcp, at(50000), at(1081)), None);
         for length in 0..table.len() {
@@ -137,10 +162,23 @@ mod tests {
 
     #[test]
     fn a_udp_port_of_two_users_has_no_owner() {
-        let rows =
-            parse(&[record(24, 3, &[]), socket(7, 0, 501), socket(8, 0, 501), socket(8, 0, 502)].concat());
-        let owner =
-            |port| owner(&rows, Protocol::Udp, ([127, 0, 0, 1], port).into(), ([127, 0, 0, 1], 1080).into());
+        let rows = parse(
+            &[
+                record(24, 3, &[]),
+                socket(7, 0, 501),
+                socket(8, 0, 501),
+                socket(8, 0, 502),
+            ]
+            .concat(),
+        );
+        let owner = |port| {
+            owner(
+                &rows,
+                Protocol::Udp,
+                ([127, 0, 0, 1], port).into(),
+                ([127, 0, 0, 1], 1080).into(),
+            )
+        };
         assert_eq!([7, 8, 9].map(owner), [Some(501), None, None]);
     }
 }

@@ -22,7 +22,13 @@ fn a_wake_before_the_wait_is_not_lost_and_counts_once() {
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     wake.wake();
     wake.wake();
-    assert_eq!(poll.wait(None).unwrap(), Ready { wake: true, ..Ready::default() });
+    assert_eq!(
+        poll.wait(None).unwrap(),
+        Ready {
+            wake: true,
+            ..Ready::default()
+        }
+    );
     assert_eq!(poll.wait(Some(Duration::ZERO)).unwrap(), Ready::default());
 }
 
@@ -34,7 +40,13 @@ fn another_thread_ends_the_wait() {
         let wake = Arc::clone(&wake);
         move || wake.wake()
     });
-    assert!(Poll::new(None, &udp, &wake).unwrap().wait(None).unwrap().wake);
+    assert!(
+        Poll::new(None, &udp, &wake)
+            .unwrap()
+            .wait(None)
+            .unwrap()
+            .wake
+    );
     other.join().unwrap();
 }
 
@@ -44,23 +56,57 @@ fn each_ready_socket_is_reported_separately() {
     let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     let mut buffers = ReceiveBuffers::new();
-    udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
+    udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x")
+        .unwrap();
     assert_eq!(
         poll.wait(None).unwrap(),
-        Ready { sockets: &[(SocketId::MAIN, Family::V4)], ..Ready::default() }
+        Ready {
+            sockets: &[(SocketId::MAIN, Family::V4)],
+            ..Ready::default()
+        }
     );
-    assert_eq!(udp.receive(SocketId::MAIN, Family::V4, &mut buffers, |_, _| {}).unwrap(), 1);
-    udp.send((Ipv6Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
+    assert_eq!(
+        udp.receive(SocketId::MAIN, Family::V4, &mut buffers, |_, _| {})
+            .unwrap(),
+        1
+    );
+    udp.send((Ipv6Addr::LOCALHOST, udp.port()).into(), b"x")
+        .unwrap();
     assert_eq!(
         poll.wait(None).unwrap(),
-        Ready { sockets: &[(SocketId::MAIN, Family::V6)], ..Ready::default() }
+        Ready {
+            sockets: &[(SocketId::MAIN, Family::V6)],
+            ..Ready::default()
+        }
     );
-    assert_eq!(udp.receive(SocketId::MAIN, Family::V6, &mut buffers, |_, _| {}).unwrap(), 1);
-    udp.send((Ipv4Addr::LOCALHOST, udp.test_port()).into(), b"x").unwrap();
-    assert_eq!(poll.wait(None).unwrap(), Ready { sockets: &[(TEST, Family::V4)], ..Ready::default() });
-    assert_eq!(udp.receive(TEST, Family::V4, &mut buffers, |_, _| {}).unwrap(), 1);
-    udp.send((Ipv6Addr::LOCALHOST, udp.test_port()).into(), b"x").unwrap();
-    assert_eq!(poll.wait(None).unwrap(), Ready { sockets: &[(TEST, Family::V6)], ..Ready::default() });
+    assert_eq!(
+        udp.receive(SocketId::MAIN, Family::V6, &mut buffers, |_, _| {})
+            .unwrap(),
+        1
+    );
+    udp.send((Ipv4Addr::LOCALHOST, udp.test_port()).into(), b"x")
+        .unwrap();
+    assert_eq!(
+        poll.wait(None).unwrap(),
+        Ready {
+            sockets: &[(TEST, Family::V4)],
+            ..Ready::default()
+        }
+    );
+    assert_eq!(
+        udp.receive(TEST, Family::V4, &mut buffers, |_, _| {})
+            .unwrap(),
+        1
+    );
+    udp.send((Ipv6Addr::LOCALHOST, udp.test_port()).into(), b"x")
+        .unwrap();
+    assert_eq!(
+        poll.wait(None).unwrap(),
+        Ready {
+            sockets: &[(TEST, Family::V6)],
+            ..Ready::default()
+        }
+    );
 }
 
 #[test]
@@ -68,9 +114,13 @@ fn an_unread_socket_is_reported_again() {
     let udp = Udp::bind(0).unwrap();
     let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
-    udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
+    udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x")
+        .unwrap();
     for _ in 0..3 {
-        assert_eq!(poll.wait(Some(PATIENCE)).unwrap().sockets, [(SocketId::MAIN, Family::V4)]);
+        assert_eq!(
+            poll.wait(Some(PATIENCE)).unwrap().sockets,
+            [(SocketId::MAIN, Family::V4)]
+        );
     }
 }
 
@@ -79,7 +129,10 @@ fn a_wait_ends_at_its_timeout() {
     let udp = Udp::bind(0).unwrap();
     let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
-    assert_eq!(poll.wait(Some(Duration::from_millis(5))).unwrap(), Ready::default());
+    assert_eq!(
+        poll.wait(Some(Duration::from_millis(5))).unwrap(),
+        Ready::default()
+    );
 }
 
 #[test]
@@ -94,7 +147,9 @@ fn reports_exactly_the_ready_sockets_among_256_spares() {
 
     let some: Vec<SocketId> = spares.iter().copied().step_by(50).collect();
     for wanted in [&some, &spares] {
-        wanted.iter().for_each(|&id| udp.send(loopback(&udp, id), &id.0.to_be_bytes()).unwrap());
+        wanted
+            .iter()
+            .for_each(|&id| udp.send(loopback(&udp, id), &id.0.to_be_bytes()).unwrap());
         let expected: Vec<_> = wanted.iter().map(|&id| (id, Family::V4)).collect();
         let mut named = vec![];
         let since = clock::now();
@@ -107,14 +162,22 @@ fn reports_exactly_the_ready_sockets_among_256_spares() {
                 "all spares must be reported at once, but only {} were",
                 named.len()
             );
-            assert!(!named.is_empty() && named.iter().all(|one| expected.contains(one)), "{named:?}");
+            assert!(
+                !named.is_empty() && named.iter().all(|one| expected.contains(one)),
+                "{named:?}"
+            );
         }
         assert_eq!(named, expected);
         for (id, family) in named {
             let mut got = vec![];
-            let count = udp.receive(id, family, &mut buffers, |from, bytes| got.push((from, bytes.to_vec())));
+            let count = udp.receive(id, family, &mut buffers, |from, bytes| {
+                got.push((from, bytes.to_vec()))
+            });
             assert_eq!(count.unwrap(), 1);
-            assert_eq!(got, [(loopback(&udp, SocketId::MAIN), id.0.to_be_bytes().to_vec())]);
+            assert_eq!(
+                got,
+                [(loopback(&udp, SocketId::MAIN), id.0.to_be_bytes().to_vec())]
+            );
         }
         assert_eq!(poll.wait(Some(Duration::ZERO)).unwrap(), Ready::default());
     }
@@ -131,7 +194,13 @@ fn a_spare_that_is_opened_during_the_wait_ends_it() {
             udp.send(loopback(&udp, SPARE_FIRST), b"x").unwrap();
         });
         let ready = poll.wait(Some(PATIENCE)).unwrap();
-        assert_eq!(ready, Ready { sockets: &[(SPARE_FIRST, Family::V4)], ..Ready::default() });
+        assert_eq!(
+            ready,
+            Ready {
+                sockets: &[(SPARE_FIRST, Family::V4)],
+                ..Ready::default()
+            }
+        );
     });
 }
 

@@ -59,9 +59,15 @@ impl Diversion {
         }
         prefixes.sort_by_key(|(prefix, target)| (Reverse(prefix.prefix_len()), *target));
         others.retain(|route| {
-            prefixes.iter().any(|(it, _)| it.contains(&route.prefix) || route.prefix.contains(it))
+            prefixes
+                .iter()
+                .any(|(it, _)| it.contains(&route.prefix) || route.prefix.contains(it))
         });
-        Self { own: own.iter().map(IpNet::addr).collect(), prefixes, others }
+        Self {
+            own: own.iter().map(IpNet::addr).collect(),
+            prefixes,
+            others,
+        }
     }
 
     /// The routes that the interface needs.
@@ -71,10 +77,19 @@ impl Diversion {
     pub(super) fn routes(&self) -> BTreeSet<IpNet> {
         // A DHCP server must not divert a part of our prefixes with a longer route of its own. Routes without a gateway
         // may be those of another tunnel, which would outbid us in turn. `leaks` names the routes that still win.
-        let rivals = self.others.iter().filter(|route| route.gateway.is_some()).map(|route| route.prefix);
+        let rivals = self
+            .others
+            .iter()
+            .filter(|route| route.gateway.is_some())
+            .map(|route| route.prefix);
         let rivals = rivals.filter(|prefix| prefix.prefix_len() < prefix.max_prefix_len());
         let mut routes = BTreeSet::new();
-        for prefix in self.prefixes.iter().map(|(prefix, _)| *prefix).chain(rivals) {
+        for prefix in self
+            .prefixes
+            .iter()
+            .map(|(prefix, _)| *prefix)
+            .chain(rivals)
+        {
             if self.takes(prefix) {
                 halves(prefix).for_each(|half| self.cover(half, &mut routes));
             }
@@ -85,7 +100,9 @@ impl Diversion {
     /// The routes of other interfaces that take packets from the mesh, although the interface has the routes `own`.
     pub(super) fn leaks(&self, own: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
         let others = self.others.iter().map(|route| route.prefix);
-        others.filter(|prefix| self.takes(*prefix) && !self.is_outbid(*prefix, own)).collect()
+        others
+            .filter(|prefix| self.takes(*prefix) && !self.is_outbid(*prefix, own))
+            .collect()
     }
 
     /// Whether the routes `own` have a longer match for each address that we take in `prefix`.
@@ -110,7 +127,10 @@ impl Diversion {
     }
 
     fn target(&self, destination: IpNet) -> Target {
-        let best = self.prefixes.iter().find(|(prefix, _)| prefix.contains(&destination));
+        let best = self
+            .prefixes
+            .iter()
+            .find(|(prefix, _)| prefix.contains(&destination));
         best.map_or(Target::Beside, |(_, target)| *target)
     }
 
@@ -144,30 +164,47 @@ pub(super) fn withdraw(index: u32) {
 /// `NetworkUnreachable` if only the mesh leads there.
 pub(super) fn uplink(remote: IpAddr) -> io::Result<Option<u32>> {
     let all = ALL.load();
-    let Some(diversion) = all.values().find(|diversion| diversion.takes(remote.into())) else {
+    let Some(diversion) = all
+        .values()
+        .find(|diversion| diversion.takes(remote.into()))
+    else {
         return Ok(None);
     };
-    let is_usable = |route: &&Route| route.prefix.contains(&remote) && !all.contains_key(&route.index);
-    let route = diversion.others.iter().find(is_usable).ok_or(io::ErrorKind::NetworkUnreachable)?;
+    let is_usable =
+        |route: &&Route| route.prefix.contains(&remote) && !all.contains_key(&route.index);
+    let route = diversion
+        .others
+        .iter()
+        .find(is_usable)
+        .ok_or(io::ErrorKind::NetworkUnreachable)?;
     Ok(Some(route.index))
 }
 
 /// Whether the interface must drop packets to `destination`.
 pub(super) fn is_blocked(index: u32, destination: IpAddr) -> bool {
-    ALL.load().get(&index).is_some_and(|diversion| diversion.target(destination.into()) == Target::Blocked)
+    ALL.load()
+        .get(&index)
+        .is_some_and(|diversion| diversion.target(destination.into()) == Target::Blocked)
 }
 
 /// See [`super::sockets::admits`].
 pub(super) fn admits(local: IpAddr, client: IpAddr) -> bool {
     let all = ALL.load();
-    let Some(diversion) = all.values().find(|diversion| diversion.own.contains(&local)) else { return true };
+    let Some(diversion) = all
+        .values()
+        .find(|diversion| diversion.own.contains(&local))
+    else {
+        return true;
+    };
     client.is_loopback() || diversion.own.contains(&client) || diversion.takes(client.into())
 }
 
 /// A single address stays whole.
 fn halves(prefix: IpNet) -> impl Iterator<Item = IpNet> {
     let length = prefix.max_prefix_len().min(prefix.prefix_len() + 1);
-    prefix.subnets(length).expect("the length is valid for this family")
+    prefix
+        .subnets(length)
+        .expect("the length is valid for this family")
 }
 
 #[cfg(test)]
@@ -175,16 +212,29 @@ mod tests {
     use super::*;
 
     fn prefixes(text: &str) -> Vec<IpNet> {
-        text.split_whitespace().map(|prefix| prefix.parse().unwrap()).collect()
+        text.split_whitespace()
+            .map(|prefix| prefix.parse().unwrap())
+            .collect()
     }
 
     fn via_gateway(prefix: &str, index: u32) -> Route {
-        Route { prefix: prefix.parse().unwrap(), index, gateway: Some([192, 0, 2, 1].into()) }
+        Route {
+            prefix: prefix.parse().unwrap(),
+            index,
+            gateway: Some([192, 0, 2, 1].into()),
+        }
     }
 
     fn routes(through: &str, beside: &str, others: Vec<Route>) -> Vec<IpNet> {
-        let table = Table { through: prefixes(through), beside: prefixes(beside), ..Table::default() };
-        Diversion::new(&[], &table, others).routes().into_iter().collect()
+        let table = Table {
+            through: prefixes(through),
+            beside: prefixes(beside),
+            ..Table::default()
+        };
+        Diversion::new(&[], &table, others)
+            .routes()
+            .into_iter()
+            .collect()
     }
 
     #[test]
@@ -203,20 +253,33 @@ mod tests {
             routes("10.0.0.0/16", "", others()),
             prefixes("10.0.0.0/17 10.0.1.0/25 10.0.1.128/25 10.0.128.0/17")
         );
-        assert_eq!(routes("10.0.0.0/23", "10.0.1.0/24", others()), prefixes("10.0.0.0/24"));
+        assert_eq!(
+            routes("10.0.0.0/23", "10.0.1.0/24", others()),
+            prefixes("10.0.0.0/24")
+        );
     }
 
     #[test]
     fn routes_that_still_win_are_leaks() {
-        let table =
-            Table { mesh: prefixes("10.7.0.0/16"), beside: prefixes("10.7.9.0/24"), ..Table::default() };
-        let on_link = |prefix| Route { gateway: None, ..via_gateway(prefix, 2) };
+        let table = Table {
+            mesh: prefixes("10.7.0.0/16"),
+            beside: prefixes("10.7.9.0/24"),
+            ..Table::default()
+        };
+        let on_link = |prefix| Route {
+            gateway: None,
+            ..via_gateway(prefix, 2)
+        };
         let others = [
-            ["10.7.0.5/32", "10.7.1.0/24", "10.7.9.1/32", "0.0.0.0/0"].map(|prefix| via_gateway(prefix, 2)),
+            ["10.7.0.5/32", "10.7.1.0/24", "10.7.9.1/32", "0.0.0.0/0"]
+                .map(|prefix| via_gateway(prefix, 2)),
             ["10.7.0.0/25", "10.7.0.0/16", "10.7.9.0/24", "10.0.0.0/8"].map(on_link),
         ];
         let diversion = Diversion::new(&[], &table, others.concat());
-        assert_eq!(Vec::from_iter(diversion.leaks(&diversion.routes())), prefixes("10.7.0.0/25 10.7.0.5/32"));
+        assert_eq!(
+            Vec::from_iter(diversion.leaks(&diversion.routes())),
+            prefixes("10.7.0.0/25 10.7.0.5/32")
+        );
     }
 
     #[test]
@@ -229,10 +292,17 @@ mod tests {
             beside: prefixes("203.0.113.64/26"),
             ..Table::default()
         };
-        Diversion::new(&prefixes("203.0.113.1/25"), &table, vec![via_gateway("203.0.113.0/28", 2)])
-            .publish(INDEX);
+        Diversion::new(
+            &prefixes("203.0.113.1/25"),
+            &table,
+            vec![via_gateway("203.0.113.0/28", 2)],
+        )
+        .publish(INDEX);
         assert_eq!(uplink(ip(2)).unwrap(), Some(2));
-        assert_eq!(uplink(ip(20)).unwrap_err().kind(), io::ErrorKind::NetworkUnreachable);
+        assert_eq!(
+            uplink(ip(20)).unwrap_err().kind(),
+            io::ErrorKind::NetworkUnreachable
+        );
         assert_eq!(uplink(ip(70)).unwrap(), None);
         assert!(is_blocked(INDEX, ip(9)) && !is_blocked(INDEX, ip(2)));
         assert!(admits(ip(1), ip(2)) && !admits(ip(1), ip(70)) && admits(ip(71), ip(70)));

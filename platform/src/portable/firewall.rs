@@ -52,7 +52,10 @@ impl Watch {
     /// Starts with these needs.
     #[must_use]
     pub fn start(needs: Needs) -> Self {
-        Self { needs: tokio::sync::watch::Sender::new(needs), has_reported: false }
+        Self {
+            needs: tokio::sync::watch::Sender::new(needs),
+            has_reported: false,
+        }
     }
 
     /// The latest needs.

@@ -69,7 +69,12 @@ impl Host for Portable {
         let before = std::mem::replace(&mut self.desired, desired.clone());
         if desired.interface != before.interface || desired.routing != before.routing {
             let outcome = self.hold_link().await;
-            if self.watch.is_none() && desired.interface.as_ref().is_some_and(|it| it.addresses.is_some()) {
+            if self.watch.is_none()
+                && desired
+                    .interface
+                    .as_ref()
+                    .is_some_and(|it| it.addresses.is_some())
+            {
                 outcome.map_err(HostError::Interface)?;
                 self.watch = Some((Changes::start(), Instant::now() + CHECK_INTERVAL));
             } else {
@@ -79,12 +84,18 @@ impl Host for Portable {
         if desired.dns != before.dns {
             self.apply_dns(journal).await;
         }
-        let Some(plan) = &desired.kill_switch else { return Ok(()) };
-        self.close_kill_switch(plan).await.map_err(HostError::KillSwitch)
+        let Some(plan) = &desired.kill_switch else {
+            return Ok(());
+        };
+        self.close_kill_switch(plan)
+            .await
+            .map_err(HostError::KillSwitch)
     }
 
     async fn changed(&mut self) {
-        let Some((changes, next_check)) = &mut self.watch else { return pending().await };
+        let Some((changes, next_check)) = &mut self.watch else {
+            return pending().await;
+        };
         tokio::select! {
             Ok(()) = changes.next() => {}
             () = tokio::time::sleep_until(*next_check) => *next_check = Instant::now() + CHECK_INTERVAL,
@@ -95,18 +106,29 @@ impl Host for Portable {
         let outcome = self.hold_link().await;
         note(&mut self.link_problem, outcome.err().map(link_problem));
         if self.dns_problem.is_some()
-            || self.desired.dns.as_ref().is_some_and(|plan| self.resolver.is_lost(plan))
+            || self
+                .desired
+                .dns
+                .as_ref()
+                .is_some_and(|plan| self.resolver.is_lost(plan))
         {
             self.apply_dns(journal).await;
         }
     }
 
     fn status(&self) -> HostStatus {
-        let HostState { kill_switch, interface, routing, .. } = &self.desired;
+        let HostState {
+            kill_switch,
+            interface,
+            routing,
+            ..
+        } = &self.desired;
         let served = routing.iter().flat_map(|routing| &routing.served);
         let refused_routes: Vec<IpNet> = served.map(|route| route.prefix).collect();
         // These two come from the saved state of another mode or system.
-        let saved_exit = kill_switch.is_some().then_some(Problem::KillSwitchUnsupported);
+        let saved_exit = kill_switch
+            .is_some()
+            .then_some(Problem::KillSwitchUnsupported);
         let saved_routes = (!refused_routes.is_empty()).then_some(Problem::ForwardingUnsupported);
         let no_ipv6 = self.is_ipv4_only.then_some(Problem::Ipv6Off);
         let problems = [
@@ -140,7 +162,11 @@ impl Host for Portable {
         self.apply_dns(journal).await;
     }
 
-    async fn recover(&mut self, _is_restart: bool, journal: &dyn Journal) -> Vec<Result<&'static str>> {
+    async fn recover(
+        &mut self,
+        _is_restart: bool,
+        journal: &dyn Journal,
+    ) -> Vec<Result<&'static str>> {
         let restored = self.resolver.restore(journal).await;
         restored
             .map(|had_changes| had_changes.then_some("resolver configuration"))
@@ -162,26 +188,45 @@ impl Host for Portable {
 impl Portable {
     /// Makes the interface and its routes match the desired state.
     async fn hold_link(&mut self) -> Result<()> {
-        let Some(interface) = &self.desired.interface else { return Ok(()) };
-        let Some(addresses) = &interface.addresses else { return Ok(()) };
+        let Some(interface) = &self.desired.interface else {
+            return Ok(());
+        };
+        let Some(addresses) = &interface.addresses else {
+            return Ok(());
+        };
         let name = &interface.name;
         let failure = |error| anyhow!("cannot configure the interface {name}: {error}");
         let link = Link::find(name).ok_or_else(|| failure(io::ErrorKind::NotFound.into()))?;
         link.enable(interface.mtu).map_err(failure)?;
         let mut snapshot = Snapshot::read().await.map_err(failure)?;
-        let own = snapshot.addresses.iter().filter(|address| address.index == link.index);
-        let present: Vec<IpNet> = own.map(|address| address.own).filter(is_choosable).collect();
+        let own = snapshot
+            .addresses
+            .iter()
+            .filter(|address| address.index == link.index);
+        let present: Vec<IpNet> = own
+            .map(|address| address.own)
+            .filter(is_choosable)
+            .collect();
         if BTreeSet::from_iter(&present) != BTreeSet::from_iter(addresses) {
             self.is_ipv4_only = !link.assign(addresses, &present).await.map_err(failure)?;
             snapshot = Snapshot::read().await.map_err(failure)?;
         }
-        let (own, others): (Vec<Route>, _) =
-            snapshot.routes.iter().partition(|route| route.index == link.index);
+        let (own, others): (Vec<Route>, _) = snapshot
+            .routes
+            .iter()
+            .partition(|route| route.index == link.index);
         let empty = Table::default();
-        let table = self.desired.routing.as_ref().map_or(&empty, |routing| &routing.table);
+        let table = self
+            .desired
+            .routing
+            .as_ref()
+            .map_or(&empty, |routing| &routing.table);
         let diversion = Diversion::new(addresses, table, others);
         let mut wanted = diversion.routes();
-        note(&mut self.leak_problem, leak_problem(&diversion.leaks(&wanted)));
+        note(
+            &mut self.leak_problem,
+            leak_problem(&diversion.leaks(&wanted)),
+        );
         wanted.retain(|prefix| prefix.addr().is_ipv4() || !self.is_ipv4_only);
         diversion.publish(link.index);
         let present = own.iter().map(|route| route.prefix).collect();
@@ -189,28 +234,42 @@ impl Portable {
     }
 
     /// Adds routes before it removes others, so that no packet leaves unencrypted in between. Tries all of them.
-    fn set_routes(&mut self, index: u32, wanted: &BTreeSet<IpNet>, present: &BTreeSet<IpNet>) -> Result<()> {
+    fn set_routes(
+        &mut self,
+        index: u32,
+        wanted: &BTreeSet<IpNet>,
+        present: &BTreeSet<IpNet>,
+    ) -> Result<()> {
         let mut manager = RouteManager::new()?;
         let mut outcome = Ok(());
         // macOS would delete the route of another interface for the same prefix.
-        self.routes.retain(|prefix| present.contains(prefix) || wanted.contains(prefix));
+        self.routes
+            .retain(|prefix| present.contains(prefix) || wanted.contains(prefix));
         for prefix in wanted.difference(present) {
             match manager.add(&route(*prefix, index)) {
                 Ok(()) => _ = self.routes.insert(*prefix),
-                Err(error) => outcome = Err(anyhow!("Cannot route {prefix} into the mesh: {error}")),
+                Err(error) => {
+                    outcome = Err(anyhow!("Cannot route {prefix} into the mesh: {error}"))
+                }
             }
         }
         for prefix in &self.routes - wanted {
             match manager.delete(&route(prefix, index)) {
                 Ok(()) => _ = self.routes.remove(&prefix),
-                Err(error) => outcome = Err(anyhow!("Cannot remove the route to {prefix}: {error}")),
+                Err(error) => {
+                    outcome = Err(anyhow!("Cannot remove the route to {prefix}: {error}"))
+                }
             }
         }
         outcome
     }
 
     async fn apply_dns(&mut self, journal: &dyn Journal) {
-        let lacks_server = self.desired.dns.as_ref().is_some_and(|plan| plan.servers.is_empty());
+        let lacks_server = self
+            .desired
+            .dns
+            .as_ref()
+            .is_some_and(|plan| plan.servers.is_empty());
         let outcome = match &self.desired.dns {
             Some(plan) if !lacks_server => self.resolver.apply(plan, journal).await,
             Some(_) | None => self.resolver.restore(journal).await.map(drop),
@@ -218,7 +277,9 @@ impl Portable {
 
         let problem = match outcome {
             Ok(()) => lacks_server.then_some(Problem::DnsNotOnPort53),
-            Err(error) => Some(Problem::ResolverNotConfigured { reason: error.to_string() }),
+            Err(error) => Some(Problem::ResolverNotConfigured {
+                reason: error.to_string(),
+            }),
         };
         note(&mut self.dns_problem, problem);
     }
@@ -243,18 +304,26 @@ impl Portable {
 fn leak_problem(leaks: &BTreeSet<IpNet>) -> Option<Problem> {
     let (leaks, groups): (Vec<&IpNet>, _) = leaks.iter().partition(|prefix| is_choosable(prefix));
     match leaks.split_first() {
-        Some((first, others)) => {
-            Some(Problem::RouteBypassesMesh { prefix: first.to_string(), others: others.len() })
-        }
-        None => groups.first().map(|group| Problem::MulticastRouteKept { prefix: group.to_string() }),
+        Some((first, others)) => Some(Problem::RouteBypassesMesh {
+            prefix: first.to_string(),
+            others: others.len(),
+        }),
+        None => groups.first().map(|group| Problem::MulticastRouteKept {
+            prefix: group.to_string(),
+        }),
     }
 }
 
 fn route(prefix: IpNet, index: u32) -> route_manager::Route {
     let route = route_manager::Route::new(prefix.addr(), prefix.prefix_len()).with_if_index(index);
     // Without a gateway, Windows would reserve the last IPv4 address of the prefix for broadcasts.
-    let is_ipv4_network = prefix.addr().is_ipv4() && prefix.prefix_len() < 32 && is_choosable(&prefix);
-    if cfg!(windows) && is_ipv4_network { route.with_gateway(DUMMY_GATEWAY.into()) } else { route }
+    let is_ipv4_network =
+        prefix.addr().is_ipv4() && prefix.prefix_len() < 32 && is_choosable(&prefix);
+    if cfg!(windows) && is_ipv4_network {
+        route.with_gateway(DUMMY_GATEWAY.into())
+    } else {
+        route
+    }
 }
 
 /// Stores the problem of a part for `status`, and logs it if it is new.
@@ -268,5 +337,8 @@ fn note(stored: &mut Option<Problem>, current: Option<Problem>) {
 }
 
 fn link_problem(error: anyhow::Error) -> Problem {
-    Problem::HostNotConfigured { part: HostPart::Interface, reason: error.to_string() }
+    Problem::HostNotConfigured {
+        part: HostPart::Interface,
+        reason: error.to_string(),
+    }
 }

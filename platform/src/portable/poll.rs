@@ -72,12 +72,22 @@ pub struct Poll<'a> {
 impl<'a> Poll<'a> {
     /// Prepares to wait for all of these. Never fails.
     pub fn new(device: Option<Readiness<'a>>, udp: &'a Udp, wake: &'a Wake) -> io::Result<Self> {
-        Ok(Self { device, set: &udp.set, wake, sockets: Vec::with_capacity(SOURCES_MAX) })
+        Ok(Self {
+            device,
+            set: &udp.set,
+            wake,
+            sockets: Vec::with_capacity(SOURCES_MAX),
+        })
     }
 
     /// Like [`Poll::new`], for the thread of an additional lane.
     pub fn new_on_lane(device: Readiness<'a>, lane: &'a Lane, wake: &'a Wake) -> io::Result<Self> {
-        Ok(Self { device: Some(device), set: &lane.set, wake, sockets: Vec::with_capacity(SOURCES_MAX) })
+        Ok(Self {
+            device: Some(device),
+            set: &lane.set,
+            wake,
+            sockets: Vec::with_capacity(SOURCES_MAX),
+        })
     }
 
     /// Does nothing, because the set is always empty.
@@ -91,7 +101,9 @@ impl<'a> Poll<'a> {
     /// Any system error. A signal is not an error: it ends the wait with nothing ready.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Ready<'_>> {
         let device = self.device.map(|Readiness(device)| (device, Token::Device));
-        let own = device.into_iter().chain([(self.wake.socket.as_fd(), Token::Wake)]);
+        let own = device
+            .into_iter()
+            .chain([(self.wake.socket.as_fd(), Token::Wake)]);
         let mut ready = Ready::default();
         self.sockets.clear();
         self.set.wait(own, timeout, |token| match token {
@@ -103,7 +115,10 @@ impl<'a> Poll<'a> {
         if ready.wake {
             self.wake.clear();
         }
-        Ok(Ready { sockets: &self.sockets, ..ready })
+        Ok(Ready {
+            sockets: &self.sockets,
+            ..ready
+        })
     }
 }
 
@@ -133,18 +148,23 @@ pub(crate) struct SocketSet {
 
 impl SocketSet {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self { sockets: ArcSwap::default(), changed: Wake::new()? })
+        Ok(Self {
+            sockets: ArcSwap::default(),
+            changed: Wake::new()?,
+        })
     }
 
     pub(crate) fn add(&self, socket: &Arc<UdpSocket>, token: Token) -> io::Result<()> {
-        self.sockets.rcu(|all| [&all[..], &[(socket.clone(), token)]].concat());
+        self.sockets
+            .rcu(|all| [&all[..], &[(socket.clone(), token)]].concat());
         self.changed.wake();
         Ok(())
     }
 
     pub(crate) fn remove(&self, socket: &Arc<UdpSocket>) {
         let stays = |(other, _): &&(Arc<UdpSocket>, Token)| !Arc::ptr_eq(other, socket);
-        self.sockets.rcu(|all| all.iter().filter(stays).cloned().collect::<Vec<_>>());
+        self.sockets
+            .rcu(|all| all.iter().filter(stays).cloned().collect::<Vec<_>>());
         self.changed.wake();
     }
 
@@ -152,7 +172,9 @@ impl SocketSet {
     pub(crate) async fn readable(&self) -> io::Result<()> {
         loop {
             let mut is_ready = false;
-            self.wait(std::iter::empty(), Some(Duration::ZERO), |_| is_ready = true)?;
+            self.wait(std::iter::empty(), Some(Duration::ZERO), |_| {
+                is_ready = true
+            })?;
             if is_ready {
                 return Ok(());
             }
@@ -190,7 +212,9 @@ impl SocketSet {
                 self.changed.clear();
                 continue;
             }
-            let tokens = others.map(|(_, token)| token).chain(sockets.iter().map(|(_, token)| *token));
+            let tokens = others
+                .map(|(_, token)| token)
+                .chain(sockets.iter().map(|(_, token)| *token));
             for (source, token) in sources[1..].iter().zip(tokens) {
                 if !source.revents().is_empty() {
                     report(token);

@@ -48,7 +48,9 @@ mod linux {
     #[async_trait]
     impl Resolver for Detected {
         async fn apply(&mut self, plan: &ResolverPlan, journal: &dyn Journal) -> Result<()> {
-            let resolver = self.0.insert(resolver::Resolver::detect(System::default()).await);
+            let resolver = self
+                .0
+                .insert(resolver::Resolver::detect(System::default()).await);
             if let ResolverKind::Nothing(obstacle) = resolver.kind() {
                 anyhow::bail!("{obstacle}");
             }
@@ -71,7 +73,9 @@ mod linux {
         }
 
         fn sends_all_queries(&self) -> bool {
-            self.0.as_ref().is_some_and(resolver::Resolver::sends_all_queries)
+            self.0
+                .as_ref()
+                .is_some_and(resolver::Resolver::sends_all_queries)
         }
     }
 }

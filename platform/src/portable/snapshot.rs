@@ -52,23 +52,44 @@ impl Snapshot {
     pub(super) async fn read() -> io::Result<Self> {
         let outcome = tokio::task::spawn_blocking(Self::read_blocking).await?;
         outcome.map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot list the addresses and routes: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("cannot list the addresses and routes: {error}"),
+            )
         })
     }
 
     fn read_blocking() -> io::Result<Self> {
-        let addresses: Vec<Address> = if_addrs::get_if_addrs()?.into_iter().filter_map(address).collect();
+        let addresses: Vec<Address> = if_addrs::get_if_addrs()?
+            .into_iter()
+            .filter_map(address)
+            .collect();
         let outward = addresses_to_internet();
-        let of_interface = |index: u32| addresses.iter().filter(move |address| address.index == index);
-        let mut routes: Vec<Route> = RouteManager::new()?.list()?.iter().filter_map(route).collect();
+        let of_interface = |index: u32| {
+            addresses
+                .iter()
+                .filter(move |address| address.index == index)
+        };
+        let mut routes: Vec<Route> = RouteManager::new()?
+            .list()?
+            .iter()
+            .filter_map(route)
+            .collect();
         routes.retain(|route| of_interface(route.index).next().is_some());
         for route in &mut routes {
-            route.gateway.take_if(|_| of_interface(route.index).any(|address| address.is_tunnel));
+            route
+                .gateway
+                .take_if(|_| of_interface(route.index).any(|address| address.is_tunnel));
         }
         // Each system ranks interfaces in its own way. The source of packets to the internet reveals the winner.
-        let is_preferred = |index| of_interface(index).any(|address| outward.contains(&address.own.addr()));
+        let is_preferred =
+            |index| of_interface(index).any(|address| outward.contains(&address.own.addr()));
         routes.sort_by_key(|route| Reverse((route.prefix.prefix_len(), is_preferred(route.index))));
-        Ok(Self { addresses, routes, outward })
+        Ok(Self {
+            addresses,
+            routes,
+            outward,
+        })
     }
 }
 
@@ -78,10 +99,18 @@ fn address(found: if_addrs::Interface) -> Option<Address> {
         IfAddr::V6(address) => address.prefixlen,
     };
     let own = IpNet::new(found.ip(), length).ok()?;
-    let index = found.index.filter(|_| found.is_oper_up() && !found.is_loopback())?;
+    let index = found
+        .index
+        .filter(|_| found.is_oper_up() && !found.is_loopback())?;
     // Windows does not count Wintun as a tunnel, but gives it no hardware address.
-    let is_tunnel = found.is_p2p || (cfg!(windows) && found.mac_addr.is_none_or(|address| address.is_zero()));
-    Some(Address { own, index, interface: found.name, is_tunnel })
+    let is_tunnel =
+        found.is_p2p || (cfg!(windows) && found.mac_addr.is_none_or(|address| address.is_zero()));
+    Some(Address {
+        own,
+        index,
+        interface: found.name,
+        is_tunnel,
+    })
 }
 
 fn route(found: &route_manager::Route) -> Option<Route> {
@@ -90,7 +119,9 @@ fn route(found: &route_manager::Route) -> Option<Route> {
         return None;
     }
     Some(Route {
-        prefix: IpNet::new(found.destination(), found.prefix()).ok()?.trunc(),
+        prefix: IpNet::new(found.destination(), found.prefix())
+            .ok()?
+            .trunc(),
         index: found.if_index()?,
         gateway: found.gateway().filter(|gateway| !gateway.is_unspecified()),
     })

@@ -35,17 +35,25 @@ const BUFFER_SIZE_MIN: usize = 64 << 10;
 /// Requests both buffers. Any size that the system grants is sufficient.
 pub(crate) fn set_buffers(socket: &impl AsFd, size: usize) {
     set_receive_buffer(socket, size);
-    request(size, |size| SockRef::from(&socket.as_fd()).set_send_buffer_size(size));
+    request(size, |size| {
+        SockRef::from(&socket.as_fd()).set_send_buffer_size(size)
+    });
 }
 
 /// Requests a receive buffer of `size` bytes.
 pub(crate) fn set_receive_buffer(socket: &impl AsFd, size: usize) {
-    request(size, |size| SockRef::from(&socket.as_fd()).set_recv_buffer_size(size));
+    request(size, |size| {
+        SockRef::from(&socket.as_fd()).set_recv_buffer_size(size)
+    });
 }
 
 /// The index of the interface with this name, if it exists and has an address.
 pub(crate) fn interface_index(name: &str) -> Option<u32> {
-    if_addrs::get_if_addrs().ok()?.into_iter().find(|interface| interface.name == name)?.index
+    if_addrs::get_if_addrs()
+        .ok()?
+        .into_iter()
+        .find(|interface| interface.name == name)?
+        .index
 }
 
 /// macOS rejects a size above its limit instead of reducing it.
@@ -69,9 +77,17 @@ pub fn admits(local: IpAddr, client: IpAddr) -> bool {
 }
 
 /// Prepares a socket for an address that the machine has. Fails for an `interface`, which it could not enforce.
-pub(crate) fn prepare_server(socket: &Socket, _: SocketAddr, interface: Option<&str>) -> io::Result<()> {
+pub(crate) fn prepare_server(
+    socket: &Socket,
+    _: SocketAddr,
+    interface: Option<&str>,
+) -> io::Result<()> {
     ignore_resets(socket);
-    if interface.is_some() { Err(io::ErrorKind::Unsupported.into()) } else { Ok(()) }
+    if interface.is_some() {
+        Err(io::ErrorKind::Unsupported.into())
+    } else {
+        Ok(())
+    }
 }
 
 /// Always fails with `Unsupported`. The connection still works.

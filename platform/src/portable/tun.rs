@@ -39,7 +39,10 @@ impl Tun {
 
     fn open(name: &str) -> io::Result<Self> {
         // Wintun would open the adapter of another program.
-        if if_addrs::get_if_addrs()?.iter().any(|other| other.name == name && other.is_oper_up()) {
+        if if_addrs::get_if_addrs()?
+            .iter()
+            .any(|other| other.name == name && other.is_oper_up())
+        {
             return Err(ErrorKind::AlreadyExists.into());
         }
         let link = Link::register(build(name)?)?;
@@ -65,7 +68,9 @@ impl Tun {
 
 impl std::fmt::Debug for Tun {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tun").field("name", &self.link.name).finish_non_exhaustive()
+        f.debug_struct("Tun")
+            .field("name", &self.link.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -89,9 +94,13 @@ fn refusal(error: io::Error, name: &str) -> anyhow::Error {
     let kind = error.kind();
     if kind == ErrorKind::PermissionDenied {
         let how = crate::advice::WITH_PRIVILEGES;
-        anyhow!("creating a network interface needs privileges: run hopmesh {how}, or use --userspace")
+        anyhow!(
+            "creating a network interface needs privileges: run hopmesh {how}, or use --userspace"
+        )
     } else if matches!(kind, ErrorKind::AlreadyExists | ErrorKind::ResourceBusy) {
-        anyhow!("an interface named {name} already exists: set another `interface.name` in the configuration")
+        anyhow!(
+            "an interface named {name} already exists: set another `interface.name` in the configuration"
+        )
     } else if kind == ErrorKind::NotFound && cfg!(windows) {
         // Wintun is missing, and the error says where to get it.
         error.into()
@@ -131,7 +140,9 @@ impl Device for Tun {
         }?;
         match addresses(&buffer[..length]) {
             // macOS sends packets for the interface's own IPv4 address through it, instead of through loopback.
-            Some((source, destination)) if source == destination => drop(self.write(&buffer[..length])),
+            Some((source, destination)) if source == destination => {
+                drop(self.write(&buffer[..length]))
+            }
             Some((_, destination)) if diversion::is_blocked(self.link.index, destination) => {}
             _ => return Ok((Offload::NONE, length)),
         }
@@ -140,14 +151,38 @@ impl Device for Tun {
 
     fn send<'a>(&self, _: Offload, mut parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
         let first = parts.next().unwrap_or_default();
-        let Some(second) = parts.next() else { return self.write(first) };
-        self.write(&[first, second].into_iter().chain(parts).collect::<Vec<_>>().concat())
+        let Some(second) = parts.next() else {
+            return self.write(first);
+        };
+        self.write(
+            &[first, second]
+                .into_iter()
+                .chain(parts)
+                .collect::<Vec<_>>()
+                .concat(),
+        )
     }
 }
 
 /// The source and the destination of an IP packet.
 fn addresses(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
-    let v4 = |offset: usize| packet.get(offset..)?.first_chunk::<4>().copied().map(IpAddr::from);
-    let v6 = |offset: usize| packet.get(offset..)?.first_chunk::<16>().copied().map(IpAddr::from);
-    if packet.first()? >> 4 == 4 { v4(12).zip(v4(16)) } else { v6(8).zip(v6(24)) }
+    let v4 = |offset: usize| {
+        packet
+            .get(offset..)?
+            .first_chunk::<4>()
+            .copied()
+            .map(IpAddr::from)
+    };
+    let v6 = |offset: usize| {
+        packet
+            .get(offset..)?
+            .first_chunk::<16>()
+            .copied()
+            .map(IpAddr::from)
+    };
+    if packet.first()? >> 4 == 4 {
+        v4(12).zip(v4(16))
+    } else {
+        v6(8).zip(v6(24))
+    }
 }

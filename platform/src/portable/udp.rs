@@ -27,7 +27,12 @@ impl FamilySocket {
     pub(crate) fn new(socket: Socket, local: SocketAddr) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         ignore_resets(&socket);
-        Ok(Self { socket: Arc::new(socket.into()), local, interface: None, sending: Mutex::default() })
+        Ok(Self {
+            socket: Arc::new(socket.into()),
+            local,
+            interface: None,
+            sending: Mutex::default(),
+        })
     }
 
     /// Restricts the socket to the interface with this index.
@@ -45,7 +50,9 @@ impl FamilySocket {
     ) -> io::Result<()> {
         let _sending = self.lock();
         match segment_size {
-            Some(size) => contents.chunks(size).try_for_each(|datagram| self.send_one(remote, datagram)),
+            Some(size) => contents
+                .chunks(size)
+                .try_for_each(|datagram| self.send_one(remote, datagram)),
             None => self.send_one(remote, contents),
         }
     }
@@ -60,19 +67,34 @@ impl FamilySocket {
     ) -> io::Result<()> {
         let _sending = self.lock();
         set_fragmenting(&self.socket, self.local, fragmenting)?;
-        let sent =
-            contents.chunks(segment_size.max(1)).try_for_each(|datagram| self.send_one(remote, datagram));
+        let sent = contents
+            .chunks(segment_size.max(1))
+            .try_for_each(|datagram| self.send_one(remote, datagram));
         set_fragmenting(&self.socket, self.local, Fragmenting::WhereKnown)?;
         sent
     }
 
     /// Sends one datagram, which the router that is `ttl` hops away drops.
-    pub(crate) fn send_with_ttl(&self, remote: SocketAddr, bytes: &[u8], ttl: u8) -> io::Result<()> {
+    pub(crate) fn send_with_ttl(
+        &self,
+        remote: SocketAddr,
+        bytes: &[u8],
+        ttl: u8,
+    ) -> io::Result<()> {
         let _sending = self.lock();
         let socket = SockRef::from(&self.socket);
-        let usual = if remote.is_ipv4() { socket.ttl_v4() } else { socket.unicast_hops_v6() }?;
-        let set =
-            |ttl| if remote.is_ipv4() { socket.set_ttl_v4(ttl) } else { socket.set_unicast_hops_v6(ttl) };
+        let usual = if remote.is_ipv4() {
+            socket.ttl_v4()
+        } else {
+            socket.unicast_hops_v6()
+        }?;
+        let set = |ttl| {
+            if remote.is_ipv4() {
+                socket.set_ttl_v4(ttl)
+            } else {
+                socket.set_unicast_hops_v6(ttl)
+            }
+        };
         set(ttl.into())?;
         let sent = self.send_one(remote, bytes);
         set(usual)?;
@@ -85,7 +107,11 @@ impl FamilySocket {
 
     /// Sends past the routes of the mesh. The caller must hold the lock.
     fn send_one(&self, remote: SocketAddr, datagram: &[u8]) -> io::Result<()> {
-        let uplink = if self.interface.is_some() { None } else { diversion::uplink(remote.ip())? };
+        let uplink = if self.interface.is_some() {
+            None
+        } else {
+            diversion::uplink(remote.ip())?
+        };
         let Some(index) = uplink else {
             return self.socket.send_to(datagram, remote).map(drop);
         };
@@ -107,7 +133,10 @@ impl FamilySocket {
     pub(crate) fn receive_batch(&self, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
         let mut count = 0;
         for _ in 0..SEGMENT_BATCHES_MAX {
-            match self.socket.recv_from(&mut buffers.bytes[count * RECEIVE_SIZE..][..RECEIVE_SIZE]) {
+            match self
+                .socket
+                .recv_from(&mut buffers.bytes[count * RECEIVE_SIZE..][..RECEIVE_SIZE])
+            {
                 Ok((length, remote)) => {
                     let meta = &mut buffers.meta[count];
                     meta.addr = remote;

@@ -11,8 +11,8 @@ use ipnet::IpNet;
 use super::snapshot::{Address, Changes, Snapshot};
 use crate::udp::{BindError, Udp};
 use crate::underlay::{
-    DefaultGateway, Interface, InterfaceRole, LocalAddress, NAME_START, NetworkChanges, Reached, Underlay,
-    is_choosable,
+    DefaultGateway, Interface, InterfaceRole, LocalAddress, NAME_START, NetworkChanges, Reached,
+    Underlay, is_choosable,
 };
 
 /// Opens the [`Underlay`] of this system. Never fails.
@@ -29,11 +29,15 @@ impl Underlay for Portable {
     }
 
     async fn local_addresses(&self, interface: &str) -> io::Result<Vec<LocalAddress>> {
-        let Snapshot { addresses, outward, .. } = Snapshot::read().await?;
+        let Snapshot {
+            addresses, outward, ..
+        } = Snapshot::read().await?;
         // On macOS, a mesh cannot be told from other VPNs.
         let is_wanted = |address: &&Address| {
-            matches!(role(address, interface), InterfaceRole::Lan | InterfaceRole::Tunnel)
-                && !address.interface.starts_with("utun")
+            matches!(
+                role(address, interface),
+                InterfaceRole::Lan | InterfaceRole::Tunnel
+            ) && !address.interface.starts_with("utun")
                 && is_choosable(&address.own.addr().into())
         };
         let mut firsts = BTreeSet::new();
@@ -41,7 +45,8 @@ impl Underlay for Portable {
         for address in addresses.iter().filter(is_wanted) {
             let ip = address.own.addr();
             if found.iter().all(|known| known.ip != ip) {
-                let is_first_of_lan = firsts.insert((address.index, ip.is_ipv4())) && !address.is_tunnel;
+                let is_first_of_lan =
+                    firsts.insert((address.index, ip.is_ipv4())) && !address.is_tunnel;
                 found.push(LocalAddress::new(ip, is_first_of_lan, &outward));
             }
         }
@@ -50,8 +55,15 @@ impl Underlay for Portable {
     }
 
     async fn lan_interfaces(&self) -> io::Result<Vec<Interface>> {
-        let lan = Snapshot::read().await?.addresses.into_iter().filter(|address| !address.is_tunnel);
-        let interfaces = lan.map(|address| Interface { index: address.index, name: address.interface });
+        let lan = Snapshot::read()
+            .await?
+            .addresses
+            .into_iter()
+            .filter(|address| !address.is_tunnel);
+        let interfaces = lan.map(|address| Interface {
+            index: address.index,
+            name: address.interface,
+        });
         Ok(interfaces.collect::<BTreeSet<_>>().into_iter().collect())
     }
 
@@ -62,9 +74,16 @@ impl Underlay for Portable {
     async fn reached_beside(&self, interface: &str) -> io::Result<Reached> {
         let networks = networks_beside(&Snapshot::read().await?, interface);
         let settings = crate::resolver::settings();
-        let servers = settings.servers.iter().chain(settings.behind_stub.iter().flatten());
+        let servers = settings
+            .servers
+            .iter()
+            .chain(settings.behind_stub.iter().flatten());
         let name_servers = servers.map(|server| server.ip()).collect();
-        Ok(Reached { name_servers, search_domains: settings.search, ..networks })
+        Ok(Reached {
+            name_servers,
+            search_domains: settings.search,
+            ..networks
+        })
     }
 
     async fn default_gateway(&self) -> io::Result<Option<DefaultGateway>> {
@@ -79,10 +98,18 @@ impl Underlay for Portable {
 fn networks_beside(snapshot: &Snapshot, interface: &str) -> Reached {
     let mut reached = Reached::default();
     for address in &snapshot.addresses {
-        reached.add_address(address.own.addr(), address.own.trunc(), role(address, interface));
+        reached.add_address(
+            address.own.addr(),
+            address.own.trunc(),
+            role(address, interface),
+        );
     }
     for route in &snapshot.routes {
-        if let Some(address) = snapshot.addresses.iter().find(|address| address.index == route.index) {
+        if let Some(address) = snapshot
+            .addresses
+            .iter()
+            .find(|address| address.index == route.index)
+        {
             reached.add_route(route.prefix, role(address, interface));
         }
     }
@@ -105,10 +132,21 @@ fn role(address: &Address, own_interface: &str) -> InterfaceRole {
 }
 
 fn default_gateway(snapshot: &Snapshot) -> Option<DefaultGateway> {
-    let route = snapshot.routes.iter().find(|route| route.prefix == IpNet::default())?;
+    let route = snapshot
+        .routes
+        .iter()
+        .find(|route| route.prefix == IpNet::default())?;
     let gateway = route.gateway?;
-    let own = snapshot.addresses.iter().filter(|it| it.index == route.index && it.own.addr().is_ipv4());
-    let local = own.min_by_key(|address| !address.own.contains(&gateway))?.own.addr();
-    let (IpAddr::V4(gateway), IpAddr::V4(local)) = (gateway, local) else { return None };
+    let own = snapshot
+        .addresses
+        .iter()
+        .filter(|it| it.index == route.index && it.own.addr().is_ipv4());
+    let local = own
+        .min_by_key(|address| !address.own.contains(&gateway))?
+        .own
+        .addr();
+    let (IpAddr::V4(gateway), IpAddr::V4(local)) = (gateway, local) else {
+        return None;
+    };
     Some(DefaultGateway { gateway, local })
 }

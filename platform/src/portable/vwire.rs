@@ -22,7 +22,10 @@ fn refusal() -> io::Error {
 #[derive(Debug)]
 pub struct VwireDevice(Infallible);
 
-#[expect(missing_docs, reason = "these cannot be called; `linux/vwire.rs` describes them")]
+#[expect(
+    missing_docs,
+    reason = "these cannot be called; `linux/vwire.rs` describes them"
+)]
 impl VwireDevice {
     /// Always fails with `Unsupported`.
     pub fn adopt<D>(_descriptor: D) -> io::Result<Self> {
@@ -61,7 +64,10 @@ impl std::os::fd::AsFd for VwireDevice {
 #[derive(Debug)]
 pub struct Surroundings(Infallible);
 
-#[expect(missing_docs, reason = "these cannot be called; `linux/netlink/surroundings.rs` describes them")]
+#[expect(
+    missing_docs,
+    reason = "these cannot be called; `linux/netlink/surroundings.rs` describes them"
+)]
 impl Surroundings {
     /// Always fails with `Unsupported`.
     pub fn open(_mesh_index: u32) -> io::Result<Self> {

@@ -39,9 +39,16 @@ pub struct ReceivedSegments {
 impl ReceivedSegments {
     /// The position of each datagram. An empty segment batch contains one empty datagram.
     pub fn datagrams(&self) -> impl Iterator<Item = Range<usize>> + use<> {
-        let Self { range: Range { start, end }, stride, .. } = *self;
+        let Self {
+            range: Range { start, end },
+            stride,
+            ..
+        } = *self;
         let empty = (start == end).then_some(start..end);
-        (start..end).step_by(stride).map(move |begin| begin..end.min(begin + stride)).chain(empty)
+        (start..end)
+            .step_by(stride)
+            .map(move |begin| begin..end.min(begin + stride))
+            .chain(empty)
     }
 }
 
@@ -53,7 +60,11 @@ impl ReceiveBuffers {
         let meta = &self.meta[position];
         let range = begin..begin + meta.len.min(RECEIVE_SIZE);
         let remote = crate::nat64::inbound(canonical(meta.addr));
-        ReceivedSegments { remote, range, stride: meta.stride.max(1) }
+        ReceivedSegments {
+            remote,
+            range,
+            stride: meta.stride.max(1),
+        }
     }
 
     /// All buffers, as one slice.
@@ -101,7 +112,8 @@ pub(super) fn send_in_batches(
         // One system call can send at most the length of one datagram, whatever the number of segments.
         let fitting = (RECEIVE_SIZE - 1 - HEADERS_SIZE) / segment_size;
         let segments_now = segments.min(fitting.max(1));
-        let (batch, rest) = bytes.split_at(bytes.len().min(segments_now.saturating_mul(segment_size)));
+        let (batch, rest) =
+            bytes.split_at(bytes.len().min(segments_now.saturating_mul(segment_size)));
         match send(batch) {
             Ok(()) => bytes = rest,
             Err(_) if segments > 1 && segments_max() == 1 => {}

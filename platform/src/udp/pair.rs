@@ -53,7 +53,9 @@ impl Pair {
     /// Adds both sockets to a set.
     pub(super) fn add_to(&self, set: &SocketSet, id: SocketId) -> io::Result<()> {
         set.add(&self.v4.socket, Token::Udp(id, Family::V4))?;
-        self.v6.as_ref().map_or(Ok(()), |v6| set.add(&v6.socket, Token::Udp(id, Family::V6)))
+        self.v6
+            .as_ref()
+            .map_or(Ok(()), |v6| set.add(&v6.socket, Token::Udp(id, Family::V6)))
     }
 
     pub(super) fn sockets(&self) -> impl Iterator<Item = &FamilySocket> {
@@ -61,7 +63,11 @@ impl Pair {
     }
 
     /// Binds to `port` in both families.
-    pub(super) fn bind(port: u16, use_of_port: PortUse, buffer_size: usize) -> Result<Self, BindError> {
+    pub(super) fn bind(
+        port: u16,
+        use_of_port: PortUse,
+        buffer_size: usize,
+    ) -> Result<Self, BindError> {
         let bind = |local: SocketAddr| bind_socket(local, use_of_port, buffer_size);
         let v4 = bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))?;
         let port = v4.local.port();
@@ -83,7 +89,11 @@ impl Pair {
 
     /// The socket that can reach `remote`.
     pub(super) fn half(&self, remote: SocketAddr) -> io::Result<&FamilySocket> {
-        let family = if remote.is_ipv4() { Family::V4 } else { Family::V6 };
+        let family = if remote.is_ipv4() {
+            Family::V4
+        } else {
+            Family::V6
+        };
         self.of(family).ok_or_else(|| Errno::AFNOSUPPORT.into())
     }
 }
@@ -103,8 +113,13 @@ pub(super) fn bind_socket(
     if use_of_port == PortUse::Shared {
         share_port(&socket)?;
     }
-    socket.bind(&local.into()).map_err(|error| refusal(error, local.port()))?;
-    let local = socket.local_addr()?.as_socket().expect("a socket of an internet family has such an address");
+    socket
+        .bind(&local.into())
+        .map_err(|error| refusal(error, local.port()))?;
+    let local = socket
+        .local_addr()?
+        .as_socket()
+        .expect("a socket of an internet family has such an address");
     Ok(FamilySocket::new(socket, local)?)
 }
 

@@ -46,7 +46,10 @@ impl Spares {
         if id < SPARE_FIRST {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _replacing = self
+            .replacing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let now = self.table.load();
         if now.contains_key(&id) {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -54,7 +57,14 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), PortUse::Alone, BUFFER_SIZE, None, set)?;
+        let half = open(
+            id,
+            (Ipv4Addr::UNSPECIFIED, 0).into(),
+            PortUse::Alone,
+            BUFFER_SIZE,
+            None,
+            set,
+        )?;
         let mut table = Table::clone(&now);
         table.insert(id, half);
         self.table.store(Arc::new(table));
@@ -63,7 +73,10 @@ impl Spares {
 
     /// Opens a socket on `port` for each of these addresses, and closes those for all others.
     pub(super) fn keep_at(&self, addresses: &[IpAddr], port: u16, set: &SocketSet) {
-        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _replacing = self
+            .replacing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.table.load());
         let mut is_changed = false;
         table.retain(|id, half| {
@@ -76,17 +89,31 @@ impl Spares {
         });
         for ip in addresses.iter().take(ADDRESSES_MAX) {
             let is_free = |id: &SocketId| !table.contains_key(id);
-            let is_there = table.range(ADDRESS_FIRST..).any(|(_, half)| half.local.ip() == *ip);
-            let Some(id) = (ADDRESS_FIRST.0..=u16::MAX).map(SocketId).find(is_free).filter(|_| !is_there)
+            let is_there = table
+                .range(ADDRESS_FIRST..)
+                .any(|(_, half)| half.local.ip() == *ip);
+            let Some(id) = (ADDRESS_FIRST.0..=u16::MAX)
+                .map(SocketId)
+                .find(is_free)
+                .filter(|_| !is_there)
             else {
                 continue;
             };
-            match open(id, (*ip, port).into(), PortUse::Shared, SOCKET_BUFFER_SIZE, None, set) {
+            match open(
+                id,
+                (*ip, port).into(),
+                PortUse::Shared,
+                SOCKET_BUFFER_SIZE,
+                None,
+                set,
+            ) {
                 Ok(half) => {
                     table.insert(id, half);
                     is_changed = true;
                 }
-                Err(error) => tracing::debug!(%ip, %error, "cannot open a separate socket for an address"),
+                Err(error) => {
+                    tracing::debug!(%ip, %error, "cannot open a separate socket for an address")
+                }
             }
         }
         if is_changed {
@@ -96,23 +123,46 @@ impl Spares {
 
     /// See [`super::Udp::keep_uplinks`]. `indices` has the index of each interface, if it exists.
     pub(super) fn keep_uplinks(&self, indices: &[Option<u32>], set: &SocketSet) -> Vec<SocketId> {
-        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _replacing = self
+            .replacing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut wanted = BTreeMap::new();
-        for (number, index) in (0..).zip(indices).filter_map(|(number, index)| Some((number, (*index)?))) {
-            wanted.insert(SocketId::uplink(number, false), (IpAddr::V4(Ipv4Addr::UNSPECIFIED), index));
-            wanted.insert(SocketId::uplink(number, true), (IpAddr::V6(Ipv6Addr::UNSPECIFIED), index));
+        for (number, index) in (0..)
+            .zip(indices)
+            .filter_map(|(number, index)| Some((number, (*index)?)))
+        {
+            wanted.insert(
+                SocketId::uplink(number, false),
+                (IpAddr::V4(Ipv4Addr::UNSPECIFIED), index),
+            );
+            wanted.insert(
+                SocketId::uplink(number, true),
+                (IpAddr::V6(Ipv6Addr::UNSPECIFIED), index),
+            );
         }
         let mut table = Table::clone(&self.table.load());
         // An interface that was created again has another index.
         let is_outdated = |id: &SocketId, half: &mut Arc<FamilySocket>| {
             id.is_uplink() && wanted.get(id).map(|(_, index)| *index) != half.interface
         };
-        table.extract_if(.., is_outdated).for_each(|(_, half)| set.remove(&half.socket));
+        table
+            .extract_if(.., is_outdated)
+            .for_each(|(_, half)| set.remove(&half.socket));
         wanted.retain(|id, _| !table.contains_key(id));
         for (id, (any, index)) in wanted {
-            match open(id, (any, 0).into(), PortUse::Alone, SOCKET_BUFFER_SIZE, Some(index), set) {
+            match open(
+                id,
+                (any, 0).into(),
+                PortUse::Alone,
+                SOCKET_BUFFER_SIZE,
+                Some(index),
+                set,
+            ) {
                 Ok(half) => _ = table.insert(id, half),
-                Err(error) => tracing::debug!(index, %any, %error, "cannot open a socket on an uplink"),
+                Err(error) => {
+                    tracing::debug!(index, %any, %error, "cannot open a socket on an uplink")
+                }
             }
         }
         let open = table.keys().copied().filter(|id| id.is_uplink()).collect();
@@ -122,7 +172,10 @@ impl Spares {
 
     /// See [`super::Udp::close_spare`].
     pub(super) fn close(&self, id: SocketId, set: &SocketSet) {
-        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _replacing = self
+            .replacing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.table.load());
         if let Some(half) = table.remove(&id) {
             // Remove it explicitly: if another thread is reading from the socket, its descriptor closes only later.
@@ -152,11 +205,23 @@ fn open(
 ) -> io::Result<Arc<FamilySocket>> {
     let mut half = bind_socket(local, use_of_port, buffer_size).map_err(|error| match error {
         BindError::Os(error) => error,
-        other @ (BindError::PortInUse { .. } | BindError::NotPermitted { .. }) => io::Error::other(other),
+        other @ (BindError::PortInUse { .. } | BindError::NotPermitted { .. }) => {
+            io::Error::other(other)
+        }
     })?;
     if let Some(index) = interface {
         half.pin(index)?;
     }
-    set.add(&half.socket, Token::Udp(id, if local.is_ipv4() { Family::V4 } else { Family::V6 }))?;
+    set.add(
+        &half.socket,
+        Token::Udp(
+            id,
+            if local.is_ipv4() {
+                Family::V4
+            } else {
+                Family::V6
+            },
+        ),
+    )?;
     Ok(Arc::new(half))
 }

@@ -29,7 +29,11 @@ fn collect(udp: &Udp, family: Family, count: usize) -> Vec<(SocketAddr, Vec<u8>)
     let mut datagrams = Vec::new();
     while datagrams.len() < count {
         let ready = poll.wait(Some(PATIENCE)).unwrap();
-        assert!(!ready.sockets.is_empty(), "only {} of {count} datagrams arrived", datagrams.len());
+        assert!(
+            !ready.sockets.is_empty(),
+            "only {} of {count} datagrams arrived",
+            datagrams.len()
+        );
         udp.receive(SocketId::MAIN, family, &mut buffers, |remote, bytes| {
             datagrams.push((remote, bytes.to_vec()))
         })
@@ -49,7 +53,10 @@ fn both_families_share_a_port_and_carry_datagrams() {
     );
     for family in [Family::V4, Family::V6] {
         a.send(loopback(&b, family), b"hello").unwrap();
-        assert_eq!(collect(&b, family, 1), [(loopback(&a, family), b"hello".to_vec())]);
+        assert_eq!(
+            collect(&b, family, 1),
+            [(loopback(&a, family), b"hello".to_vec())]
+        );
     }
 }
 
@@ -57,7 +64,10 @@ fn both_families_share_a_port_and_carry_datagrams() {
 fn a_port_in_use_is_named_in_either_family() {
     let other = Udp::bind(0).unwrap();
     let error = Udp::bind(other.port()).unwrap_err();
-    assert!(matches!(error, BindError::PortInUse { port } if port == other.port()), "{error}");
+    assert!(
+        matches!(error, BindError::PortInUse { port } if port == other.port()),
+        "{error}"
+    );
     assert!(error.to_string().contains("listen.port"), "{error}");
 
     let taken = loop {
@@ -77,20 +87,36 @@ fn datagrams_of_extreme_lengths_survive() {
     let b = Udp::bind(0).unwrap();
     // An ordinary socket, which fragments. Ours would reject datagrams that are longer than the MTU of loopback.
     let unauthorized = [
-        (Family::V4, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), 65_507),
-        (Family::V6, UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).unwrap(), 65_527),
+        (
+            Family::V4,
+            UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
+            65_507,
+        ),
+        (
+            Family::V6,
+            UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).unwrap(),
+            65_527,
+        ),
     ];
     for (family, stranger, longest) in unauthorized {
         for length in [0, 1, 1200, 1472, 9000, 65_488, 65_506, 65_507, longest] {
             let bytes: Vec<u8> = (0..length).map(|i| (i % 251) as u8).collect();
             stranger.send_to(&bytes, loopback(&b, family)).unwrap();
             let received = collect(&b, family, 1).remove(0).1;
-            assert!(received == bytes, "{length} bytes must arrive unchanged, got {} bytes", received.len());
+            assert!(
+                received == bytes,
+                "{length} bytes must arrive unchanged, got {} bytes",
+                received.len()
+            );
         }
         a.send(loopback(&b, family), &[7; 65_488]).unwrap();
         assert_eq!(collect(&b, family, 1)[0].1.len(), 65_488);
         let error = a.send(loopback(&b, family), &[7; 65_528]).unwrap_err();
-        assert_eq!(error.raw_os_error(), Some(Errno::MSGSIZE.raw_os_error()), "{error}");
+        assert_eq!(
+            error.raw_os_error(),
+            Some(Errno::MSGSIZE.raw_os_error()),
+            "{error}"
+        );
     }
 }
 
@@ -104,21 +130,44 @@ fn an_unfragmentable_datagram_above_the_interface_mtu_is_rejected_without_a_trac
         // Loopback accepts packets of 65,536 bytes, but an IP packet has at most 65,535.
         assert!(a.send_whole(SocketId::MAIN, to, &[7; 65_000]).unwrap());
         assert_eq!(collect(&b, family, 1)[0].1.len(), 65_000);
-        assert!(!a.send_whole(SocketId::MAIN, to, &vec![7; 65_536 - headers + 1]).unwrap());
-        a.send_in_fragments(SocketId::MAIN, to, &[8; 5000], 2000).unwrap();
-        let lengths: Vec<usize> = collect(&b, family, 3).iter().map(|(_, bytes)| bytes.len()).collect();
+        assert!(
+            !a.send_whole(SocketId::MAIN, to, &vec![7; 65_536 - headers + 1])
+                .unwrap()
+        );
+        a.send_in_fragments(SocketId::MAIN, to, &[8; 5000], 2000)
+            .unwrap();
+        let lengths: Vec<usize> = collect(&b, family, 3)
+            .iter()
+            .map(|(_, bytes)| bytes.len())
+            .collect();
         assert_eq!(lengths, [2000, 2000, 1000]);
         // Afterwards, segmentation works as before.
-        assert_eq!(a.send_segments(SocketId::MAIN, to, &[9; 3000], 1400).unwrap(), SendMode::Whole);
+        assert_eq!(
+            a.send_segments(SocketId::MAIN, to, &[9; 3000], 1400)
+                .unwrap(),
+            SendMode::Whole
+        );
         assert_eq!(collect(&b, family, 3).len(), 3);
     }
 }
 
 #[test]
 fn batches_known_to_be_too_long_are_reported() {
-    let too_long = |batch: &[u8]| if batch.len() > 100 { Err(Errno::MSGSIZE.into()) } else { Ok(()) };
-    assert_eq!(send_in_batches(&[0; 250], 100, || 64, too_long).unwrap(), SendMode::InFragments);
-    assert_eq!(send_in_batches(&[0; 90], 100, || 64, too_long).unwrap(), SendMode::Whole);
+    let too_long = |batch: &[u8]| {
+        if batch.len() > 100 {
+            Err(Errno::MSGSIZE.into())
+        } else {
+            Ok(())
+        }
+    };
+    assert_eq!(
+        send_in_batches(&[0; 250], 100, || 64, too_long).unwrap(),
+        SendMode::InFragments
+    );
+    assert_eq!(
+        send_in_batches(&[0; 90], 100, || 64, too_long).unwrap(),
+        SendMode::Whole
+    );
 }
 
 #[test]
@@ -126,15 +175,33 @@ fn segments_arrive_as_separate_datagrams() {
     let a = Udp::bind(0).unwrap();
     let b = Udp::bind(0).unwrap();
     // For the second size, 64 segments are more bytes than one system call can send.
-    for (family, size) in [(Family::V4, 400), (Family::V6, 400), (Family::V4, 1400), (Family::V6, 1400)] {
+    for (family, size) in [
+        (Family::V4, 400),
+        (Family::V6, 400),
+        (Family::V4, 1400),
+        (Family::V6, 1400),
+    ] {
         let bytes: Vec<u8> = (0..150 * size + 17).map(|i| (i % 253) as u8).collect();
-        a.send_segments(SocketId::MAIN, loopback(&b, family), &bytes, size).unwrap();
+        a.send_segments(SocketId::MAIN, loopback(&b, family), &bytes, size)
+            .unwrap();
         let received = collect(&b, family, 151);
-        assert!(received[..150].iter().all(|(_, datagram)| datagram.len() == size));
+        assert!(
+            received[..150]
+                .iter()
+                .all(|(_, datagram)| datagram.len() == size)
+        );
         assert_eq!(received[150].1.len(), 17);
-        assert!(received.into_iter().flat_map(|(_, datagram)| datagram).eq(bytes));
+        assert!(
+            received
+                .into_iter()
+                .flat_map(|(_, datagram)| datagram)
+                .eq(bytes)
+        );
     }
-    assert!(a.send_segments(SocketId::MAIN, loopback(&b, Family::V4), b"x", 0).is_err());
+    assert!(
+        a.send_segments(SocketId::MAIN, loopback(&b, Family::V4), b"x", 0)
+            .is_err()
+    );
 }
 
 #[test]
@@ -151,7 +218,10 @@ fn segments_are_resent_individually_if_segmentation_is_refused() {
     };
     let bytes: Vec<u8> = (0..=255).collect();
     send_in_batches(&bytes, 100, || segments_max.get(), refuse_batches).unwrap();
-    assert_eq!(sent.iter().map(Vec::len).collect::<Vec<_>>(), [100, 100, 56]);
+    assert_eq!(
+        sent.iter().map(Vec::len).collect::<Vec<_>>(),
+        [100, 100, 56]
+    );
     assert_eq!(sent.concat(), bytes);
 }
 
@@ -160,7 +230,11 @@ fn an_error_that_is_not_about_segmentation_ends_the_batches() {
     let mut calls = 0;
     let unreachable = |_: &[u8]| {
         calls += 1;
-        if calls == 2 { Err(Errno::NETUNREACH.into()) } else { Ok(()) }
+        if calls == 2 {
+            Err(Errno::NETUNREACH.into())
+        } else {
+            Ok(())
+        }
     };
     let error = send_in_batches(&[0; 64 * 1000 * 3], 1000, || 64, unreachable).unwrap_err();
     assert_eq!(error.raw_os_error(), Some(Errno::NETUNREACH.raw_os_error()));
@@ -170,12 +244,25 @@ fn an_error_that_is_not_about_segmentation_ends_the_batches() {
 #[test]
 fn an_invalid_destination_does_not_disable_segmentation() {
     let udp = Udp::bind(0).unwrap();
-    let before = (udp.main.v4.segments_max(), udp.main.v6.as_ref().unwrap().segments_max());
-    for remote in
-        ["127.0.0.1:0", "0.0.0.0:9", "0.1.2.3:9", "[::]:9", "[::1]:0", "[fe80::1]:9", "[::ffff:0.0.0.0]:9"]
-    {
+    let before = (
+        udp.main.v4.segments_max(),
+        udp.main.v6.as_ref().unwrap().segments_max(),
+    );
+    for remote in [
+        "127.0.0.1:0",
+        "0.0.0.0:9",
+        "0.1.2.3:9",
+        "[::]:9",
+        "[::1]:0",
+        "[fe80::1]:9",
+        "[::ffff:0.0.0.0]:9",
+    ] {
         let error = udp.send(remote.parse().unwrap(), b"x").unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{remote}: {error}");
+        assert_eq!(
+            error.kind(),
+            io::ErrorKind::InvalidInput,
+            "{remote}: {error}"
+        );
     }
     // We do not reject these addresses. Any result of the kernel is fine.
     for remote in [
@@ -188,14 +275,20 @@ fn an_invalid_destination_does_not_disable_segmentation() {
     ] {
         let _ = udp.send(remote.parse().unwrap(), b"x");
     }
-    let after = (udp.main.v4.segments_max(), udp.main.v6.as_ref().unwrap().segments_max());
+    let after = (
+        udp.main.v4.segments_max(),
+        udp.main.v6.as_ref().unwrap().segments_max(),
+    );
     assert_eq!(before, after);
 }
 
 #[test]
 fn sending_to_a_closed_port_leaves_the_socket_usable() {
     let udp = Udp::bind(0).unwrap();
-    let closed = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
+    let closed = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
+        .unwrap()
+        .local_addr()
+        .unwrap();
     for _ in 0..3 {
         let _ = udp.send(closed, b"x");
     }
@@ -218,7 +311,10 @@ fn an_empty_socket_gives_no_datagrams() {
     let mut buffers = ReceiveBuffers::new();
     for family in [Family::V4, Family::V6] {
         assert_eq!(
-            udp.receive(SocketId::MAIN, family, &mut buffers, |_, _| panic!("nobody sent")).unwrap(),
+            udp.receive(SocketId::MAIN, family, &mut buffers, |_, _| panic!(
+                "nobody sent"
+            ))
+            .unwrap(),
             0
         );
     }
@@ -234,9 +330,23 @@ fn two_threads_send_at_once() {
         std::thread::spawn(move || (0..100).for_each(|_| a.send(remote, &[id; 100]).unwrap()))
     });
     let received = collect(&b, Family::V4, 200);
-    threads.into_iter().for_each(|thread| thread.join().unwrap());
-    assert_eq!(received.iter().filter(|(_, bytes)| bytes == &[1; 100]).count(), 100);
-    assert_eq!(received.iter().filter(|(_, bytes)| bytes == &[2; 100]).count(), 100);
+    threads
+        .into_iter()
+        .for_each(|thread| thread.join().unwrap());
+    assert_eq!(
+        received
+            .iter()
+            .filter(|(_, bytes)| bytes == &[1; 100])
+            .count(),
+        100
+    );
+    assert_eq!(
+        received
+            .iter()
+            .filter(|(_, bytes)| bytes == &[2; 100])
+            .count(),
+        100
+    );
 }
 
 #[test]
@@ -250,7 +360,9 @@ fn the_test_port_is_the_next_port_if_that_is_free() {
     };
     let blocked = (1..=FREE_PORT_ATTEMPTS).find_map(|_| {
         let taken = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-        Udp::bind(taken.local_addr().unwrap().port() - 1).ok().map(|udp| (taken, udp))
+        Udp::bind(taken.local_addr().unwrap().port() - 1)
+            .ok()
+            .map(|udp| (taken, udp))
     });
     let (taken, udp) = blocked.expect("one of these ports is free");
     assert!(udp.test_port() != 0 && udp.test_port() != taken.local_addr().unwrap().port());
@@ -258,18 +370,27 @@ fn the_test_port_is_the_next_port_if_that_is_free() {
         let to = SocketAddr::new(loopback(&udp, family).ip(), udp.test_port());
         a.send_from(TEST, to, b"which port?", None).unwrap();
         let from = SocketAddr::new(to.ip(), a.test_port());
-        assert_eq!(collect_on(&udp, TEST, family), [(from, b"which port?".to_vec())]);
+        assert_eq!(
+            collect_on(&udp, TEST, family),
+            [(from, b"which port?".to_vec())]
+        );
     }
 }
 
 /// Receives the next datagrams from a socket other than the main ones.
 fn collect_on(udp: &Udp, socket: SocketId, family: Family) -> Vec<(SocketAddr, Vec<u8>)> {
     let wake = Wake::new().unwrap();
-    let ready = Poll::new(None, udp, &wake).unwrap().wait(Some(PATIENCE)).unwrap().sockets.to_vec();
+    let ready = Poll::new(None, udp, &wake)
+        .unwrap()
+        .wait(Some(PATIENCE))
+        .unwrap()
+        .sockets
+        .to_vec();
     assert_eq!(ready, [(socket, family)]);
     let mut datagrams = vec![];
     let each = |remote, bytes: &mut [u8]| datagrams.push((remote, bytes.to_vec()));
-    udp.receive(socket, family, &mut ReceiveBuffers::new(), each).unwrap();
+    udp.receive(socket, family, &mut ReceiveBuffers::new(), each)
+        .unwrap();
     datagrams
 }
 
@@ -283,33 +404,58 @@ fn a_spare_sends_and_receives_on_a_port_of_its_own() {
     b.open_spare(there).unwrap();
     let address = |udp: &Udp, id| SocketAddr::from((Ipv4Addr::LOCALHOST, udp.port_of(id).unwrap()));
     assert!(![a.port(), a.test_port()].contains(&a.port_of(here).unwrap()));
-    a.send_from(here, address(&b, there), b"hello", None).unwrap();
-    assert_eq!(collect_on(&b, there, Family::V4), [(address(&a, here), b"hello".to_vec())]);
-    b.send_from(SocketId::MAIN, address(&a, here), b"and back", None).unwrap();
-    assert_eq!(collect_on(&a, here, Family::V4), [(loopback(&b, Family::V4), b"and back".to_vec())]);
+    a.send_from(here, address(&b, there), b"hello", None)
+        .unwrap();
+    assert_eq!(
+        collect_on(&b, there, Family::V4),
+        [(address(&a, here), b"hello".to_vec())]
+    );
+    b.send_from(SocketId::MAIN, address(&a, here), b"and back", None)
+        .unwrap();
+    assert_eq!(
+        collect_on(&a, here, Family::V4),
+        [(loopback(&b, Family::V4), b"and back".to_vec())]
+    );
 }
 
 #[test]
 fn spares_are_numbered_counted_and_limited() {
     let udp = Udp::bind(0).unwrap();
     let kind = |result: io::Result<()>| result.unwrap_err().kind();
-    assert_eq!(kind(udp.open_spare(SocketId::MAIN)), io::ErrorKind::InvalidInput);
+    assert_eq!(
+        kind(udp.open_spare(SocketId::MAIN)),
+        io::ErrorKind::InvalidInput
+    );
     assert_eq!(kind(udp.open_spare(TEST)), io::ErrorKind::InvalidInput);
     let ids: Vec<_> = (SPARE_FIRST.0..).map(SocketId).take(SPARES_MAX).collect();
     ids.iter().for_each(|&id| udp.open_spare(id).unwrap());
     assert_eq!(udp.spare_count(), SPARES_MAX);
     assert_eq!(kind(udp.open_spare(ids[0])), io::ErrorKind::AlreadyExists);
-    assert_eq!(kind(udp.open_spare(SocketId(9999))), io::ErrorKind::QuotaExceeded);
-    let ports: std::collections::BTreeSet<_> = ids.iter().map(|&id| udp.port_of(id).unwrap()).collect();
+    assert_eq!(
+        kind(udp.open_spare(SocketId(9999))),
+        io::ErrorKind::QuotaExceeded
+    );
+    let ports: std::collections::BTreeSet<_> =
+        ids.iter().map(|&id| udp.port_of(id).unwrap()).collect();
     assert_eq!(ports.len(), SPARES_MAX);
 
     udp.close_spare(ids[0]);
     udp.close_spare(ids[0]);
-    assert_eq!((udp.spare_count(), udp.port_of(ids[0])), (SPARES_MAX - 1, None));
+    assert_eq!(
+        (udp.spare_count(), udp.port_of(ids[0])),
+        (SPARES_MAX - 1, None)
+    );
     let to = loopback(&udp, Family::V4);
-    assert_eq!(kind(udp.send_from(ids[0], to, b"x", None)), io::ErrorKind::NotFound);
+    assert_eq!(
+        kind(udp.send_from(ids[0], to, b"x", None)),
+        io::ErrorKind::NotFound
+    );
     let mut buffers = ReceiveBuffers::new();
-    assert_eq!(udp.receive(ids[0], Family::V4, &mut buffers, |_, _| panic!("closed")).unwrap(), 0);
+    assert_eq!(
+        udp.receive(ids[0], Family::V4, &mut buffers, |_, _| panic!("closed"))
+            .unwrap(),
+        0
+    );
     udp.open_spare(SocketId(9999)).unwrap();
 }
 
@@ -317,14 +463,24 @@ fn spares_are_numbered_counted_and_limited() {
 fn a_spare_has_small_buffers_until_it_carries_data_and_no_ipv6() {
     let udp = Udp::bind(0).unwrap();
     udp.open_spare(SPARE_FIRST).unwrap();
-    let size =
-        || udp.spares.with(SPARE_FIRST, |half| socket_recv_buffer_size(&half.socket).unwrap()).unwrap();
+    let size = || {
+        udp.spares
+            .with(SPARE_FIRST, |half| {
+                socket_recv_buffer_size(&half.socket).unwrap()
+            })
+            .unwrap()
+    };
     // The kernel doubles the requested size.
     assert!(size() <= 128 << 10, "{}", size());
     udp.enlarge_spare(SPARE_FIRST);
     assert!(size() > 128 << 10, "{}", size());
-    let error = udp.send_from(SPARE_FIRST, loopback(&udp, Family::V6), b"x", None).unwrap_err();
-    assert_eq!(error.raw_os_error(), Some(Errno::AFNOSUPPORT.raw_os_error()));
+    let error = udp
+        .send_from(SPARE_FIRST, loopback(&udp, Family::V6), b"x", None)
+        .unwrap_err();
+    assert_eq!(
+        error.raw_os_error(),
+        Some(Errno::AFNOSUPPORT.raw_os_error())
+    );
 }
 
 /// An ordinary socket that reports the TTL of received datagrams.
@@ -349,12 +505,17 @@ fn observe(socket: &UdpSocket) -> (Vec<u8>, i32) {
     let mut bytes = [0; 64];
     let mut control = nix::cmsg_space!(i32);
     let mut parts = [IoSliceMut::new(&mut bytes)];
-    let received =
-        recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())
-            .unwrap();
+    let received = recvmsg::<SockaddrStorage>(
+        socket.as_raw_fd(),
+        &mut parts,
+        Some(&mut control),
+        MsgFlags::empty(),
+    )
+    .unwrap();
     let mut told = None;
     for message in received.cmsgs().unwrap() {
-        if let ControlMessageOwned::Ipv4Ttl(ttl) | ControlMessageOwned::Ipv6HopLimit(ttl) = message {
+        if let ControlMessageOwned::Ipv4Ttl(ttl) | ControlMessageOwned::Ipv6HopLimit(ttl) = message
+        {
             told = Some(ttl);
         }
     }
@@ -376,11 +537,18 @@ fn a_ttl_applies_to_one_datagram_only() {
             udp.send_from(socket, to, b"usual", None).unwrap();
             let (_, usual) = observe(&stranger);
             assert!(usual > 7, "{usual}");
-            for (contents, ttl, expected) in
-                [(b"two", Some(2), 2), (b"max", Some(255), 255), (b"few", Some(7), 7), (b"end", None, usual)]
-            {
+            for (contents, ttl, expected) in [
+                (b"two", Some(2), 2),
+                (b"max", Some(255), 255),
+                (b"few", Some(7), 7),
+                (b"end", None, usual),
+            ] {
                 udp.send_from(socket, to, contents, ttl).unwrap();
-                assert_eq!(observe(&stranger), (contents.to_vec(), expected), "{socket:?} {family:?}");
+                assert_eq!(
+                    observe(&stranger),
+                    (contents.to_vec(), expected),
+                    "{socket:?} {family:?}"
+                );
             }
             let error = udp.send_from(socket, to, b"x", Some(0)).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
@@ -402,7 +570,8 @@ fn a_ttl_does_not_affect_datagrams_of_another_thread() {
     std::thread::scope(|scope| {
         let openers = scope.spawn(|| {
             (0..OPENERS).for_each(|_| {
-                udp.send_from(SocketId::MAIN, openers_to, b"opener", Some(2)).unwrap();
+                udp.send_from(SocketId::MAIN, openers_to, b"opener", Some(2))
+                    .unwrap();
             });
         });
         while !openers.is_finished() {
@@ -419,7 +588,9 @@ fn came(udp: &Udp, lane: Option<&Lane>) -> Vec<(u16, u8)> {
     loop {
         let batches = match lane {
             Some(lane) => lane.receive_batch(Family::V4, &mut buffers).unwrap(),
-            None => udp.receive_batch(SocketId::MAIN, Family::V4, &mut buffers).unwrap(),
+            None => udp
+                .receive_batch(SocketId::MAIN, Family::V4, &mut buffers)
+                .unwrap(),
         };
         if batches == 0 {
             return came;
@@ -436,10 +607,16 @@ fn came(udp: &Udp, lane: Option<&Lane>) -> Vec<(u16, u8)> {
 #[test]
 fn lanes_divide_the_remotes_and_keep_each_remote_in_order() {
     let udp = Udp::bind(0).unwrap();
-    let lanes = [None, Some(udp.open_lane().unwrap()), Some(udp.open_lane().unwrap())];
+    let lanes = [
+        None,
+        Some(udp.open_lane().unwrap()),
+        Some(udp.open_lane().unwrap()),
+    ];
     let remotes: Vec<Udp> = (0..40).map(|_| Udp::bind(0).unwrap()).collect();
     for number in 0..5 {
-        remotes.iter().for_each(|remote| remote.send(loopback(&udp, Family::V4), &[number]).unwrap());
+        remotes
+            .iter()
+            .for_each(|remote| remote.send(loopback(&udp, Family::V4), &[number]).unwrap());
     }
     let came = lanes.each_ref().map(|lane| came(&udp, lane.as_ref()));
     assert!(
@@ -447,14 +624,20 @@ fn lanes_divide_the_remotes_and_keep_each_remote_in_order() {
         "each of the three lanes must get some of the 40 remotes"
     );
     for remote in &remotes {
-        let of_remote =
-            came.each_ref().map(|came| came.iter().filter(|(port, _)| *port == remote.port()).count());
+        let of_remote = came.each_ref().map(|came| {
+            came.iter()
+                .filter(|(port, _)| *port == remote.port())
+                .count()
+        });
         assert_eq!(
             of_remote.iter().max(),
             Some(&5),
             "one lane must get all datagrams of a remote: {of_remote:?}"
         );
-        let numbers = came.iter().flatten().filter(|(port, _)| *port == remote.port());
+        let numbers = came
+            .iter()
+            .flatten()
+            .filter(|(port, _)| *port == remote.port());
         assert!(numbers.map(|(_, number)| *number).eq(0..5));
     }
     assert!(
@@ -463,5 +646,9 @@ fn lanes_divide_the_remotes_and_keep_each_remote_in_order() {
     );
     drop(lanes);
     remotes[0].send(loopback(&udp, Family::V4), &[9]).unwrap();
-    assert_eq!(self::came(&udp, None).len(), 1, "the first lane must take over from closed lanes");
+    assert_eq!(
+        self::came(&udp, None).len(),
+        1,
+        "the first lane must take over from closed lanes"
+    );
 }

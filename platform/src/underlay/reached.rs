@@ -22,7 +22,10 @@ pub(crate) enum InterfaceRole {
     /// Another mesh, which keeps its addresses and routes in a conflict.
     Mesh,
     /// Another mesh, which yields to ours in a conflict.
-    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux labels interfaces"))]
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(dead_code, reason = "only Linux labels interfaces")
+    )]
     YieldingMesh,
 }
 
@@ -64,7 +67,12 @@ impl Reached {
     }
 
     pub(crate) fn sorted(mut self) -> Self {
-        for prefixes in [&mut self.routes, &mut self.attached, &mut self.local, &mut self.routed] {
+        for prefixes in [
+            &mut self.routes,
+            &mut self.attached,
+            &mut self.local,
+            &mut self.routed,
+        ] {
             prefixes.retain(is_choosable);
             prefixes.sort_unstable();
             prefixes.dedup();
@@ -83,7 +91,9 @@ pub(crate) fn is_choosable(prefix: &IpNet) -> bool {
         return false;
     }
     match prefix.network() {
-        IpAddr::V4(ip) => !(ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast()),
+        IpAddr::V4(ip) => {
+            !(ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast())
+        }
         IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast()),
     }
 }

@@ -63,15 +63,25 @@ impl Replacement {
             let mut name = temporary_prefix(path);
             name.push(format!("{:x}", u64::from_be_bytes(number)));
             let name = path.with_file_name(name);
-            let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&name)?;
+            let file = File::options()
+                .write(true)
+                .create_new(true)
+                .mode(PRIVATE)
+                .open(&name)?;
             let temporary = Temporary(name);
             file.lock()?;
             if file.metadata()?.nlink() > 0 {
                 file.set_permissions(Permissions::from_mode(mode))?;
-                return Ok(Self { temporary, file, path: path.to_owned() });
+                return Ok(Self {
+                    temporary,
+                    file,
+                    path: path.to_owned(),
+                });
             }
         }
-        Err(io::Error::other("another program keeps removing the temporary file"))
+        Err(io::Error::other(
+            "another program keeps removing the temporary file",
+        ))
     }
 
     /// The temporary file, open for writing.
@@ -104,10 +114,16 @@ impl Drop for Temporary {
 /// Removes the temporary files of `path` whose writers were killed, as far as that is possible. Every write does this.
 pub fn remove_leftovers(path: &Path) {
     let prefix = temporary_prefix(path);
-    let entries = fs::read_dir(directory_of(path)).into_iter().flatten().flatten();
-    for entry in
-        entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(prefix.as_encoded_bytes()))
-    {
+    let entries = fs::read_dir(directory_of(path))
+        .into_iter()
+        .flatten()
+        .flatten();
+    for entry in entries.filter(|entry| {
+        entry
+            .file_name()
+            .as_encoded_bytes()
+            .starts_with(prefix.as_encoded_bytes())
+    }) {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         if let Ok(file) = rustix::fs::open(entry.path(), flags, Mode::empty()).map(File::from)
             && file.try_lock().is_ok()
@@ -143,7 +159,9 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
     DirBuilder::new().recursive(true).mode(mode).create(path)?;
-    missing.into_iter().try_for_each(|created| sync_directory(directory_of(created)))
+    missing
+        .into_iter()
+        .try_for_each(|created| sync_directory(directory_of(created)))
 }
 
 /// Makes the creation or removal of files in `directory` survive a power failure.
@@ -153,13 +171,22 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     match File::open(directory).and_then(|directory| directory.sync_all()) {
         // Some network file systems cannot sync a directory, and neither can a user who may write but not list it.
-        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::PermissionDenied) => Ok(()),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::InvalidInput | ErrorKind::PermissionDenied
+            ) =>
+        {
+            Ok(())
+        }
         outcome => outcome,
     }
 }
 
 fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }
 
 fn temporary_prefix(path: &Path) -> OsString {
@@ -185,7 +212,10 @@ mod tests {
         let abandoned = Replacement::begin(&path, PRIVATE).unwrap();
         abandoned.file().write_all(b"half").unwrap();
         drop(abandoned);
-        assert_eq!((fs::read(&path).unwrap(), count(directory.path())), (b"old".to_vec(), 1));
+        assert_eq!(
+            (fs::read(&path).unwrap(), count(directory.path())),
+            (b"old".to_vec(), 1)
+        );
         write(&path, b"new", PRIVATE).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, PRIVATE);
@@ -200,7 +230,10 @@ mod tests {
         write(&path, b"first", PRIVATE).unwrap();
         other.file().write_all(b"second").unwrap();
         other.commit().unwrap();
-        assert_eq!((fs::read(&path).unwrap(), count(directory.path())), (b"second".to_vec(), 1));
+        assert_eq!(
+            (fs::read(&path).unwrap(), count(directory.path())),
+            (b"second".to_vec(), 1)
+        );
     }
 
     #[test]

@@ -54,11 +54,18 @@ pub fn is_on_read_only_disk(path: &Path) -> bool {
 pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
     let folder = std::path::absolute(path)?.with_file_name(".");
     let is_shared = is_writable_by_all(&folder, &folder.metadata()?);
-    let earlier = path.symlink_metadata().ok().filter(|file| file.is_file() && !is_shared);
-    let Some(earlier) = earlier else { return Replacement::begin(path, PRIVATE) };
+    let earlier = path
+        .symlink_metadata()
+        .ok()
+        .filter(|file| file.is_file() && !is_shared);
+    let Some(earlier) = earlier else {
+        return Replacement::begin(path, PRIVATE);
+    };
     let replacement = Replacement::begin(path, PRIVATE)?;
     std::os::unix::fs::fchown(replacement.file(), Some(earlier.uid()), Some(earlier.gid()))?;
-    replacement.file().set_permissions(Permissions::from_mode(PRIVATE | earlier.mode() & 0o040))?;
+    replacement
+        .file()
+        .set_permissions(Permissions::from_mode(PRIVATE | earlier.mode() & 0o040))?;
     Ok(replacement)
 }
 
@@ -75,7 +82,11 @@ pub fn make_directory_private(path: &Path) -> io::Result<()> {
 /// # Errors
 /// If it exists, or any other system error.
 pub fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).mode(PRIVATE).open(path)
+    File::options()
+        .write(true)
+        .create_new(true)
+        .mode(PRIVATE)
+        .open(path)
 }
 
 /// Creates a private directory.
@@ -100,8 +111,14 @@ pub fn give_to_root(path: &Path) -> io::Result<()> {
 /// The system's.
 pub fn open_in_place(path: &Path) -> io::Result<File> {
     let mut options = File::options();
-    options.write(true).create(true).truncate(false).mode(PRIVATE);
-    options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path)
+    options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(PRIVATE);
+    options
+        .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
+        .open(path)
 }
 
 /// Allocates disk space for the first `length` bytes of a file, which must be shorter.

@@ -4,13 +4,21 @@ use std::path::PathBuf;
 
 const IS_MACOS: bool = cfg!(target_os = "macos");
 /// Contains one control socket per network. Emptied at boot.
-pub(super) const RUN_ROOT: &str = if IS_MACOS { "/var/run/hopmesh" } else { "/run/hopmesh" };
+pub(super) const RUN_ROOT: &str = if IS_MACOS {
+    "/var/run/hopmesh"
+} else {
+    "/run/hopmesh"
+};
 /// See [`crate::paths::CALLER_FOLDERS`].
 pub(crate) const CALLER_FOLDERS: &[&str] = &["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
 
 /// Contains one state directory per network.
 pub(crate) fn state_root() -> PathBuf {
-    PathBuf::from(if IS_MACOS { "/var/db/hopmesh" } else { "/var/lib/hopmesh" })
+    PathBuf::from(if IS_MACOS {
+        "/var/db/hopmesh"
+    } else {
+        "/var/lib/hopmesh"
+    })
 }
 
 /// Contains one configuration file per network.

@@ -37,7 +37,10 @@ impl StateLock {
     /// [`LockError`].
     pub fn acquire(directory: &Path) -> Result<Self, LockError> {
         let path = directory.join(LOCK_FILE);
-        let os = |source| LockError::Os { path: path.clone(), source };
+        let os = |source| LockError::Os {
+            path: path.clone(),
+            source,
+        };
         let deadline = clock::now() + ORPHAN_WAIT;
         loop {
             let whole = File::open(directory).map_err(os)?;
@@ -47,9 +50,14 @@ impl StateLock {
             };
             let is_taken = match file.try_lock() {
                 // Other errors do not count: some network file systems cannot lock directories.
-                Ok(()) => !is_directory && matches!(whole.try_lock_shared(), Err(TryLockError::WouldBlock)),
+                Ok(()) => {
+                    !is_directory
+                        && matches!(whole.try_lock_shared(), Err(TryLockError::WouldBlock))
+                }
                 Err(TryLockError::WouldBlock) => true,
-                Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Interrupted => {
+                    continue;
+                }
                 Err(TryLockError::Error(error)) => return Err(os(error)),
             };
             if is_taken {
@@ -66,7 +74,10 @@ impl StateLock {
                 continue;
             }
             let _only_for_error_messages = write_pid(&mut file);
-            return Ok(Self { file, directory: whole });
+            return Ok(Self {
+                file,
+                directory: whole,
+            });
         }
     }
 }
@@ -83,8 +94,20 @@ impl Drop for StateLock {
 
 /// Opens or creates the lock file. Returns `None` if there is none, and the disk does not accept one.
 fn open(path: &Path) -> io::Result<Option<File>> {
-    match OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path) {
-        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem) => {
+    match OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)
+    {
+        Err(error)
+            if matches!(
+                error.kind(),
+                StorageFull | QuotaExceeded | ReadOnlyFilesystem
+            ) =>
+        {
             Ok(File::open(path).ok())
         }
         opened => opened.map(Some),
@@ -97,7 +120,9 @@ fn is_running(pid: u32) -> bool {
 }
 
 fn is_same_file(file: &File, path: &Path) -> bool {
-    let (Ok(held), Ok(named)) = (file.metadata(), std::fs::metadata(path)) else { return false };
+    let (Ok(held), Ok(named)) = (file.metadata(), std::fs::metadata(path)) else {
+        return false;
+    };
     (held.dev(), held.ino()) == (named.dev(), named.ino())
 }
 
@@ -110,7 +135,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let inherited = File::create(directory.path().join(LOCK_FILE)).unwrap();
         inherited.lock().unwrap();
-        let mut child = std::process::Command::new("sleep").arg("0.1").stdin(inherited).spawn().unwrap();
+        let mut child = std::process::Command::new("sleep")
+            .arg("0.1")
+            .stdin(inherited)
+            .spawn()
+            .unwrap();
         StateLock::acquire(directory.path()).unwrap();
         child.wait().unwrap();
     }
@@ -129,9 +158,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let first = StateLock::acquire(directory.path()).unwrap();
         let second = StateLock::acquire(directory.path()).unwrap_err();
-        let LockError::AlreadyRunning { pid } = second else { panic!("{second}") };
+        let LockError::AlreadyRunning { pid } = second else {
+            panic!("{second}")
+        };
         assert_eq!(pid, Some(std::process::id()));
-        assert!(second.to_string().contains(&format!("process {}", std::process::id())), "{second}");
+        assert!(
+            second
+                .to_string()
+                .contains(&format!("process {}", std::process::id())),
+            "{second}"
+        );
         drop(first);
         StateLock::acquire(directory.path()).unwrap();
     }
@@ -149,7 +185,10 @@ mod tests {
         let first = StateLock::acquire(directory.path()).unwrap();
         std::fs::remove_file(directory.path().join(LOCK_FILE)).unwrap();
         let second = StateLock::acquire(directory.path()).unwrap();
-        assert!(matches!(StateLock::acquire(directory.path()), Err(LockError::AlreadyRunning { .. })));
+        assert!(matches!(
+            StateLock::acquire(directory.path()),
+            Err(LockError::AlreadyRunning { .. })
+        ));
         drop((first, second));
     }
 

@@ -15,7 +15,12 @@ const DESCRIPTORS: u64 = 16_384;
 
 /// The machine's name, as its owner has set it.
 pub(crate) fn machine_name() -> Option<String> {
-    Some(rustix::system::uname().nodename().to_string_lossy().into_owned())
+    Some(
+        rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned(),
+    )
 }
 
 /// The effective user id of this process. 0 is root.
@@ -42,8 +47,13 @@ pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
         secret_goes_in.write_all(secret.as_bytes())?;
         command.stdin(input);
     }
-    let mut visible =
-        arguments.into_iter().map(|argument| if is_secret(&argument) { "-".into() } else { argument });
+    let mut visible = arguments.into_iter().map(|argument| {
+        if is_secret(&argument) {
+            "-".into()
+        } else {
+            argument
+        }
+    });
     if let Some(name) = visible.next() {
         command.arg0(name);
     }
@@ -53,10 +63,18 @@ pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
 /// Raises the limit of open descriptors, as far as permitted.
 pub fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.map_or(DESCRIPTORS, |maximum| maximum.min(DESCRIPTORS));
+    let wanted = limit
+        .maximum
+        .map_or(DESCRIPTORS, |maximum| maximum.min(DESCRIPTORS));
     if limit.current.is_some_and(|current| current < wanted) {
         // If this fails, the old limit remains.
-        let _refused = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
+        let _refused = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(wanted),
+                ..limit
+            },
+        );
     }
 }
 
@@ -71,7 +89,10 @@ pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
 }
 
 pub(crate) fn limit(resource: Resource, value: u64) -> io::Result<()> {
-    let limit = Rlimit { current: Some(value), ..getrlimit(resource) };
+    let limit = Rlimit {
+        current: Some(value),
+        ..getrlimit(resource)
+    };
     setrlimit(resource, limit)
         .map_err(|error| io::Error::other(format!("cannot limit {resource:?}: {error}")))
 }
@@ -79,7 +100,8 @@ pub(crate) fn limit(resource: Resource, value: u64) -> io::Result<()> {
 /// Whether there is an executable file at `path`.
 #[must_use]
 pub fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 /// Replaces this process with `program`, which keeps its ID, environment and inherited descriptors. Returns only if the

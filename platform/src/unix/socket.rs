@@ -3,7 +3,9 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
-use std::io::ErrorKind::{AddrInUse, AlreadyExists, ConnectionRefused, InvalidInput, NotFound, WouldBlock};
+use std::io::ErrorKind::{
+    AddrInUse, AlreadyExists, ConnectionRefused, InvalidInput, NotFound, WouldBlock,
+};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
@@ -44,7 +46,10 @@ impl Socket {
     pub fn bind(path: &Path) -> io::Result<Self> {
         let shown = path.display();
         let os = |error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot create the control socket {shown}: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("cannot create the control socket {shown}: {error}"),
+            )
         };
         if fs::symlink_metadata(path).is_ok_and(|file| !file.file_type().is_socket()) {
             return Err(io::Error::new(
@@ -53,9 +58,10 @@ impl Socket {
             ));
         }
         match StdStream::connect(path) {
-            Ok(_) => {
-                Err(io::Error::new(AddrInUse, format!("a daemon is already running: {shown} is in use")))
-            }
+            Ok(_) => Err(io::Error::new(
+                AddrInUse,
+                format!("a daemon is already running: {shown} is in use"),
+            )),
             Err(error) if matches!(error.kind(), ConnectionRefused | NotFound) => {
                 Self::replace(path).map_err(os)
             }
@@ -79,7 +85,11 @@ impl Socket {
         fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE))?;
         let file = identity(&fresh)?;
         super::durable::rename(&fresh, path)?;
-        Ok(Self { listener, path: path.to_owned(), file })
+        Ok(Self {
+            listener,
+            path: path.to_owned(),
+            file,
+        })
     }
 
     /// Waits for the next connection. Cancel-safe.
@@ -118,7 +128,9 @@ impl Connection {
                     sleep(CONNECT_PAUSE).await
                 }
                 // The path is too long for a socket, so a running daemon has its socket elsewhere.
-                Err(error) if error.kind() == InvalidInput && !path.exists() => return Err(NotFound.into()),
+                Err(error) if error.kind() == InvalidInput && !path.exists() => {
+                    return Err(NotFound.into());
+                }
                 connected => return connected.map(Self),
             }
         }
@@ -127,7 +139,10 @@ impl Connection {
     /// The user of the process at the other end, if the kernel provides it.
     #[must_use]
     pub fn peer(&self) -> Option<Credentials> {
-        self.0.peer_cred().ok().map(|peer| Credentials { uid: peer.uid(), gid: peer.gid() })
+        self.0.peer_cred().ok().map(|peer| Credentials {
+            uid: peer.uid(),
+            gid: peer.gid(),
+        })
     }
 
     /// The bytes of the connection. The stream keeps at most `descriptors_max` received descriptors.
@@ -157,7 +172,10 @@ pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.as_os_str().is_empty() || directory.is_dir() {
         return Ok(());
     }
-    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(DIRECTORY_MODE)
+        .create(directory)?;
     // The umask may have removed permission bits.
     fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE))
 }
@@ -210,7 +228,10 @@ mod tests {
         let living = Socket::bind(&path).unwrap();
         let error = Socket::bind(&path).unwrap_err();
         assert_eq!(error.kind(), AddrInUse, "{error}");
-        assert!(error.to_string().starts_with("a daemon is already running"), "{error}");
+        assert!(
+            error.to_string().starts_with("a daemon is already running"),
+            "{error}"
+        );
         drop(living);
         fs::write(&path, "precious").unwrap();
         assert_eq!(Socket::bind(&path).unwrap_err().kind(), AlreadyExists);

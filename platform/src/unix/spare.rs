@@ -15,8 +15,9 @@ use super::{durable, socket};
 #[must_use]
 pub fn find(state_dir: &Path) -> Option<PathBuf> {
     let state = fs::metadata(state_dir).ok()?;
-    let is_private =
-        |spare: Metadata| spare.is_dir() && spare.mode() & 0o777 == 0o700 && spare.uid() == state.uid();
+    let is_private = |spare: Metadata| {
+        spare.is_dir() && spare.mode() & 0o777 == 0o700 && spare.uid() == state.uid()
+    };
     paths_of(state_dir, &state)
         .ok()?
         .into_iter()
@@ -42,9 +43,22 @@ pub fn create(state_dir: &Path) -> io::Result<PathBuf> {
 
 /// Containers may share `/run` and use the same path for different directories, so the path alone is not enough.
 fn paths_of(state_dir: &Path, state: &Metadata) -> io::Result<[PathBuf; 2]> {
-    let key =
-        format!("{} {} {} {}", state.dev(), state.ino(), state.uid(), state_dir.canonicalize()?.display());
+    let key = format!(
+        "{} {} {} {}",
+        state.dev(),
+        state.ino(),
+        state.uid(),
+        state_dir.canonicalize()?.display()
+    );
     let hash = digest(&SHA256, key.as_bytes());
-    let name: String = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-    Ok([Path::new(RUN_ROOT).join(format!("unsaved-{name}")), format!("/tmp/hopmesh-{name}").into()])
+    let name: String = hash
+        .as_ref()
+        .iter()
+        .take(8)
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    Ok([
+        Path::new(RUN_ROOT).join(format!("unsaved-{name}")),
+        format!("/tmp/hopmesh-{name}").into(),
+    ])
 }

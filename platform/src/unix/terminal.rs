@@ -13,7 +13,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub fn has_input_within(time: Duration) -> bool {
     let input = io::stdin();
     let mut waiting = [PollFd::new(&input, PollFlags::IN)];
-    Timespec::try_from(time).is_ok_and(|time| poll(&mut waiting, Some(&time)).is_ok_and(|ready| ready > 0))
+    Timespec::try_from(time)
+        .is_ok_and(|time| poll(&mut waiting, Some(&time)).is_ok_and(|ready| ready > 0))
 }
 
 /// Opens a file in the user's editor, and waits for it. As in git, `VISUAL` and `EDITOR` may contain arguments.
@@ -21,10 +22,15 @@ pub fn has_input_within(time: Duration) -> bool {
 /// # Errors
 /// If the shell cannot be run.
 pub fn edit(path: &Path) -> io::Result<ExitStatus> {
-    let mut variables = ["VISUAL", "EDITOR"].into_iter().filter_map(|name| std::env::var(name).ok());
+    let mut variables = ["VISUAL", "EDITOR"]
+        .into_iter()
+        .filter_map(|name| std::env::var(name).ok());
     let chosen = variables.find(|editor| !editor.is_empty());
     let editor = chosen.unwrap_or_else(|| "$(command -v editor || echo vi)".to_owned());
-    Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(path).status()
+    Command::new("sh")
+        .args(["-c", &format!("{editor} \"$1\""), "sh"])
+        .arg(path)
+        .status()
 }
 
 /// A future that completes at SIGINT or SIGTERM, which no longer end the process. Must be called within a tokio runtime.
@@ -53,10 +59,15 @@ impl Interruption {
     /// If a signal handler cannot be installed.
     pub fn listen() -> io::Result<Self> {
         let listen = |kind| {
-            signal(kind).map_err(|error| io::Error::other(format!("cannot listen for signals: {error}")))
+            signal(kind)
+                .map_err(|error| io::Error::other(format!("cannot listen for signals: {error}")))
         };
         let interrupt = listen(SignalKind::interrupt())?;
-        Ok(Self([interrupt, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?]))
+        Ok(Self([
+            interrupt,
+            listen(SignalKind::terminate())?,
+            listen(SignalKind::hangup())?,
+        ]))
     }
 
     /// Waits for any of the signals.

@@ -13,9 +13,9 @@ use windows_registry::LOCAL_MACHINE;
 use windows_sys::Win32::Foundation::HANDLE;
 use windows_sys::Win32::Security::Authorization::ConvertSidToStringSidW;
 use windows_sys::Win32::Security::{
-    GetTokenInformation, PSID, RevertToSelf, SID_AND_ATTRIBUTES, TOKEN_ELEVATION_TYPE, TOKEN_GROUPS,
-    TOKEN_INFORMATION_CLASS, TOKEN_QUERY, TOKEN_USER, TokenElevationType, TokenElevationTypeFull,
-    TokenGroups, TokenUser,
+    GetTokenInformation, PSID, RevertToSelf, SID_AND_ATTRIBUTES, TOKEN_ELEVATION_TYPE,
+    TOKEN_GROUPS, TOKEN_INFORMATION_CLASS, TOKEN_QUERY, TOKEN_USER, TokenElevationType,
+    TokenElevationTypeFull, TokenGroups, TokenUser,
 };
 use windows_sys::Win32::System::Pipes::ImpersonateNamedPipeClient;
 use windows_sys::Win32::System::Threading::{
@@ -28,8 +28,11 @@ use super::call::{Local, check, own, text};
 /// The group of administrators.
 const GROUP: &str = "S-1-5-32-544";
 /// The system, that group, and the installer that owns Windows' own files.
-const ADMINISTRATORS: [&str; 3] =
-    ["S-1-5-18", GROUP, "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464"];
+const ADMINISTRATORS: [&str; 3] = [
+    "S-1-5-18",
+    GROUP,
+    "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464",
+];
 /// The number of a user whose own number would be mistaken for ours, or for the administrators'.
 pub(super) const STRANGER: u32 = u32::MAX;
 /// `SE_GROUP_ENABLED`. Without elevation, the group of administrators only serves to deny access.
@@ -38,7 +41,8 @@ const ENABLED: u32 = 4;
 /// The user of this process.
 pub(super) static OWN: LazyLock<User> = LazyLock::new(|| {
     // SAFETY: the handle of the current process is always valid.
-    User::of_handle(unsafe { GetCurrentProcess() }).expect("a process may always read its own token")
+    User::of_handle(unsafe { GetCurrentProcess() })
+        .expect("a process may always read its own token")
 });
 
 /// Wine stores no owners: it reports its user as the owner of every file. Only administrators can create this key.
@@ -63,7 +67,13 @@ impl User {
         let mut token = ptr::null_mut();
         // SAFETY: the call only writes the handle, which we then own.
         let token = unsafe {
-            check(OpenThreadToken(GetCurrentThread(), TOKEN_QUERY, 1, &mut token)).and_then(|()| own(token))
+            check(OpenThreadToken(
+                GetCurrentThread(),
+                TOKEN_QUERY,
+                1,
+                &mut token,
+            ))
+            .and_then(|()| own(token))
         };
         // SAFETY: the call has no arguments.
         if unsafe { RevertToSelf() } == 0 {
@@ -83,8 +93,9 @@ impl User {
     fn of_handle(process: HANDLE) -> io::Result<Self> {
         let mut token = ptr::null_mut();
         // SAFETY: the call only writes the handle, which we then own.
-        let token =
-            unsafe { check(OpenProcessToken(process, TOKEN_QUERY, &mut token)).and_then(|()| own(token)) };
+        let token = unsafe {
+            check(OpenProcessToken(process, TOKEN_QUERY, &mut token)).and_then(|()| own(token))
+        };
         Self::of_token(&token?)
     }
 
@@ -95,22 +106,29 @@ impl User {
         // SAFETY: each buffer has the structure of its class, whose pointers point into the same buffer.
         unsafe {
             let groups = groups.as_ptr().cast::<TOKEN_GROUPS>();
-            let groups =
-                slice::from_raw_parts((&raw const (*groups).Groups).cast(), (*groups).GroupCount as usize);
+            let groups = slice::from_raw_parts(
+                (&raw const (*groups).Groups).cast(),
+                (*groups).GroupCount as usize,
+            );
             let is_administrators = |group: &SID_AND_ATTRIBUTES| {
                 group.Attributes & ENABLED != 0 && sid_text(group.Sid).is_ok_and(|sid| sid == GROUP)
             };
             Ok(Self {
                 sid: sid_text((*user.as_ptr().cast::<TOKEN_USER>()).User.Sid)?,
                 is_administrator: groups.iter().any(is_administrators),
-                is_elevated: *elevation.as_ptr().cast::<TOKEN_ELEVATION_TYPE>() == TokenElevationTypeFull,
+                is_elevated: *elevation.as_ptr().cast::<TOKEN_ELEVATION_TYPE>()
+                    == TokenElevationTypeFull,
             })
         }
     }
 
     /// The user's number.
     pub(super) fn id(&self) -> u32 {
-        if self.is_administrator { 0 } else { relative_id(&self.sid) }
+        if self.is_administrator {
+            0
+        } else {
+            relative_id(&self.sid)
+        }
     }
 
     /// The number of an owner or of an entry in an access list, as this user sees it. No other user gets our number.
@@ -121,7 +139,9 @@ impl User {
         if sid == self.sid && (!self.is_elevated || !self.is_administrator || *IS_WINE) {
             return self.id();
         }
-        Some(relative_id(sid)).filter(|id| *id != self.id()).unwrap_or(STRANGER)
+        Some(relative_id(sid))
+            .filter(|id| *id != self.id())
+            .unwrap_or(STRANGER)
     }
 }
 
@@ -146,7 +166,8 @@ fn information(token: &OwnedHandle, class: TOKEN_INFORMATION_CLASS) -> io::Resul
 /// The last part of a SID. Never 0.
 fn relative_id(sid: &str) -> u32 {
     let last = sid.rsplit('-').next().and_then(|last| last.parse().ok());
-    last.filter(|id| (1..STRANGER).contains(id)).unwrap_or(STRANGER - 1)
+    last.filter(|id| (1..STRANGER).contains(id))
+        .unwrap_or(STRANGER - 1)
 }
 
 /// A SID in text form, such as `S-1-5-18`.

@@ -23,12 +23,20 @@ impl Drop for Local {
 
 /// The result of a call that returns zero after a failure.
 pub(super) fn check(result: BOOL) -> io::Result<()> {
-    if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if result == 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// The result of a call that returns its error code.
 pub(super) fn check_code(code: u32) -> io::Result<()> {
-    if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code.cast_signed())) }
+    if code == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::from_raw_os_error(code.cast_signed()))
+    }
 }
 
 /// Takes the handle that a call has returned, or the call's error.
@@ -59,6 +67,8 @@ pub(super) fn wide(text: impl AsRef<OsStr>) -> Vec<u16> {
 /// `start` must point to UTF-16 with a final zero.
 pub(super) unsafe fn text(start: *const u16) -> String {
     // SAFETY: the reading stops at the final zero.
-    let units = (0..).map(|index| unsafe { *start.add(index) }).take_while(|unit| *unit != 0);
+    let units = (0..)
+        .map(|index| unsafe { *start.add(index) })
+        .take_while(|unit| *unit != 0);
     String::from_utf16_lossy(&units.collect::<Vec<u16>>())
 }

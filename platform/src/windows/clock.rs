@@ -29,7 +29,15 @@ pub fn suspended() -> Duration {
 pub fn thread_cpu() -> Duration {
     let [mut created, mut exited, mut kernel, mut user] = [FILETIME::default(); 4];
     // SAFETY: the call only writes the four times.
-    unsafe { GetThreadTimes(GetCurrentThread(), &mut created, &mut exited, &mut kernel, &mut user) };
+    unsafe {
+        GetThreadTimes(
+            GetCurrentThread(),
+            &mut created,
+            &mut exited,
+            &mut kernel,
+            &mut user,
+        )
+    };
     Duration::from_nanos((ticks(kernel) + ticks(user)) * TICK_NS)
 }
 

@@ -55,9 +55,17 @@ impl Replacement {
     /// # Errors
     /// The system's.
     pub fn begin(path: &Path, mode: u32) -> io::Result<Self> {
-        let prefix = format!(".{}{TEMPORARY}", path.file_name().unwrap_or_default().display());
-        let entries = fs::read_dir(directory_of(path)).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)) {
+        let prefix = format!(
+            ".{}{TEMPORARY}",
+            path.file_name().unwrap_or_default().display()
+        );
+        let entries = fs::read_dir(directory_of(path))
+            .into_iter()
+            .flatten()
+            .flatten();
+        for entry in
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
+        {
             let _still_open = fs::remove_file(entry.path());
         }
         let mut number = [0; 8];
@@ -65,9 +73,17 @@ impl Replacement {
         let name = path.with_file_name(format!("{prefix}{:x}", u64::from_be_bytes(number)));
         let file = match mode & OTHERS {
             0 => create_private(&name)?,
-            _ => File::options().write(true).create_new(true).share_mode(FILE_SHARE_READ).open(&name)?,
+            _ => File::options()
+                .write(true)
+                .create_new(true)
+                .share_mode(FILE_SHARE_READ)
+                .open(&name)?,
         };
-        Ok(Self { file, temporary: Temporary(name), path: path.to_owned() })
+        Ok(Self {
+            file,
+            temporary: Temporary(name),
+            path: path.to_owned(),
+        })
     }
 
     /// The temporary file, open for writing.
@@ -104,7 +120,8 @@ impl Drop for Temporary {
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     let deadline = clock::now() + RENAME_WAIT;
     while let Err(error) = fs::rename(from, to) {
-        let is_in_use = has_code(&error, ERROR_SHARING_VIOLATION) || has_code(&error, ERROR_ACCESS_DENIED);
+        let is_in_use =
+            has_code(&error, ERROR_SHARING_VIOLATION) || has_code(&error, ERROR_ACCESS_DENIED);
         if !is_in_use || clock::now() >= deadline {
             return Err(error);
         }
@@ -125,7 +142,11 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
         if !OWN.is_administrator && path == folders::root() {
             return Err(ErrorKind::PermissionDenied.into());
         }
-        match if mode & OTHERS == 0 { create_private_directory(path) } else { fs::create_dir(path) } {
+        match if mode & OTHERS == 0 {
+            create_private_directory(path)
+        } else {
+            fs::create_dir(path)
+        } {
             Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
             created => created?,
         }
@@ -139,7 +160,10 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 /// # Errors
 /// Only a full disk's. Not every file system can sync a directory, and not every user may.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
-    let opened = File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(directory);
+    let opened = File::options()
+        .write(true)
+        .custom_flags(FILE_FLAG_BACKUP_SEMANTICS)
+        .open(directory);
     match opened.and_then(|directory| directory.sync_all()) {
         Err(error) if error.kind() == ErrorKind::StorageFull => Err(error),
         Ok(()) | Err(_) => Ok(()),
@@ -147,5 +171,7 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 }
 
 fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }

@@ -87,7 +87,10 @@ pub fn make_directory_private(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// If it exists, or any other system error.
-#[expect(unsafe_code, reason = "the standard library cannot give a new file an access list")]
+#[expect(
+    unsafe_code,
+    reason = "the standard library cannot give a new file an access list"
+)]
 pub fn create_private(path: &Path) -> io::Result<File> {
     let security = Descriptor::private()?;
     let name = wide(path);
@@ -119,7 +122,10 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
 /// # Errors
 /// [`ErrorKind::PermissionDenied`].
 pub fn give_to_root(_path: &Path) -> io::Result<()> {
-    Err(io::Error::new(ErrorKind::PermissionDenied, "it belongs to another user"))
+    Err(io::Error::new(
+        ErrorKind::PermissionDenied,
+        "it belongs to another user",
+    ))
 }
 
 /// Opens a file for overwriting in place, or creates it with the access list of its directory. Does not follow a link.
@@ -128,7 +134,12 @@ pub fn give_to_root(_path: &Path) -> io::Result<()> {
 /// The system's.
 pub fn open_in_place(path: &Path) -> io::Result<File> {
     let mut options = File::options();
-    options.write(true).create(true).truncate(false).custom_flags(FILE_FLAG_OPEN_REPARSE_POINT).open(path)
+    options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .custom_flags(FILE_FLAG_OPEN_REPARSE_POINT)
+        .open(path)
 }
 
 /// Allocates disk space for the first `length` bytes of a file, and extends it if it is shorter.

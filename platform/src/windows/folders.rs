@@ -19,7 +19,9 @@ pub(crate) const CALLER_FOLDERS: &[&str] = &[];
 
 /// The folder that contains the others.
 pub(super) fn root() -> PathBuf {
-    let shared = LOCAL_MACHINE.open(SHELL_FOLDERS).and_then(|key| key.get_string("Common AppData"));
+    let shared = LOCAL_MACHINE
+        .open(SHELL_FOLDERS)
+        .and_then(|key| key.get_string("Common AppData"));
     Path::new(shared.as_deref().unwrap_or(r"C:\ProgramData")).join("hopmesh")
 }
 
@@ -67,12 +69,15 @@ fn secure_one(path: &Path, security: &Descriptor) -> io::Result<()> {
     match security.create_directory(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         created => {
-            return created.map_err(|error| io::Error::other(format!("cannot create {shown}: {error}")));
+            return created
+                .map_err(|error| io::Error::other(format!("cannot create {shown}: {error}")));
         }
     }
     if matches!(reserved(path, WRITE), Ok(Some(kind)) if kind.is_dir()) {
         return Ok(());
     }
     let advice = "move it away, and Hopmesh creates a safe one";
-    Err(io::Error::other(format!("{shown} can be changed by other users than administrators: {advice}")))
+    Err(io::Error::other(format!(
+        "{shown} can be changed by other users than administrators: {advice}"
+    )))
 }

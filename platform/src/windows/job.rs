@@ -8,8 +8,9 @@ use std::{io, ptr};
 
 use windows_sys::Win32::System::JobObjects::{
     AssignProcessToJobObject, CreateJobObjectW, JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE,
-    JOB_OBJECT_LIMIT_PROCESS_MEMORY, JOB_OBJECT_LIMIT_PROCESS_TIME, JOBOBJECT_EXTENDED_LIMIT_INFORMATION,
-    JobObjectExtendedLimitInformation, SetInformationJobObject,
+    JOB_OBJECT_LIMIT_PROCESS_MEMORY, JOB_OBJECT_LIMIT_PROCESS_TIME,
+    JOBOBJECT_EXTENDED_LIMIT_INFORMATION, JobObjectExtendedLimitInformation,
+    SetInformationJobObject,
 };
 use windows_sys::Win32::System::Threading::GetCurrentProcess;
 
@@ -30,7 +31,9 @@ pub(super) fn bind_children() -> io::Result<()> {
 
 /// Lets this process allocate at most `bytes`.
 pub(super) fn limit_memory(bytes: usize) -> io::Result<()> {
-    limit(JOB_OBJECT_LIMIT_PROCESS_MEMORY, |limits| limits.ProcessMemoryLimit = bytes)
+    limit(JOB_OBJECT_LIMIT_PROCESS_MEMORY, |limits| {
+        limits.ProcessMemoryLimit = bytes
+    })
 }
 
 /// Ends this process when it has used this much CPU time in all, in units of 100 ns.
@@ -52,7 +55,12 @@ fn limit(flag: u32, set: impl FnOnce(&mut JOBOBJECT_EXTENDED_LIMIT_INFORMATION))
     let limits = ptr::from_ref(limits).cast();
     // SAFETY: the structure is the one of this class, and has this size.
     check(unsafe {
-        SetInformationJobObject(handle.as_raw_handle(), JobObjectExtendedLimitInformation, limits, size)
+        SetInformationJobObject(
+            handle.as_raw_handle(),
+            JobObjectExtendedLimitInformation,
+            limits,
+            size,
+        )
     })
 }
 
@@ -61,5 +69,8 @@ fn enter() -> io::Result<Job> {
     let handle = unsafe { own(CreateJobObjectW(ptr::null(), ptr::null())) }?;
     // SAFETY: both handles are valid.
     check(unsafe { AssignProcessToJobObject(handle.as_raw_handle(), GetCurrentProcess()) })?;
-    Ok(Job { handle, limits: JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default() })
+    Ok(Job {
+        handle,
+        limits: JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default(),
+    })
 }

@@ -30,10 +30,13 @@ struct Row {
 /// # Errors
 /// The system's.
 pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
-    let servers =
-        both_tables(protocol)?.filter(|row| row.remote.is_none_or(|remote| remote.ip().is_unspecified()));
+    let servers = both_tables(protocol)?
+        .filter(|row| row.remote.is_none_or(|remote| remote.ip().is_unspecified()));
     Ok(servers
-        .map(|row| ServerSocket { address: row.local, uid: user_of(row.pid).unwrap_or(STRANGER) })
+        .map(|row| ServerSocket {
+            address: row.local,
+            uid: user_of(row.pid).unwrap_or(STRANGER),
+        })
         .collect())
 }
 
@@ -47,11 +50,21 @@ pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::
         Some(remote) => row.local == client && remote == server,
         // A datagram from another machine may have the port of a local socket that is bound to all addresses.
         None if !client.ip().is_loopback() => false,
-        None => row.local == client || (row.local.ip().is_unspecified() && row.local.port() == client.port()),
+        None => {
+            row.local == client
+                || (row.local.ip().is_unspecified() && row.local.port() == client.port())
+        }
     };
-    let mut pids: Vec<u32> = both_tables(protocol)?.filter(is_client).map(|row| row.pid).collect();
+    let mut pids: Vec<u32> = both_tables(protocol)?
+        .filter(is_client)
+        .map(|row| row.pid)
+        .collect();
     pids.dedup();
-    if let [pid] = pids[..] { user_of(pid) } else { Err(io::ErrorKind::NotFound.into()) }
+    if let [pid] = pids[..] {
+        user_of(pid)
+    } else {
+        Err(io::ErrorKind::NotFound.into())
+    }
 }
 
 fn user_of(pid: u32) -> io::Result<u32> {
@@ -68,7 +81,9 @@ fn user_of(pid: u32) -> io::Result<u32> {
 
 /// IPv6 may be switched off.
 fn both_tables(protocol: Protocol) -> io::Result<impl Iterator<Item = Row>> {
-    Ok(table(protocol, AF_INET)?.into_iter().chain(table(protocol, AF_INET6).unwrap_or_default()))
+    Ok(table(protocol, AF_INET)?
+        .into_iter()
+        .chain(table(protocol, AF_INET6).unwrap_or_default()))
 }
 
 #[expect(unsafe_code, reason = "the standard library lacks these calls")]
@@ -76,13 +91,22 @@ fn table(protocol: Protocol, family: u16) -> io::Result<Vec<Row>> {
     let mut size = 0;
     loop {
         let mut words = vec![0_u32; (size as usize).div_ceil(size_of::<u32>())];
-        let start = if words.is_empty() { std::ptr::null_mut() } else { words.as_mut_ptr().cast() };
+        let start = if words.is_empty() {
+            std::ptr::null_mut()
+        } else {
+            words.as_mut_ptr().cast()
+        };
         // SAFETY: the calls write at most `size` bytes.
         let code = unsafe {
             match protocol {
-                Protocol::Tcp => {
-                    GetExtendedTcpTable(start, &mut size, 0, family.into(), TCP_TABLE_OWNER_PID_ALL, 0)
-                }
+                Protocol::Tcp => GetExtendedTcpTable(
+                    start,
+                    &mut size,
+                    0,
+                    family.into(),
+                    TCP_TABLE_OWNER_PID_ALL,
+                    0,
+                ),
                 Protocol::Udp => {
                     GetExtendedUdpTable(start, &mut size, 0, family.into(), UDP_TABLE_OWNER_PID, 0)
                 }
@@ -108,7 +132,9 @@ fn rows(protocol: Protocol, family: u16, table: &[u32]) -> Vec<Row> {
             AF_INET => (IpAddr::from(words[0].to_ne_bytes()), words[1]),
             // The scope lies between the address and the port.
             _ => (
-                IpAddr::from(std::array::from_fn::<u8, 16, _>(|at| words[at / 4].to_ne_bytes()[at % 4])),
+                IpAddr::from(std::array::from_fn::<u8, 16, _>(|at| {
+                    words[at / 4].to_ne_bytes()[at % 4]
+                })),
                 words[5],
             ),
         };
@@ -119,8 +145,13 @@ fn rows(protocol: Protocol, family: u16, table: &[u32]) -> Vec<Row> {
         remote: remote.map(|at| end(&row[at..])),
         pid: row[length - 1],
     };
-    let Some((count, rows)) = table.split_first() else { return vec![] };
-    rows.chunks_exact(length).take(*count as usize).map(row).collect()
+    let Some((count, rows)) = table.split_first() else {
+        return vec![];
+    };
+    rows.chunks_exact(length)
+        .take(*count as usize)
+        .map(row)
+        .collect()
 }
 
 fn canonical(address: SocketAddr) -> SocketAddr {

@@ -24,14 +24,20 @@ impl StateLock {
     pub fn acquire(directory: &Path) -> Result<Self, LockError> {
         let path = directory.join(LOCK_FILE);
         let mut options = File::options();
-        options.write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ | FILE_SHARE_DELETE);
+        options
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .share_mode(FILE_SHARE_READ | FILE_SHARE_DELETE);
         match options.open(&path) {
             Ok(mut file) => {
                 let _only_for_error_messages = write_pid(&mut file);
                 Ok(Self { _file: file })
             }
             Err(error) if has_code(&error, ERROR_SHARING_VIOLATION) => {
-                let pid = File::open(&path).ok().and_then(|mut file| read_pid(&mut file));
+                let pid = File::open(&path)
+                    .ok()
+                    .and_then(|mut file| read_pid(&mut file));
                 Err(LockError::AlreadyRunning { pid })
             }
             Err(source) => Err(LockError::Os { path, source }),

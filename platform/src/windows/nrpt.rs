@@ -11,14 +11,17 @@ use minicbor::{Decode, Encode};
 use windows_registry::LOCAL_MACHINE;
 use windows_service::service::ServiceAccess;
 use windows_service::service_manager::{ServiceManager, ServiceManagerAccess};
-use windows_sys::Win32::System::Services::{ControlService, SERVICE_CONTROL_PARAMCHANGE, SERVICE_STATUS};
+use windows_sys::Win32::System::Services::{
+    ControlService, SERVICE_CONTROL_PARAMCHANGE, SERVICE_STATUS,
+};
 
 use super::resolver::{TCPIP, adapters};
 use crate::host::{Journal, JournalFile, ResolverPlan};
 use crate::portable::resolver::Resolver;
 
 /// The rules of this machine.
-pub(super) const LOCAL_RULES: &str = r"SYSTEM\CurrentControlSet\Services\Dnscache\Parameters\DnsPolicyConfig";
+pub(super) const LOCAL_RULES: &str =
+    r"SYSTEM\CurrentControlSet\Services\Dnscache\Parameters\DnsPolicyConfig";
 /// The rules of group policies. If there is one, Windows ignores all local rules.
 const POLICY_RULES: &str = r"SOFTWARE\Policies\Microsoft\Windows NT\DNSClient\DnsPolicyConfig";
 /// The beginning of the names of our rules.
@@ -57,7 +60,10 @@ impl Resolver for Nrpt {
     async fn apply(&mut self, plan: &ResolverPlan, journal: &dyn Journal) -> Result<()> {
         let mut stale: Changes = JOURNAL.read(journal)?.unwrap_or_default();
         let rules = rules(plan);
-        let adapter = adapters().unwrap_or_default().into_iter().find(|adapter| adapter.index == plan.index);
+        let adapter = adapters()
+            .unwrap_or_default()
+            .into_iter()
+            .find(|adapter| adapter.index == plan.index);
         let interface = adapter.map(|adapter| format!(r"{TCPIP}\Interfaces\{}", adapter.guid));
         let search = interface.zip(plan.search.as_ref());
         let changes = Changes {
@@ -70,12 +76,25 @@ impl Resolver for Nrpt {
         }
         // Old rules go last, so that no name of the mesh is without one in between.
         let both = [changes.rules.as_slice(), &stale.rules].concat();
-        JOURNAL.write(journal, &Changes { rules: both, interface: changes.interface.clone() })?;
-        let written = rules.iter().try_for_each(|rule| rule.write(plan)).and_then(|()| match search {
-            Some((key, domain)) => Ok(LOCAL_MACHINE.create(key)?.set_string(SEARCH_LIST, domain.as_str())?),
-            None => Ok(()),
-        });
-        let written = written.context("cannot add a name resolution rule, which needs an administrator");
+        JOURNAL.write(
+            journal,
+            &Changes {
+                rules: both,
+                interface: changes.interface.clone(),
+            },
+        )?;
+        let written =
+            rules
+                .iter()
+                .try_for_each(|rule| rule.write(plan))
+                .and_then(|()| match search {
+                    Some((key, domain)) => Ok(LOCAL_MACHINE
+                        .create(key)?
+                        .set_string(SEARCH_LIST, domain.as_str())?),
+                    None => Ok(()),
+                });
+        let written =
+            written.context("cannot add a name resolution rule, which needs an administrator");
         let replaced = written.and_then(|()| remove_rules(&stale.rules));
         notify();
         replaced?;
@@ -84,7 +103,9 @@ impl Resolver for Nrpt {
     }
 
     async fn restore(&mut self, journal: &dyn Journal) -> Result<bool> {
-        let Some(Changes { rules, interface }) = JOURNAL.read(journal)? else { return Ok(false) };
+        let Some(Changes { rules, interface }) = JOURNAL.read(journal)? else {
+            return Ok(false);
+        };
         remove_rules(&rules)?;
         remove_search(interface.as_deref());
         notify();
@@ -111,12 +132,22 @@ struct Rule {
 /// The rules for a plan, in each table that needs them.
 fn rules(plan: &ResolverPlan) -> Vec<Rule> {
     let everything = plan.is_everything.then(|| ".".to_owned());
-    let zones: Vec<String> = plan.zones.iter().map(|zone| format!(".{zone}")).chain(everything).collect();
+    let zones: Vec<String> = plan
+        .zones
+        .iter()
+        .map(|zone| format!(".{zone}"))
+        .chain(everything)
+        .collect();
     let policies = LOCAL_MACHINE.open(POLICY_RULES);
-    let has_policy = policies
-        .is_ok_and(|key| key.keys().is_ok_and(|mut names| names.any(|name| !name.starts_with(PREFIX))));
+    let has_policy = policies.is_ok_and(|key| {
+        key.keys()
+            .is_ok_and(|mut names| names.any(|name| !name.starts_with(PREFIX)))
+    });
     let mut rules = vec![];
-    for table in [LOCAL_RULES].into_iter().chain(has_policy.then_some(POLICY_RULES)) {
+    for table in [LOCAL_RULES]
+        .into_iter()
+        .chain(has_policy.then_some(POLICY_RULES))
+    {
         for (number, zones) in zones.chunks(ZONES_PER_RULE_MAX).enumerate() {
             rules.push(Rule {
                 table,
@@ -136,7 +167,13 @@ impl Rule {
     fn write(&self, plan: &ResolverPlan) -> io::Result<()> {
         // The table itself must not be volatile, or it could hold no lasting rules of others.
         let table = LOCAL_MACHINE.create(self.table)?;
-        let rule = table.options().read().write().create().volatile().open(&self.name)?;
+        let rule = table
+            .options()
+            .read()
+            .write()
+            .create()
+            .volatile()
+            .open(&self.name)?;
         let servers: Vec<String> = plan.servers.iter().map(ToString::to_string).collect();
         rule.set_u32("Version", 1)?;
         rule.set_multi_string("Name".to_owned(), &self.zones)?;
@@ -147,7 +184,9 @@ impl Rule {
 
 fn remove_rules(keys: &[String]) -> Result<()> {
     for key in keys.iter().filter(|key| exists(key)) {
-        LOCAL_MACHINE.remove_tree(key).with_context(|| format!(r"cannot remove HKLM\{key}"))?;
+        LOCAL_MACHINE
+            .remove_tree(key)
+            .with_context(|| format!(r"cannot remove HKLM\{key}"))?;
     }
     Ok(())
 }
@@ -170,10 +209,18 @@ fn notify() {
         safe fn DnsFlushResolverCache() -> i32;
     }
     let manager = ServiceManager::local_computer(None::<&str>, ServiceManagerAccess::CONNECT);
-    if let Ok(client) = manager.and_then(|it| it.open_service("Dnscache", ServiceAccess::PAUSE_CONTINUE)) {
+    if let Ok(client) =
+        manager.and_then(|it| it.open_service("Dnscache", ServiceAccess::PAUSE_CONTINUE))
+    {
         let mut status = SERVICE_STATUS::default();
         // SAFETY: the handle is open, and the call only writes `status`.
-        unsafe { ControlService(client.raw_handle(), SERVICE_CONTROL_PARAMCHANGE, &mut status) };
+        unsafe {
+            ControlService(
+                client.raw_handle(),
+                SERVICE_CONTROL_PARAMCHANGE,
+                &mut status,
+            )
+        };
     }
     DnsFlushResolverCache();
 }

@@ -18,8 +18,8 @@ use windows_sys::Win32::System::Diagnostics::Debug::{
     SEM_FAILCRITICALERRORS, SEM_NOGPFAULTERRORBOX, SetErrorMode,
 };
 use windows_sys::Win32::System::Threading::{
-    GetCurrentProcess, GetCurrentThread, GetProcessTimes, SetThreadPriority, THREAD_PRIORITY_HIGHEST,
-    THREAD_PRIORITY_NORMAL,
+    GetCurrentProcess, GetCurrentThread, GetProcessTimes, SetThreadPriority,
+    THREAD_PRIORITY_HIGHEST, THREAD_PRIORITY_NORMAL,
 };
 use windows_sys::core::BOOL;
 
@@ -37,7 +37,9 @@ const WINDOWS_11: u32 = 22_000;
 
 /// The machine's name, as its owner has set it.
 pub(crate) fn machine_name() -> Option<String> {
-    let setting = LOCAL_MACHINE.open(super::resolver::TCPIP).and_then(|key| key.get_string("Hostname"));
+    let setting = LOCAL_MACHINE
+        .open(super::resolver::TCPIP)
+        .and_then(|key| key.get_string("Hostname"));
     // The variable has at most 15 characters.
     setting.ok().or_else(|| env::var("COMPUTERNAME").ok())
 }
@@ -45,12 +47,19 @@ pub(crate) fn machine_name() -> Option<String> {
 /// The operating system and its release, short enough for a table: `Windows 11`.
 #[must_use]
 pub fn system_name() -> String {
-    let value = |name| LOCAL_MACHINE.open(VERSION).and_then(|key| key.get_string(name)).unwrap_or_default();
+    let value = |name| {
+        LOCAL_MACHINE
+            .open(VERSION)
+            .and_then(|key| key.get_string(name))
+            .unwrap_or_default()
+    };
     let product = value("ProductName");
     if product.contains("Server") {
         return product.split(' ').take(3).collect::<Vec<_>>().join(" ");
     }
-    let is_11 = value("CurrentBuildNumber").parse().is_ok_and(|build: u32| build >= WINDOWS_11);
+    let is_11 = value("CurrentBuildNumber")
+        .parse()
+        .is_ok_and(|build: u32| build >= WINDOWS_11);
     if is_11 { "Windows 11" } else { "Windows 10" }.to_owned()
 }
 
@@ -108,7 +117,13 @@ pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
     let [mut created, mut exited, mut kernel, mut user] = [FILETIME::default(); 4];
     // SAFETY: the call only writes the four times.
     check(unsafe {
-        GetProcessTimes(GetCurrentProcess(), &mut created, &mut exited, &mut kernel, &mut user)
+        GetProcessTimes(
+            GetCurrentProcess(),
+            &mut created,
+            &mut exited,
+            &mut kernel,
+            &mut user,
+        )
     })?;
     job::limit_cpu((ticks(user) + seconds * 1_000_000_000 / TICK_NS).cast_signed())
 }
@@ -116,7 +131,11 @@ pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
 /// Gives the calling thread a high priority, or the normal one. Returns false if the system refuses.
 #[must_use]
 pub fn set_realtime(is_realtime: bool) -> bool {
-    let priority = if is_realtime { THREAD_PRIORITY_HIGHEST } else { THREAD_PRIORITY_NORMAL };
+    let priority = if is_realtime {
+        THREAD_PRIORITY_HIGHEST
+    } else {
+        THREAD_PRIORITY_NORMAL
+    };
     // SAFETY: the handle of the current thread is always valid.
     unsafe { SetThreadPriority(GetCurrentThread(), priority) != 0 }
 }
@@ -130,7 +149,10 @@ pub fn this_program() -> tokio::process::Command {
 /// Whether there is a program at `path`.
 #[must_use]
 pub fn is_executable(path: &Path) -> bool {
-    path.is_file() && path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("exe"))
+    path.is_file()
+        && path
+            .extension()
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("exe"))
 }
 
 /// Runs `program`, and exits with its status: Windows cannot replace a process. The program gets Ctrl-C, and ends if this
@@ -156,7 +178,11 @@ pub fn replace_process(program: &Path, arguments: &[OsString]) -> io::Error {
 /// If the program cannot be run.
 pub fn delegate(program: &Path, arguments: &[OsString]) -> io::Result<Output> {
     job::bind_children()?;
-    Command::new(program).args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit()).output()
+    Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::inherit())
+        .stderr(Stdio::inherit())
+        .output()
 }
 
 /// Keeps this process alive while its child handles an event of their console.

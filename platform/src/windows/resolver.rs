@@ -35,15 +35,25 @@ pub fn settings() -> Settings {
     adapters.sort_by_key(|adapter| adapter.metric);
     let mut servers = vec![];
     for server in adapters.iter().flat_map(|adapter| &adapter.servers) {
-        let is_placeholder = matches!(server.ip(), IpAddr::V6(ip) if ip.segments()[..4] == PLACEHOLDER);
+        let is_placeholder =
+            matches!(server.ip(), IpAddr::V6(ip) if ip.segments()[..4] == PLACEHOLDER);
         if !is_placeholder && !servers.contains(server) {
             servers.push(*server);
         }
     }
-    let list = LOCAL_MACHINE.open(TCPIP).and_then(|key| key.get_string("SearchList")).unwrap_or_default();
-    let domains = list.split(',').chain(adapters.iter().map(|adapter| adapter.domain.as_str()));
+    let list = LOCAL_MACHINE
+        .open(TCPIP)
+        .and_then(|key| key.get_string("SearchList"))
+        .unwrap_or_default();
+    let domains = list
+        .split(',')
+        .chain(adapters.iter().map(|adapter| adapter.domain.as_str()));
     let domains = domains.map(|domain| domain.trim().trim_end_matches('.').to_ascii_lowercase());
-    Settings { servers, behind_stub: None, search: domains.filter(|domain| !domain.is_empty()).collect() }
+    Settings {
+        servers,
+        behind_stub: None,
+        search: domains.filter(|domain| !domain.is_empty()).collect(),
+    }
 }
 
 /// An interface that is up.
@@ -67,7 +77,9 @@ pub(super) fn adapters() -> io::Result<Vec<Adapter>> {
         let mut buffer = vec![0_u64; (size as usize).div_ceil(size_of::<u64>())];
         let first: *mut IP_ADAPTER_ADDRESSES_LH = buffer.as_mut_ptr().cast();
         // SAFETY: the buffer is aligned, and has at least `size` bytes.
-        match unsafe { GetAdaptersAddresses(AF_UNSPEC.into(), flags, ptr::null(), first, &mut size) } {
+        match unsafe {
+            GetAdaptersAddresses(AF_UNSPEC.into(), flags, ptr::null(), first, &mut size)
+        } {
             ERROR_BUFFER_OVERFLOW => continue,
             code => check_code(code)?,
         }
@@ -75,11 +87,17 @@ pub(super) fn adapters() -> io::Result<Vec<Adapter>> {
         unsafe {
             let all = iter::successors(first.as_ref(), |adapter| adapter.Next.as_ref());
             let read = |adapter: &IP_ADAPTER_ADDRESSES_LH| {
-                let servers = iter::successors(adapter.FirstDnsServerAddress.as_ref(), |it| it.Next.as_ref());
-                let servers = servers.filter_map(|server| server_at(server.Address.lpSockaddr)).collect();
+                let servers = iter::successors(adapter.FirstDnsServerAddress.as_ref(), |it| {
+                    it.Next.as_ref()
+                });
+                let servers = servers
+                    .filter_map(|server| server_at(server.Address.lpSockaddr))
+                    .collect();
                 Adapter {
                     index: adapter.Anonymous1.Anonymous.IfIndex,
-                    guid: CStr::from_ptr(adapter.AdapterName.cast()).to_string_lossy().into_owned(),
+                    guid: CStr::from_ptr(adapter.AdapterName.cast())
+                        .to_string_lossy()
+                        .into_owned(),
                     name: text(adapter.FriendlyName),
                     mtu: adapter.Mtu,
                     metric: adapter.Ipv4Metric,
@@ -87,7 +105,10 @@ pub(super) fn adapters() -> io::Result<Vec<Adapter>> {
                     domain: text(adapter.DnsSuffix),
                 }
             };
-            return Ok(all.filter(|adapter| adapter.OperStatus == IfOperStatusUp).map(read).collect());
+            return Ok(all
+                .filter(|adapter| adapter.OperStatus == IfOperStatusUp)
+                .map(read)
+                .collect());
         }
     }
 }

@@ -7,10 +7,11 @@ use std::path::Path;
 use std::ptr::{NonNull, null, null_mut};
 
 use windows_sys::Win32::Security::Cryptography::{
-    CERT_CONTEXT, CERT_FIND_EXISTING, CERT_STORE_ADD_REPLACE_EXISTING, CERT_STORE_PROV_SYSTEM_REGISTRY_W,
-    CERT_SYSTEM_STORE_LOCAL_MACHINE, CTL_USAGE, CertAddCertificateContextToStore, CertCloseStore,
-    CertCreateCertificateContext, CertDeleteCertificateFromStore, CertFindCertificateInStore,
-    CertFreeCertificateContext, CertOpenStore, CertSetEnhancedKeyUsage, HCERTSTORE, X509_ASN_ENCODING,
+    CERT_CONTEXT, CERT_FIND_EXISTING, CERT_STORE_ADD_REPLACE_EXISTING,
+    CERT_STORE_PROV_SYSTEM_REGISTRY_W, CERT_SYSTEM_STORE_LOCAL_MACHINE, CTL_USAGE,
+    CertAddCertificateContextToStore, CertCloseStore, CertCreateCertificateContext,
+    CertDeleteCertificateFromStore, CertFindCertificateInStore, CertFreeCertificateContext,
+    CertOpenStore, CertSetEnhancedKeyUsage, HCERTSTORE, X509_ASN_ENCODING,
     szOID_PKIX_KP_SERVER_AUTH,
 };
 
@@ -24,7 +25,10 @@ pub(crate) fn add(_file: &Path, der: &[u8]) -> io::Result<()> {
     let certificate = Certificate::parse(der)?;
     let store = Store::open()?;
     let mut purpose = szOID_PKIX_KP_SERVER_AUTH.cast_mut();
-    let purposes = CTL_USAGE { cUsageIdentifier: 1, rgpszUsageIdentifier: &raw mut purpose };
+    let purposes = CTL_USAGE {
+        cUsageIdentifier: 1,
+        rgpszUsageIdentifier: &raw mut purpose,
+    };
     // SAFETY: the certificate and the store are open, and the calls only read `purposes`.
     unsafe {
         // The limit comes first, so that the store never has the CA without it.
@@ -45,9 +49,19 @@ pub(crate) fn remove(_file: &Path, der: &[u8]) -> io::Result<()> {
     // SAFETY: the certificate and the store are open. The deletion frees `found`, even if it fails.
     unsafe {
         let wanted = certificate.0.cast();
-        let found =
-            CertFindCertificateInStore(store.0, X509_ASN_ENCODING, 0, CERT_FIND_EXISTING, wanted, null());
-        if found.is_null() { Ok(()) } else { check(CertDeleteCertificateFromStore(found)) }
+        let found = CertFindCertificateInStore(
+            store.0,
+            X509_ASN_ENCODING,
+            0,
+            CERT_FIND_EXISTING,
+            wanted,
+            null(),
+        );
+        if found.is_null() {
+            Ok(())
+        } else {
+            check(CertDeleteCertificateFromStore(found))
+        }
     }
 }
 
@@ -57,8 +71,13 @@ impl Certificate {
     fn parse(der: &[u8]) -> io::Result<Self> {
         let length = u32::try_from(der.len()).map_err(io::Error::other)?;
         // SAFETY: the call copies the bytes of `der`.
-        let parsed = unsafe { CertCreateCertificateContext(X509_ASN_ENCODING, der.as_ptr(), length) };
-        Ok(Self(NonNull::new(parsed).ok_or_else(io::Error::last_os_error)?.as_ptr()))
+        let parsed =
+            unsafe { CertCreateCertificateContext(X509_ASN_ENCODING, der.as_ptr(), length) };
+        Ok(Self(
+            NonNull::new(parsed)
+                .ok_or_else(io::Error::last_os_error)?
+                .as_ptr(),
+        ))
     }
 }
 
@@ -85,7 +104,11 @@ impl Store {
                 name.as_ptr().cast(),
             )
         };
-        Ok(Self(NonNull::new(store).ok_or_else(io::Error::last_os_error)?.as_ptr()))
+        Ok(Self(
+            NonNull::new(store)
+                .ok_or_else(io::Error::last_os_error)?
+                .as_ptr(),
+        ))
     }
 }
 

@@ -11,16 +11,18 @@ use std::ptr::null_mut;
 
 use windows_sys::Win32::Foundation::{GENERIC_ALL, GENERIC_READ, GENERIC_WRITE};
 use windows_sys::Win32::Security::Authorization::{
-    ConvertStringSecurityDescriptorToSecurityDescriptorW, GetSecurityInfo, SDDL_REVISION_1, SE_FILE_OBJECT,
+    ConvertStringSecurityDescriptorToSecurityDescriptorW, GetSecurityInfo, SDDL_REVISION_1,
+    SE_FILE_OBJECT,
 };
 use windows_sys::Win32::Security::{
     ACCESS_ALLOWED_ACE, ACE_HEADER, ACL, DACL_SECURITY_INFORMATION, GetAce, INHERIT_ONLY_ACE,
-    OWNER_SECURITY_INFORMATION, PROTECTED_DACL_SECURITY_INFORMATION, SECURITY_ATTRIBUTES, SetFileSecurityW,
+    OWNER_SECURITY_INFORMATION, PROTECTED_DACL_SECURITY_INFORMATION, SECURITY_ATTRIBUTES,
+    SetFileSecurityW,
 };
 use windows_sys::Win32::Storage::FileSystem::{
     CreateDirectoryW, DELETE, FILE_APPEND_DATA, FILE_DELETE_CHILD, FILE_FLAG_BACKUP_SEMANTICS,
-    FILE_FLAG_OPEN_REPARSE_POINT, FILE_READ_ATTRIBUTES, FILE_READ_DATA, FILE_WRITE_DATA, READ_CONTROL,
-    WRITE_DAC, WRITE_OWNER,
+    FILE_FLAG_OPEN_REPARSE_POINT, FILE_READ_ATTRIBUTES, FILE_READ_DATA, FILE_WRITE_DATA,
+    READ_CONTROL, WRITE_DAC, WRITE_OWNER,
 };
 
 use super::accounts::{OWN, sid_text};
@@ -78,7 +80,11 @@ impl Descriptor {
     /// The argument of calls that create an object. It points into `self`.
     pub(super) fn attributes(&self) -> SECURITY_ATTRIBUTES {
         let length = size_of::<SECURITY_ATTRIBUTES>() as u32;
-        SECURITY_ATTRIBUTES { nLength: length, lpSecurityDescriptor: self.0.0, bInheritHandle: 0 }
+        SECURITY_ATTRIBUTES {
+            nLength: length,
+            lpSecurityDescriptor: self.0.0,
+            bInheritHandle: 0,
+        }
     }
 
     /// Creates a directory that has this security from the start. Fails if it exists.
@@ -89,8 +95,9 @@ impl Descriptor {
 
     /// Replaces the owner and the access list of a file or directory.
     pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
-        let parts =
-            OWNER_SECURITY_INFORMATION | DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
+        let parts = OWNER_SECURITY_INFORMATION
+            | DACL_SECURITY_INFORMATION
+            | PROTECTED_DACL_SECURITY_INFORMATION;
         // SAFETY: the path has a final zero, and the descriptor outlives the call.
         check(unsafe { SetFileSecurityW(wide(path).as_ptr(), parts, self.0.0) })
     }
@@ -109,7 +116,9 @@ impl Security {
     /// Reads the security of a file or directory. Follows links.
     pub(super) fn of_path(path: &Path) -> io::Result<Self> {
         let mut options = File::options();
-        options.access_mode(READ_CONTROL).custom_flags(FILE_FLAG_BACKUP_SEMANTICS);
+        options
+            .access_mode(READ_CONTROL)
+            .custom_flags(FILE_FLAG_BACKUP_SEMANTICS);
         Self::of(options.open(path)?.as_handle())
     }
 
@@ -133,7 +142,9 @@ impl Security {
             ))?;
             let owner = sid_text(owner)?;
             // An object without a list is open to everyone.
-            let others = list.as_ref().map_or(Ok(u32::MAX), |_| rights_of_others(list, &owner))?;
+            let others = list
+                .as_ref()
+                .map_or(Ok(u32::MAX), |_| rights_of_others(list, &owner))?;
             Ok(Self { owner, others })
         }
     }
@@ -162,7 +173,9 @@ unsafe fn rights_of_others(list: *const ACL, owner: &str) -> io::Result<u32> {
             let mut entry = null_mut();
             check(GetAce(list, index.into(), &mut entry))?;
             let header = entry.cast::<ACE_HEADER>().read();
-            if !ALLOWING.contains(&header.AceType) || u32::from(header.AceFlags) & INHERIT_ONLY_ACE != 0 {
+            if !ALLOWING.contains(&header.AceType)
+                || u32::from(header.AceFlags) & INHERIT_ONLY_ACE != 0
+            {
                 continue;
             }
             let entry = entry.cast::<ACCESS_ALLOWED_ACE>();

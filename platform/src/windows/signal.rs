@@ -24,7 +24,10 @@ impl Signals {
     /// # Errors
     /// The system's.
     pub fn listen() -> io::Result<Self> {
-        Ok(Self { console: Interruption::listen()?, must_stop: MUST_STOP.subscribe() })
+        Ok(Self {
+            console: Interruption::listen()?,
+            must_stop: MUST_STOP.subscribe(),
+        })
     }
 
     /// Waits for the next request. Cancel-safe.

@@ -15,7 +15,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
-use tokio::net::windows::named_pipe::{ClientOptions, NamedPipeClient, NamedPipeServer, ServerOptions};
+use tokio::net::windows::named_pipe::{
+    ClientOptions, NamedPipeClient, NamedPipeServer, ServerOptions,
+};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use windows_sys::Win32::Foundation::ERROR_PIPE_BUSY;
@@ -50,11 +52,24 @@ impl Socket {
     /// # Errors
     /// If a daemon listens there, if another user has taken the name, or the system's. The text names the pipe.
     pub fn bind(path: &Path) -> io::Result<Self> {
-        let name = pipe_name(if OWN.is_administrator { PROTECTED } else { ORDINARY }, path)?;
+        let name = pipe_name(
+            if OWN.is_administrator {
+                PROTECTED
+            } else {
+                ORDINARY
+            },
+            path,
+        )?;
         let first = claim(&name).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot create the control pipe {name}: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("cannot create the control pipe {name}: {error}"),
+            )
         })?;
-        Ok(Self { name, waiting: Mutex::new(first) })
+        Ok(Self {
+            name,
+            waiting: Mutex::new(first),
+        })
     }
 
     /// Waits for the next connection of an administrator or of this user. Cancel-safe.
@@ -68,7 +83,12 @@ impl Socket {
             // The next instance comes first, so that the name is never free.
             let pipe = std::mem::replace(&mut *waiting, create(&self.name, false)?);
             match connected.and_then(|()| admit(pipe.as_handle())) {
-                Ok(peer) => return Ok(Connection { pipe: Box::new(pipe), peer: Some(peer) }),
+                Ok(peer) => {
+                    return Ok(Connection {
+                        pipe: Box::new(pipe),
+                        peer: Some(peer),
+                    });
+                }
                 Err(error) => tracing::debug!(%error, "rejected a control connection"),
             }
         }
@@ -97,7 +117,10 @@ impl Connection {
     /// # Errors
     /// `NotFound` if neither an administrator nor this user has created the pipe, or any other system error.
     pub async fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self { pipe: Box::new(connect(path).await?), peer: None })
+        Ok(Self {
+            pipe: Box::new(connect(path).await?),
+            peer: None,
+        })
     }
 
     /// The user of the client. Only the server knows it.
@@ -118,35 +141,51 @@ fn admit(pipe: BorrowedHandle<'_>) -> io::Result<Credentials> {
     let mut pid = 0;
     // SAFETY: the call only writes `pid`.
     check(unsafe { GetNamedPipeClientProcessId(pipe.as_raw_handle(), &mut pid) })?;
-    let is_allowed = |user: &User| user.is_administrator || (user.sid == OWN.sid && !OWN.is_administrator);
+    let is_allowed =
+        |user: &User| user.is_administrator || (user.sid == OWN.sid && !OWN.is_administrator);
     let user = User::of_client(pipe)?;
     if !is_allowed(&user) || !is_allowed(&User::of_process(pid)?) {
         return Err(PermissionDenied.into());
     }
-    Ok(Credentials { uid: user.id(), gid: STRANGER })
+    Ok(Credentials {
+        uid: user.id(),
+        gid: STRANGER,
+    })
 }
 
 pub(super) async fn connect(path: &Path) -> io::Result<NamedPipeClient> {
     // Only an administrator runs the machine's nodes, so another user's pipe must not even delay their clients.
     let is_machines = path.starts_with(folders::root());
     let pipe = match open(&pipe_name(PROTECTED, path)?).await {
-        Err(error) if error.kind() == NotFound && !is_machines => open(&pipe_name(ORDINARY, path)?).await?,
+        Err(error) if error.kind() == NotFound && !is_machines => {
+            open(&pipe_name(ORDINARY, path)?).await?
+        }
         opened => opened?,
     };
-    if is_trusted(pipe.as_handle())? { Ok(pipe) } else { Err(NotFound.into()) }
+    if is_trusted(pipe.as_handle())? {
+        Ok(pipe)
+    } else {
+        Err(NotFound.into())
+    }
 }
 
 fn pipe_name(prefix: &str, path: &Path) -> io::Result<String> {
     let path = std::path::absolute(path)?.to_string_lossy().to_lowercase();
     let hash = digest(&SHA256, path.as_bytes());
-    Ok(hash.as_ref().iter().take(16).fold(prefix.to_owned(), |name, byte| format!("{name}{byte:02x}")))
+    Ok(hash
+        .as_ref()
+        .iter()
+        .take(16)
+        .fold(prefix.to_owned(), |name, byte| format!("{name}{byte:02x}")))
 }
 
 fn create(name: &str, is_first: bool) -> io::Result<NamedPipeServer> {
     let security = Descriptor::private()?;
     let mut attributes = security.attributes();
     let mut options = ServerOptions::new();
-    options.first_pipe_instance(is_first).reject_remote_clients(true);
+    options
+        .first_pipe_instance(is_first)
+        .reject_remote_clients(true);
     // SAFETY: the attributes and their descriptor outlive the call.
     unsafe { options.create_with_security_attributes_raw(name, (&raw mut attributes).cast()) }
 }
@@ -161,7 +200,9 @@ fn claim(name: &str) -> io::Result<NamedPipeServer> {
             true => in_use("a daemon is already running"),
             false => Ok(pipe),
         },
-        Err(error) if error.kind() != PermissionDenied && !has_code(&error, ERROR_PIPE_BUSY) => Err(error),
+        Err(error) if error.kind() != PermissionDenied && !has_code(&error, ERROR_PIPE_BUSY) => {
+            Err(error)
+        }
         Ok(_) | Err(_) => in_use("another user has taken its name: choose another --state-dir"),
     }
 }

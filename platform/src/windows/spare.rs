@@ -14,5 +14,8 @@ pub fn find(_state_dir: &Path) -> Option<PathBuf> {
 /// # Errors
 /// [`io::ErrorKind::Unsupported`].
 pub fn create(_state_dir: &Path) -> io::Result<PathBuf> {
-    Err(io::Error::new(io::ErrorKind::Unsupported, "Windows has no file system in memory"))
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "Windows has no file system in memory",
+    ))
 }

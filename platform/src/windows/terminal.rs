@@ -19,9 +19,18 @@ pub fn has_input_within(time: Duration) -> bool {
     let mut count = 0;
     // SAFETY: the call writes at most as many events as fit, and the type of each one names its field of the union.
     unsafe {
-        PeekConsoleInputW(io::stdin().as_raw_handle(), events.as_mut_ptr(), events.len() as u32, &mut count);
-        let keys = events.iter().take(count as usize).filter(|event| u32::from(event.EventType) == KEY_EVENT);
-        keys.map(|event| event.Event.KeyEvent).any(|key| key.bKeyDown != 0 && key.uChar.UnicodeChar != 0)
+        PeekConsoleInputW(
+            io::stdin().as_raw_handle(),
+            events.as_mut_ptr(),
+            events.len() as u32,
+            &mut count,
+        );
+        let keys = events
+            .iter()
+            .take(count as usize)
+            .filter(|event| u32::from(event.EventType) == KEY_EVENT);
+        keys.map(|event| event.Event.KeyEvent)
+            .any(|key| key.bKeyDown != 0 && key.uChar.UnicodeChar != 0)
     }
 }
 
@@ -30,9 +39,15 @@ pub fn has_input_within(time: Duration) -> bool {
 /// # Errors
 /// If the shell cannot be run.
 pub fn edit(path: &Path) -> io::Result<ExitStatus> {
-    let mut variables = ["VISUAL", "EDITOR"].into_iter().filter_map(|name| std::env::var(name).ok());
-    let editor = variables.find(|editor| !editor.is_empty()).unwrap_or_else(|| "notepad".to_owned());
-    Command::new("cmd").raw_arg(format!(r#"/d /s /c "{editor} "{}"""#, path.display())).status()
+    let mut variables = ["VISUAL", "EDITOR"]
+        .into_iter()
+        .filter_map(|name| std::env::var(name).ok());
+    let editor = variables
+        .find(|editor| !editor.is_empty())
+        .unwrap_or_else(|| "notepad".to_owned());
+    Command::new("cmd")
+        .raw_arg(format!(r#"/d /s /c "{editor} "{}"""#, path.display()))
+        .status()
 }
 
 /// A future that completes at an [`Interruption`]. Must be called within a tokio runtime.
@@ -54,7 +69,11 @@ impl Interruption {
     /// # Errors
     /// If a handler cannot be installed.
     pub fn listen() -> io::Result<Self> {
-        Ok(Self(windows::ctrl_c()?, windows::ctrl_break()?, windows::ctrl_close()?))
+        Ok(Self(
+            windows::ctrl_c()?,
+            windows::ctrl_break()?,
+            windows::ctrl_close()?,
+        ))
     }
 
     /// Waits for any of the events. Cancel-safe.

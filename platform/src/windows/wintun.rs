@@ -15,7 +15,10 @@ pub(crate) fn library() -> io::Result<String> {
         return Ok(path.to_string_lossy().into_owned());
     }
     let advice = "download it from https://www.wintun.net and put it there, or use --userspace";
-    Err(io::Error::new(io::ErrorKind::NotFound, format!("{} is missing: {advice}", path.display())))
+    Err(io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("{} is missing: {advice}", path.display()),
+    ))
 }
 
 /// The GUID of the interface `name`. It must never change, or Windows sees a new network, with the profile Public.

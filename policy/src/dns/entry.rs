@@ -28,7 +28,10 @@ impl DomainName {
     pub fn of_record(text: &str, zone: &str) -> Result<Self, DnsError> {
         let lower = text.to_ascii_lowercase();
         let full = lower.strip_suffix('.').unwrap_or(&lower);
-        let name = match full.strip_suffix(zone).map(|rest| rest.strip_suffix('.').ok_or(rest)) {
+        let name = match full
+            .strip_suffix(zone)
+            .map(|rest| rest.strip_suffix('.').ok_or(rest))
+        {
             Some(Err("")) => return Err(DnsError::Zone(zone.to_owned())),
             Some(Ok(relative)) => check_labels(relative).map(|()| relative.to_owned()),
             _ if lower.contains('.') => check_labels(full).map(|()| format!("{full}.")),
@@ -68,14 +71,18 @@ impl DomainName {
     /// The full name without a final dot. It is empty for the root.
     #[must_use]
     pub fn full(&self, zone: &str) -> String {
-        self.0.strip_suffix('.').map_or_else(|| format!("{}.{zone}", self.0), str::to_owned)
+        self.0
+            .strip_suffix('.')
+            .map_or_else(|| format!("{}.{zone}", self.0), str::to_owned)
     }
 
     /// The name of a machine or service that would conflict with this one. Names such as `_acme-challenge.web` conflict
     /// with none, because they are no host names.
     #[must_use]
     pub fn reserved_name(&self) -> Option<Name> {
-        let relative = self.in_zone().filter(|relative| !relative.starts_with('_'))?;
+        let relative = self
+            .in_zone()
+            .filter(|relative| !relative.starts_with('_'))?;
         relative.rsplit('.').next()?.parse().ok()
     }
 }
@@ -101,7 +108,11 @@ fn check_labels(name: &str) -> Result<(), DnsError> {
             Err(_) => return Err(invalid()),
         }
     }
-    if name.len() <= NAME_LENGTH_MAX && name.parse::<Ipv4Addr>().is_err() { Ok(()) } else { Err(invalid()) }
+    if name.len() <= NAME_LENGTH_MAX && name.parse::<Ipv4Addr>().is_err() {
+        Ok(())
+    } else {
+        Err(invalid())
+    }
 }
 
 /// The type of a record.
@@ -182,7 +193,8 @@ impl Value {
         parse_name: impl FnOnce(&str) -> Result<DomainName, DnsError>,
     ) -> Result<Self, DnsError> {
         let no_address = |_| DnsError::Address(text.to_owned());
-        let is_line = (1..=DNS_TEXT_LENGTH_MAX).contains(&text.len()) && !text.contains(char::is_control);
+        let is_line =
+            (1..=DNS_TEXT_LENGTH_MAX).contains(&text.len()) && !text.contains(char::is_control);
         match kind {
             Kind::A => text.parse().map(Self::A).map_err(no_address),
             Kind::Aaaa => text.parse().map(Self::Aaaa).map_err(no_address),
@@ -206,7 +218,9 @@ impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cname(target) => write!(f, "{} {target}", self.kind()),
-            Self::A(_) | Self::Aaaa(_) | Self::Txt(_) => write!(f, "{} {}", self.kind(), self.text("")),
+            Self::A(_) | Self::Aaaa(_) | Self::Txt(_) => {
+                write!(f, "{} {}", self.kind(), self.text(""))
+            }
         }
     }
 }
@@ -224,7 +238,11 @@ impl FromStr for Server {
     type Err = DnsError;
 
     fn from_str(text: &str) -> Result<Self, DnsError> {
-        let machine = || text.parse().map(Self::Machine).map_err(|_| DnsError::Server(text.to_owned()));
+        let machine = || {
+            text.parse()
+                .map(Self::Machine)
+                .map_err(|_| DnsError::Server(text.to_owned()))
+        };
         text.parse().map(Self::Address).or_else(|_| machine())
     }
 }

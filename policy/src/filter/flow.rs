@@ -51,7 +51,8 @@ impl Flow {
         let role = if packet.later_fragment {
             // Receivers of IPv6 discard overlapping fragments (RFC 5722).
             let offset = usize::from(u16::from_be_bytes([bytes[6], bytes[7]]) & 0x1fff) * 8;
-            let overlaps = packet.source.is_ipv4() && packet.protocol == TCP && offset < TCP_HEADER_LENGTH;
+            let overlaps =
+                packet.source.is_ipv4() && packet.protocol == TCP && offset < TCP_HEADER_LENGTH;
             (!overlaps).then_some(Role::LaterFragment)?
         } else if packet.protocol == TCP {
             match payload.first_chunk::<TCP_HEADER_LENGTH>()?[13] & (SYN | RST | ACK) {
@@ -63,7 +64,9 @@ impl Flow {
             match icmp_type(packet, payload) {
                 Some(IcmpType::EchoRequest) => Role::Request,
                 Some(IcmpType::EchoReply) => Role::Reply,
-                Some(IcmpType::Error) => Role::Error(Self::quoted(payload.get(SHORT_HEADER_LENGTH..)?)?),
+                Some(IcmpType::Error) => {
+                    Role::Error(Self::quoted(payload.get(SHORT_HEADER_LENGTH..)?)?)
+                }
                 None => Role::Either,
             }
         };
@@ -76,12 +79,20 @@ impl Flow {
     }
 
     fn read(packet: &Packet, payload: &[u8]) -> Option<Self> {
-        let Packet { source, destination, protocol, .. } = *packet;
+        let Packet {
+            source,
+            destination,
+            protocol,
+            ..
+        } = *packet;
         let word = |at: usize| {
             let header = payload.first_chunk::<SHORT_HEADER_LENGTH>()?;
             Some(u16::from_be_bytes([header[at], header[at + 1]]))
         };
-        let is_ping = matches!(icmp_type(packet, payload), Some(IcmpType::EchoRequest | IcmpType::EchoReply));
+        let is_ping = matches!(
+            icmp_type(packet, payload),
+            Some(IcmpType::EchoRequest | IcmpType::EchoReply)
+        );
         let (source_port, destination_port) = match protocol {
             _ if packet.later_fragment => (0, 0),
             TCP | UDP => (word(0)?, word(2)?),
@@ -112,13 +123,18 @@ impl Flow {
     /// The form in which the copy of a broadcast is recorded. It has no destination port, because servers such as those
     /// of SSDP reply from another one.
     pub(super) fn as_broadcast(&self) -> Self {
-        Self { destination_port: 0, is_broadcast: true, ..*self }
+        Self {
+            destination_port: 0,
+            is_broadcast: true,
+            ..*self
+        }
     }
 
     /// Whether a broadcast looks like a client's query. Servers announce themselves from the port on which they listen,
     /// again and again, so replies to other broadcasts would open that port for good.
     pub(super) fn is_query(&self) -> bool {
-        self.is_ping || (self.source_port >= EPHEMERAL_PORT_MIN && self.source_port != self.destination_port)
+        self.is_ping
+            || (self.source_port >= EPHEMERAL_PORT_MIN && self.source_port != self.destination_port)
     }
 
     /// False if only the destination port is ephemeral. Some clients, such as NFS, have low ports too.
@@ -127,7 +143,11 @@ impl Flow {
     }
 
     pub(super) fn traffic(&self) -> Traffic {
-        if self.is_ping { Traffic::PING } else { Traffic::new(self.protocol, self.destination_port) }
+        if self.is_ping {
+            Traffic::PING
+        } else {
+            Traffic::new(self.protocol, self.destination_port)
+        }
     }
 }
 

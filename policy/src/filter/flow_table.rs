@@ -28,11 +28,20 @@ impl FlowTable {
     /// An empty table. `key` must be secret and random.
     #[must_use]
     pub fn new(key: [u64; 2]) -> Self {
-        Self { key, connections: Entries::new(), requests: Entries::new(), accepted: Entries::new() }
+        Self {
+            key,
+            connections: Entries::new(),
+            requests: Entries::new(),
+            accepted: Entries::new(),
+        }
     }
 
     pub(super) fn note_sent(&self, flow: &Flow) {
-        let entries = if flow.protocol == TCP { &self.connections } else { &self.requests };
+        let entries = if flow.protocol == TCP {
+            &self.connections
+        } else {
+            &self.requests
+        };
         entries.insert(self.hash(flow));
     }
 
@@ -54,9 +63,13 @@ impl FlowTable {
     }
 
     pub(super) fn age(&self) {
-        for entry in [&self.connections, &self.requests, &self.accepted].into_iter().flat_map(|all| &all.0) {
-            let _oldest =
-                entry.fetch_update(Relaxed, Relaxed, |value| (value & AGE < AGE - 1).then(|| value + 1));
+        for entry in [&self.connections, &self.requests, &self.accepted]
+            .into_iter()
+            .flat_map(|all| &all.0)
+        {
+            let _oldest = entry.fetch_update(Relaxed, Relaxed, |value| {
+                (value & AGE < AGE - 1).then(|| value + 1)
+            });
         }
     }
 
@@ -78,18 +91,25 @@ impl Entries {
     fn insert(&self, hash: u64) {
         // Among equally old entries, different flows replace different ones.
         let order = |entry: &&AtomicU64| (entry.load(Relaxed) & AGE, entry.load(Relaxed) ^ hash);
-        if let Some(entry) = self.find(hash).or_else(|| self.bucket(hash).iter().max_by_key(order)) {
+        if let Some(entry) = self
+            .find(hash)
+            .or_else(|| self.bucket(hash).iter().max_by_key(order))
+        {
             entry.store(hash, Relaxed);
         }
     }
 
     /// Resets the age of a flow. Returns whether it is present.
     fn touch(&self, hash: u64) -> bool {
-        self.find(hash).map(|entry| entry.fetch_and(!AGE, Relaxed)).is_some()
+        self.find(hash)
+            .map(|entry| entry.fetch_and(!AGE, Relaxed))
+            .is_some()
     }
 
     fn find(&self, hash: u64) -> Option<&AtomicU64> {
-        self.bucket(hash).iter().find(|entry| entry.load(Relaxed) & !AGE == hash)
+        self.bucket(hash)
+            .iter()
+            .find(|entry| entry.load(Relaxed) & !AGE == hash)
     }
 
     fn bucket(&self, hash: u64) -> &[AtomicU64] {

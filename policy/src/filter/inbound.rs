@@ -22,7 +22,10 @@ impl InboundFilter {
     /// Successive filters share `flows`. `keys` must be secret random numbers.
     #[must_use]
     pub fn new(open: Ports, flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
-        Self { open, tracker: Tracker::new(flows, keys) }
+        Self {
+            open,
+            tracker: Tracker::new(flows, keys),
+        }
     }
 
     /// The traffic that other machines may start.
@@ -47,7 +50,8 @@ impl InboundFilter {
     /// Records a packet that this machine sends, so that replies to it are accepted.
     #[inline]
     pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
-        self.tracker.note_sent(packet, bytes, |flow| self.is_open(flow));
+        self.tracker
+            .note_sent(packet, bytes, |flow| self.is_open(flow));
     }
 
     /// Records a broadcast of this machine, so that replies from the destination in `copy` are accepted: for a ping, and
@@ -56,8 +60,11 @@ impl InboundFilter {
     /// An admin switches broadcast on, and no program chooses the receivers. So the owner must have named the protocol:
     /// the ports alone cannot tell a client from a server with a high port.
     pub fn note_broadcast(&self, copy: &Packet, bytes: &[u8]) {
-        let Some((flow, role)) = Flow::of(copy, bytes) else { return };
-        if role == Role::Request || (role == Role::Either && flow.is_query() && self.is_open(&flow)) {
+        let Some((flow, role)) = Flow::of(copy, bytes) else {
+            return;
+        };
+        if role == Role::Request || (role == Role::Either && flow.is_query() && self.is_open(&flow))
+        {
             self.tracker.flows.note_sent(&flow.as_broadcast());
         }
     }
@@ -69,7 +76,9 @@ impl InboundFilter {
 
     #[cold]
     fn judge(&self, packet: &Packet, bytes: &[u8]) -> bool {
-        let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
+        let Some((flow, role)) = Flow::of(packet, bytes) else {
+            return false;
+        };
         let is_accepted = match role {
             Role::Request => self.is_open(&flow),
             Role::Reply => self.is_requested(&flow.reversed()),

@@ -29,17 +29,37 @@ pub(crate) fn request(from: IpAddr, to: IpAddr, protocol: u8, port: u16) -> Vec<
 }
 
 fn packet(from: IpAddr, to: IpAddr, protocol: u8, payload: &[u8]) -> Vec<u8> {
-    [&ip_header(from, to, protocol, payload.len()).unwrap(), payload].concat()
+    [
+        &ip_header(from, to, protocol, payload.len()).unwrap(),
+        payload,
+    ]
+    .concat()
 }
 
 /// A TCP header, which also passes for UDP.
 fn header(from: u16, to: u16, flags: u8) -> Vec<u8> {
-    [&from.to_be_bytes()[..], &to.to_be_bytes(), &[0; 8], &[0x50, flags], &[0; 6]].concat()
+    [
+        &from.to_be_bytes()[..],
+        &to.to_be_bytes(),
+        &[0; 8],
+        &[0x50, flags],
+        &[0; 6],
+    ]
+    .concat()
 }
 
 fn echo(from: IpAddr, to: IpAddr, is_request: bool) -> Vec<u8> {
-    let (protocol, types) = if from.is_ipv4() { (1, [0, 8]) } else { (58, [129, 128]) };
-    packet(from, to, protocol, &[types[usize::from(is_request)], 0, 0, 0, 1, 2, 0, 1])
+    let (protocol, types) = if from.is_ipv4() {
+        (1, [0, 8])
+    } else {
+        (58, [129, 128])
+    };
+    packet(
+        from,
+        to,
+        protocol,
+        &[types[usize::from(is_request)], 0, 0, 0, 1, 2, 0, 1],
+    )
 }
 
 /// The node `us`, which receives packets from `peer`.
@@ -67,22 +87,39 @@ impl Receiver {
 
     fn change(&mut self, rules: &[(&str, &str)]) {
         let table = compile(&deny_except(rules), self.filter.table.inventory());
-        self.filter = Filter::new(Arc::new(table), None, self.filter.tracker.flows.clone(), keys());
+        self.filter = Filter::new(
+            Arc::new(table),
+            None,
+            self.filter.tracker.flows.clone(),
+            keys(),
+        );
     }
 
     fn accepts(&self, bytes: &[u8]) -> bool {
-        let [first, cached] = [(); 2]
-            .map(|()| self.filter.accepts(&Packet::parse(bytes).unwrap(), bytes, |ip| ip == self.peer));
+        let [first, cached] = [(); 2].map(|()| {
+            self.filter
+                .accepts(&Packet::parse(bytes).unwrap(), bytes, |ip| ip == self.peer)
+        });
         assert_eq!(first, cached);
         first
     }
 
     fn gets(&self, protocol: u8, from: u16, to: u16, flags: u8) -> bool {
-        self.accepts(&packet(self.peer, self.us, protocol, &header(from, to, flags)))
+        self.accepts(&packet(
+            self.peer,
+            self.us,
+            protocol,
+            &header(from, to, flags),
+        ))
     }
 
     fn sends(&self, protocol: u8, from: u16, to: u16, flags: u8) {
-        self.note(&packet(self.us, self.peer, protocol, &header(from, to, flags)));
+        self.note(&packet(
+            self.us,
+            self.peer,
+            protocol,
+            &header(from, to, flags),
+        ));
     }
 
     fn note(&self, bytes: &[u8]) {
@@ -108,18 +145,26 @@ impl Receiver {
 #[test]
 fn a_udp_reply_needs_a_recent_and_allowed_request() {
     for mut node in Receiver::both(&[("node:us", "node:peer udp/53")]) {
-        assert!(!node.gets(17, 53, 5000, 0), "a source port alone must not admit a packet");
+        assert!(
+            !node.gets(17, 53, 5000, 0),
+            "a source port alone must not admit a packet"
+        );
         for _ in 0..2 * FLOW_LIFE_INTERVALS {
             node.sends(17, 5000, 53, 0);
             node.filter.age_flows();
             assert!(
-                node.gets(17, 53, 5000, 0) && !node.gets(17, 53, 5001, 0) && !node.gets(6, 53, 5000, ACK)
+                node.gets(17, 53, 5000, 0)
+                    && !node.gets(17, 53, 5001, 0)
+                    && !node.gets(6, 53, 5000, ACK)
             );
         }
         (1..FLOW_LIFE_INTERVALS).for_each(|_| node.filter.age_flows());
         assert!(!node.gets(17, 53, 5000, 0));
         node.sends(17, 123, 123, 0);
-        assert!(!node.gets(17, 123, 123, 0), "a flow between two forbidden ports must be dropped");
+        assert!(
+            !node.gets(17, 123, 123, 0),
+            "a flow between two forbidden ports must be dropped"
+        );
         node.sends(17, 5000, 53, 0);
         node.change(&[]);
         assert!(!node.gets(17, 53, 5000, 0));
@@ -132,7 +177,8 @@ fn an_echo_reply_needs_a_request_and_does_not_allow_one() {
         assert!(!node.accepts(&echo(node.peer, node.us, false)));
         node.note(&echo(node.us, node.peer, true));
         assert!(
-            node.accepts(&echo(node.peer, node.us, false)) && !node.accepts(&echo(node.peer, node.us, true))
+            node.accepts(&echo(node.peer, node.us, false))
+                && !node.accepts(&echo(node.peer, node.us, true))
         );
     }
 }
@@ -140,7 +186,10 @@ fn an_echo_reply_needs_a_request_and_does_not_allow_one() {
 #[test]
 fn a_server_can_answer_but_not_connect_or_scan() {
     for node in Receiver::both(&[("node:us", "node:peer tcp/22")]) {
-        assert!(node.gets(6, 22, CLIENT_PORT, ACK), "a connection from before a restart must continue");
+        assert!(
+            node.gets(6, 22, CLIENT_PORT, ACK),
+            "a connection from before a restart must continue"
+        );
         for flags in [SYN, 0, 0x01, 0x29, SYN | RST] {
             assert!(!node.gets(6, 22, CLIENT_PORT, flags), "{flags:#x}");
         }
@@ -154,12 +203,17 @@ fn a_server_can_answer_but_not_connect_or_scan() {
 #[test]
 fn a_forbidden_flow_ends_although_the_opposite_direction_is_allowed() {
     for (protocol, port) in [(6, 22), (6, 50_051), (17, 53)] {
-        for mut node in Receiver::both(&[("node:us", "node:peer"), ("node:peer", "node:us tcp udp")]) {
+        for mut node in
+            Receiver::both(&[("node:us", "node:peer"), ("node:peer", "node:us tcp udp")])
+        {
             assert!(node.gets(protocol, CLIENT_PORT, port, SYN));
             node.sends(protocol, port, CLIENT_PORT, SYN | ACK);
             assert!(node.gets(protocol, CLIENT_PORT, port, ACK));
             node.change(&[("node:us", "node:peer")]);
-            assert!(!node.gets(protocol, CLIENT_PORT, port, ACK), "{protocol}/{port}");
+            assert!(
+                !node.gets(protocol, CLIENT_PORT, port, ACK),
+                "{protocol}/{port}"
+            );
             assert!(node.gets(6, CLIENT_PORT, port, RST));
         }
     }
@@ -171,28 +225,53 @@ fn fragments_and_extension_headers_do_not_hide_ports() {
     let closed = header(CLIENT_PORT, 23, SYN);
     let [v4, v6] = Receiver::both(&[("node:peer", "node:us tcp/22")]);
     for node in [&v4, &v6] {
-        assert!(node.gets_fragment(node.peer, 0, &open) && !node.gets_fragment(node.peer, 0, &closed));
+        assert!(
+            node.gets_fragment(node.peer, 0, &open) && !node.gets_fragment(node.peer, 0, &closed)
+        );
         assert!(
             !node.gets_fragment(node.peer, 0, &open[..8]),
             "a first fragment without the TCP flags must be dropped"
         );
-        assert!(node.gets_fragment(node.peer, 3, &closed) && !node.gets_fragment(node.third, 3, &open));
+        assert!(
+            node.gets_fragment(node.peer, 3, &closed) && !node.gets_fragment(node.third, 3, &open)
+        );
     }
-    assert!(!v4.gets_fragment(v4.peer, 1, &open), "a fragment that overwrites the TCP flags must be dropped");
-    let behind_options =
-        |header: &[u8]| packet(v6.peer, v6.us, 60, &[&[6, 0, 0, 22, 0, 0, 0, 0], header].concat());
+    assert!(
+        !v4.gets_fragment(v4.peer, 1, &open),
+        "a fragment that overwrites the TCP flags must be dropped"
+    );
+    let behind_options = |header: &[u8]| {
+        packet(
+            v6.peer,
+            v6.us,
+            60,
+            &[&[6, 0, 0, 22, 0, 0, 0, 0], header].concat(),
+        )
+    };
     assert!(v6.accepts(&behind_options(&open)) && !v6.accepts(&behind_options(&closed)));
 }
 
 #[test]
 fn an_icmp_error_must_quote_a_flow_with_its_sender() {
     for node in Receiver::both(&[("node:us", "everyone tcp/22")]) {
-        let sent =
-            |to, port| packet(node.us, to, 6, &[header(CLIENT_PORT, port, SYN), vec![0; 1400]].concat());
-        let gets_error = |to, port| node.accepts(&too_big(&sent(to, port), node.peer, 1280).unwrap());
-        assert!(gets_error(node.peer, 22) && !gets_error(node.third, 22) && !gets_error(node.peer, 23));
+        let sent = |to, port| {
+            packet(
+                node.us,
+                to,
+                6,
+                &[header(CLIENT_PORT, port, SYN), vec![0; 1400]].concat(),
+            )
+        };
+        let gets_error =
+            |to, port| node.accepts(&too_big(&sent(to, port), node.peer, 1280).unwrap());
+        assert!(
+            gets_error(node.peer, 22) && !gets_error(node.third, 22) && !gets_error(node.peer, 23)
+        );
         node.note(&sent(node.peer, 23));
-        assert!(gets_error(node.peer, 23), "the rejection of our own attempt must arrive");
+        assert!(
+            gets_error(node.peer, 23),
+            "the rejection of our own attempt must arrive"
+        );
     }
 }
 
@@ -200,11 +279,16 @@ fn an_icmp_error_must_quote_a_flow_with_its_sender() {
 fn the_inbound_filter_accepts_only_open_ports_and_replies() {
     for Receiver { us, peer, .. } in Receiver::both(&[]) {
         let flows = Arc::new(FlowTable::new([1, 2]));
-        let filter_of = |open: &str| InboundFilter::new(open.parse().unwrap(), flows.clone(), keys());
-        let accepts =
-            |filter: &InboundFilter, bytes: &[u8]| filter.accepts(&Packet::parse(bytes).unwrap(), bytes);
+        let filter_of =
+            |open: &str| InboundFilter::new(open.parse().unwrap(), flows.clone(), keys());
+        let accepts = |filter: &InboundFilter, bytes: &[u8]| {
+            filter.accepts(&Packet::parse(bytes).unwrap(), bytes)
+        };
         let gets = |filter: &InboundFilter, protocol, from, to, flags| {
-            accepts(filter, &packet(peer, us, protocol, &header(from, to, flags)))
+            accepts(
+                filter,
+                &packet(peer, us, protocol, &header(from, to, flags)),
+            )
         };
         let filter = filter_of("tcp/50000 udp/7");
         let send = |bytes: &[u8]| filter.note_sent(&Packet::parse(bytes).unwrap(), bytes);
@@ -213,7 +297,9 @@ fn the_inbound_filter_accepts_only_open_ports_and_replies() {
             assert!(!gets(&filter, 6, CLIENT_PORT, 22, flags), "{flags}");
         }
         assert!(!gets(&filter, 6, 80, CLIENT_PORT, SYN) && gets(&filter, 6, 80, CLIENT_PORT, ACK));
-        assert!(!gets(&filter, 17, 53, CLIENT_PORT, 0) && !accepts(&filter, &echo(peer, us, false)));
+        assert!(
+            !gets(&filter, 17, 53, CLIENT_PORT, 0) && !accepts(&filter, &echo(peer, us, false))
+        );
         send(&request(us, peer, 17, 53));
         send(&echo(us, peer, true));
         send(&packet(us, peer, 17, &header(7, 9, 0)));

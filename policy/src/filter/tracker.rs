@@ -16,7 +16,11 @@ pub(super) struct Tracker {
 
 impl Tracker {
     pub(super) fn new(flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
-        Self { flows, accepted: Verdicts::new(keys), noted: Verdicts::new(keys) }
+        Self {
+            flows,
+            accepted: Verdicts::new(keys),
+            noted: Verdicts::new(keys),
+        }
     }
 
     /// Records a packet that this side sends. `allows` tells whether the other side may start a flow.

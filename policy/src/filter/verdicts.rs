@@ -14,12 +14,16 @@ pub(super) struct Verdicts {
 
 impl Verdicts {
     pub(super) fn new(keys: [u64; 6]) -> Self {
-        Self { keys, hashes: std::array::from_fn(|slot| AtomicU64::new(empty(slot))) }
+        Self {
+            keys,
+            hashes: std::array::from_fn(|slot| AtomicU64::new(empty(slot))),
+        }
     }
 
     #[inline]
     pub(super) fn contains(&self, packet: &Packet, bytes: &[u8]) -> bool {
-        self.hash(packet, bytes).is_some_and(|hash| self.slot(hash).load(Relaxed) == hash)
+        self.hash(packet, bytes)
+            .is_some_and(|hash| self.slot(hash).load(Relaxed) == hash)
     }
 
     pub(super) fn insert(&self, packet: &Packet, bytes: &[u8]) {
@@ -29,7 +33,10 @@ impl Verdicts {
     }
 
     pub(super) fn clear(&self) {
-        self.hashes.iter().enumerate().for_each(|(slot, hash)| hash.store(empty(slot), Relaxed));
+        self.hashes
+            .iter()
+            .enumerate()
+            .for_each(|(slot, hash)| hash.store(empty(slot), Relaxed));
     }
 
     #[inline]
@@ -41,9 +48,13 @@ impl Verdicts {
     /// acknowledgement are cached.
     #[inline]
     fn hash(&self, packet: &Packet, bytes: &[u8]) -> Option<u64> {
-        let header = bytes.get(packet.payload_offset..).filter(|_| !packet.is_fragment)?;
+        let header = bytes
+            .get(packet.payload_offset..)
+            .filter(|_| !packet.is_fragment)?;
         let ports = match packet.protocol {
-            TCP if header.get(13)? & ACK != 0 => u64::from(u32::from_ne_bytes(*header.first_chunk()?)),
+            TCP if header.get(13)? & ACK != 0 => {
+                u64::from(u32::from_ne_bytes(*header.first_chunk()?))
+            }
             UDP => !u64::from(u32::from_ne_bytes(*header.first_chunk()?)),
             _ => return None,
         };

@@ -4,9 +4,18 @@ use super::{can, compile, network};
 
 /// Checks the example below a heading. Each case is a source, a destination, ports, and whether they are allowed.
 fn check(heading: &str, machines: &[&str], cases: &[(&str, &str, &str, bool)]) {
-    let (_, section) = include_str!("../../../docs/guide/policy.md").split_once(heading).unwrap();
-    let table =
-        compile(section.split("```").nth(1).unwrap().strip_prefix("toml").unwrap(), &network(machines));
+    let (_, section) = include_str!("../../../docs/guide/policy.md")
+        .split_once(heading)
+        .unwrap();
+    let table = compile(
+        section
+            .split("```")
+            .nth(1)
+            .unwrap()
+            .strip_prefix("toml")
+            .unwrap(),
+        &network(machines),
+    );
     let findings = table.check();
     assert!(
         findings.expectations > 0 && findings.failures.is_empty() && findings.warnings.is_empty(),
@@ -28,13 +37,27 @@ fn family() {
         ("tablet", "exit:nas", "", false),
         ("nas", "mum", "", false),
     ];
-    check("### Family", &["mum parent", "nas media=8096 printer=631 exit", "tablet@nas child"], &cases);
+    check(
+        "### Family",
+        &[
+            "mum parent",
+            "nas media=8096 printer=631 exit",
+            "tablet@nas child",
+        ],
+        &cases,
+    );
 }
 
 /// `netns-tests/tests/policy/traffic.rs` sends packets for every cell of its table.
 #[test]
 fn small_company() {
-    let machines = ["ana it", "ben staff", "cleo contractor", "nas server git=3000", "gateway exit"];
+    let machines = [
+        "ana it",
+        "ben staff",
+        "cleo contractor",
+        "nas server git=3000",
+        "gateway exit",
+    ];
     let cases = [
         ("ana", "fd09:0:0:9::5", "tcp/22", true),
         ("ben", "192.168.9.5", "tcp/631", true),
@@ -47,7 +70,14 @@ fn small_company() {
 
 #[test]
 fn servers_with_default_deny() {
-    let machines = ["desk ops", "edge proxy", "web app", "db1 db", "db2 db", "graphs monitoring"];
+    let machines = [
+        "desk ops",
+        "edge proxy",
+        "web app",
+        "db1 db",
+        "db2 db",
+        "graphs monitoring",
+    ];
     let cases = [
         ("edge", "web", "tcp/8080", true),
         ("db1", "db2", "tcp/5432", true),
@@ -60,6 +90,9 @@ fn servers_with_default_deny() {
 
 #[test]
 fn resources() {
-    let cases = [("pi", "ana", "tcp/7883", true), ("pi", "ana", "tcp/1883", false)];
+    let cases = [
+        ("pi", "ana", "tcp/7883", true),
+        ("pi", "ana", "tcp/1883", false),
+    ];
     check("## Resources", &["ana", "pi sensor"], &cases);
 }

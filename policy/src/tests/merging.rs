@@ -26,7 +26,9 @@ fn additions_and_removals_of_both_admins_apply() {
         assert_eq!(files::differences(&rules(base), &merged), expected);
         assert!(
             conflicts.is_empty()
-                && ["# Shell", "# Web", "# for now"].iter().all(|it| merged[RULES].contains(it))
+                && ["# Shell", "# Web", "# for now"]
+                    .iter()
+                    .all(|it| merged[RULES].contains(it))
         );
     }
 }
@@ -35,8 +37,11 @@ fn additions_and_removals_of_both_admins_apply() {
 fn a_changed_default_survives_a_concurrent_rule() {
     let denying = deny_except(&[]);
     let with_rule = deny_except(&[("node:a", "*")]);
-    let (merged, _) =
-        files::merge(&PolicyFiles::new(), &rules(&with_rule.replace("deny", "allow")), &rules(&denying));
+    let (merged, _) = files::merge(
+        &PolicyFiles::new(),
+        &rules(&with_rule.replace("deny", "allow")),
+        &rules(&denying),
+    );
     assert_eq!(merged, rules(&with_rule));
 }
 
@@ -45,8 +50,14 @@ fn other_files_conflict_only_if_both_admins_change_them() {
     let base = files::with(&PolicyFiles::new(), "a.rego", "old");
     let ours = files::with(&base, "a.rego", "ours");
     let both = files::with(&ours, "b.rego", "new");
-    assert_eq!(files::merge(&base, &ours, &files::with(&base, "b.rego", "new")), (both, vec![]));
-    assert_eq!(files::merge(&base, &ours, &PolicyFiles::new()), (ours, vec!["a.rego".to_owned()]));
+    assert_eq!(
+        files::merge(&base, &ours, &files::with(&base, "b.rego", "new")),
+        (both, vec![])
+    );
+    assert_eq!(
+        files::merge(&base, &ours, &PolicyFiles::new()),
+        (ours, vec!["a.rego".to_owned()])
+    );
 }
 
 #[test]
@@ -56,8 +67,13 @@ fn a_port_that_one_admin_closes_stays_closed() {
         for (ours, theirs) in [("tcp/80", wider), (wider, "tcp/80")] {
             let (merged, conflicts) = files::merge(&with("tcp/22,80"), &with(ours), &with(theirs));
             let table = compile(&merged[RULES], &network(&["a", "x"]));
-            let open = ["tcp/22", "tcp/80", "tcp/8080"].map(|port| can(&table, "a", "x", port).is_allowed);
-            assert_eq!((open, conflicts), ([false, true, true], vec![]), "{merged:?}");
+            let open =
+                ["tcp/22", "tcp/80", "tcp/8080"].map(|port| can(&table, "a", "x", port).is_allowed);
+            assert_eq!(
+                (open, conflicts),
+                ([false, true, true], vec![]),
+                "{merged:?}"
+            );
         }
     }
 }

@@ -41,8 +41,10 @@ impl Reference {
     fn allows(&self, from: IpAddr, to: IpAddr, protocol: u8, port: u16) -> bool {
         let is_dns = has_port("tcp/53 udp/53", protocol, port);
         let target = self.machine(to).filter(|machine| machine.host.is_none());
-        let is_own_host =
-            self.machine(from).zip(target).is_some_and(|(it, host)| it.host == Some(host.name.clone()));
+        let is_own_host = self
+            .machine(from)
+            .zip(target)
+            .is_some_and(|(it, host)| it.host == Some(host.name.clone()));
         let reaches = |entry: &String| {
             let (selector, ports) = entry.split_once(' ').unwrap();
             if let Some(name) = selector.strip_prefix("service:") {
@@ -55,8 +57,9 @@ impl Reference {
                     };
                     self.inventory.services.contains(&service) && has_port(ports, 6, port)
                 };
-                let mut tried =
-                    [22, 80].into_iter().filter(|it| protocol == 1 || (protocol, port) == (6, *it));
+                let mut tried = [22, 80]
+                    .into_iter()
+                    .filter(|it| protocol == 1 || (protocol, port) == (6, *it));
                 return target.is_some_and(|node| tried.any(|port| is_published(node.node, port)));
             }
             let is_exit = |node: &Machine| {
@@ -65,8 +68,10 @@ impl Reference {
             (self.matches(selector, to) && has_port(ports, protocol, port))
                 || (is_dns && target.is_some_and(is_exit))
         };
-        let mut rules =
-            self.rules.iter().filter(|(sources, _)| sources.iter().any(|it| self.matches(it, from)));
+        let mut rules = self
+            .rules
+            .iter()
+            .filter(|(sources, _)| sources.iter().any(|it| self.matches(it, from)));
         (is_dns && is_own_host) || rules.any(|(_, destinations)| destinations.iter().any(reaches))
     }
 
@@ -77,20 +82,37 @@ impl Reference {
         match (kind, self.machine(address)) {
             ("everyone", Some(_)) => true,
             ("tag", Some(machine)) => machine.tags.iter().any(|tag| tag.as_str() == value),
-            ("node", Some(Machine { name, host: None, .. })) => is(value, name),
-            ("guest", Some(Machine { name, host: Some(host), .. })) => {
-                value.split_once('@').is_none_or(|(guest, node)| is(guest, name) && is(node, host))
-            }
+            (
+                "node",
+                Some(Machine {
+                    name, host: None, ..
+                }),
+            ) => is(value, name),
+            (
+                "guest",
+                Some(Machine {
+                    name,
+                    host: Some(host),
+                    ..
+                }),
+            ) => value
+                .split_once('@')
+                .is_none_or(|(guest, node)| is(guest, name) && is(node, host)),
             ("net", None) if is_in(&self.inventory.subnets) => {
                 value.parse() == Ok(address) || value.parse().is_ok_and(|prefix| is_in(&[prefix]))
             }
-            ("exit", None) => !is_in(&self.inventory.subnets) && !is_in(&self.inventory.mesh) && value != "b",
+            ("exit", None) => {
+                !is_in(&self.inventory.subnets) && !is_in(&self.inventory.mesh) && value != "b"
+            }
             _ => false,
         }
     }
 
     fn machine(&self, address: IpAddr) -> Option<&Machine> {
-        self.inventory.machines.iter().find(|machine| machine.addresses.contains(&address))
+        self.inventory
+            .machines
+            .iter()
+            .find(|machine| machine.addresses.contains(&address))
     }
 }
 
@@ -123,12 +145,22 @@ fn random_policy(random: &mut SplitMix64) -> Reference {
     };
     let machines = ["a exit", "b", "c", "d", "g@a", "h@a", "g@b"].map(&mut machine);
     let sources: Vec<&str> = SOURCES.split_whitespace().collect();
-    let destinations: Vec<&str> = sources.iter().copied().chain(ONLY_DESTINATIONS.split(' ')).collect();
+    let destinations: Vec<&str> = sources
+        .iter()
+        .copied()
+        .chain(ONLY_DESTINATIONS.split(' '))
+        .collect();
     let count = pick(random, &[0, 1, 3, 5, 10, 20, 70]);
     let rule = |_| {
-        let from = (0..pick(random, &[1, 2])).map(|_| pick(random, &sources).to_owned()).collect();
+        let from = (0..pick(random, &[1, 2]))
+            .map(|_| pick(random, &sources).to_owned())
+            .collect();
         let to = 0..pick(random, &[1, 3]);
-        (from, to.map(|_| format!("{} {}", pick(random, &destinations), pick(random, &PORTS))).collect())
+        (
+            from,
+            to.map(|_| format!("{} {}", pick(random, &destinations), pick(random, &PORTS)))
+                .collect(),
+        )
     };
     Reference {
         inventory: network(&machines.each_ref().map(String::as_str)),
@@ -145,7 +177,10 @@ fn filter_and_table_agree_with_the_reference_on_a_million_combinations() {
         let random = &mut SplitMix64::new(seed);
         let reference = random_policy(random);
         let rule = |(from, to): &(_, _)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n");
-        let text = format!("default = 'deny'\n{}", reference.rules.iter().map(rule).collect::<String>());
+        let text = format!(
+            "default = 'deny'\n{}",
+            reference.rules.iter().map(rule).collect::<String>()
+        );
         let table = Arc::new(compile(&text, &reference.inventory));
         let internet = table.internet_behind(reference.inventory.machines[0].node);
         let filter = filter_of(table.clone(), internet);
@@ -156,14 +191,30 @@ fn filter_and_table_agree_with_the_reference_on_a_million_combinations() {
             let expected = reference.allows(from, to, protocol, port);
             let bytes = request(from, to, protocol, port);
             let is_accepted = filter.accepts(&Packet::parse(&bytes).unwrap(), &bytes, |_| false);
-            assert_eq!(is_accepted, expected, "seed {seed}: {from} → {to} {protocol}/{port}\n{text}");
-            let parties = table.party_at(from, internet).zip(table.party_at(to, internet));
+            assert_eq!(
+                is_accepted, expected,
+                "seed {seed}: {from} → {to} {protocol}/{port}\n{text}"
+            );
+            let parties = table
+                .party_at(from, internet)
+                .zip(table.party_at(to, internet));
             if let Some((from, to)) = parties.filter(|(from, to)| from != to && protocol != 1) {
-                let question = Question { from, to, ports: Some(Traffic::new(protocol, port).into()) };
-                assert_eq!(table.is_allowed(&question), expected, "seed {seed}: {question:?}");
+                let question = Question {
+                    from,
+                    to,
+                    ports: Some(Traffic::new(protocol, port).into()),
+                };
+                assert_eq!(
+                    table.is_allowed(&question),
+                    expected,
+                    "seed {seed}: {question:?}"
+                );
             }
             allowed += u32::from(expected);
         }
     }
-    assert!((100_000..900_000).contains(&allowed), "{allowed} were allowed: both answers must be common");
+    assert!(
+        (100_000..900_000).contains(&allowed),
+        "{allowed} were allowed: both answers must be common"
+    );
 }

@@ -3,7 +3,8 @@
 use super::{can, compile, deny_except, network};
 use crate::files::{self, RULES};
 use crate::{
-    AccessChange, Document, Explanation, Inventory, Ports, RegoResult, Resource, Table, compare, split_user,
+    AccessChange, Document, Explanation, Inventory, Ports, RegoResult, Resource, Table, compare,
+    split_user,
 };
 use std::sync::Arc;
 
@@ -22,12 +23,19 @@ fn table(rules: &[(&str, &str)]) -> Table {
 }
 
 fn grants(table: &Table, machine: usize) -> String {
-    table.grants(machine).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    table
+        .grants(machine)
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn may(table: &Table, from: &str, to: &str) -> Explanation {
     let (from, uid) = split_user(from).unwrap();
-    table.explain_resource(from, uid, &to.parse().unwrap()).unwrap()
+    table
+        .explain_resource(from, uid, &to.parse().unwrap())
+        .unwrap()
 }
 
 #[test]
@@ -55,12 +63,26 @@ fn mistakes_are_refused() {
 fn a_machine_has_the_grants_of_its_rules_or_of_the_default() {
     let of_ana = "channel:*, publish:garden/# for uid/1000, subscribe:garden/# for uid/1000";
     let all = [0, 1, 2, 3].map(|machine| grants(&table(&GARDEN), machine));
-    assert_eq!(all, [of_ana, "publish:garden/+/t", "", "publish:garden/+/t"]);
-    assert_eq!(grants(&table(&[("*", "*"), ("*", "publish:Living  room")]), 0), "publish:Living  room");
+    assert_eq!(
+        all,
+        [of_ana, "publish:garden/+/t", "", "publish:garden/+/t"]
+    );
+    assert_eq!(
+        grants(&table(&[("*", "*"), ("*", "publish:Living  room")]), 0),
+        "publish:Living  room"
+    );
     let open = compile("default = 'allow'", &machines());
-    assert_eq!(grants(&open, 3), "channel:*, offer:*, publish:#, subscribe:#, wire:*");
-    assert_eq!(grants(&Table::compile(Arc::default(), machines(), &[]), 0), "");
-    let reserved = Document::parse(&deny_except(&[("node:ana uid/0", "wire:db")])).unwrap().node_names();
+    assert_eq!(
+        grants(&open, 3),
+        "channel:*, offer:*, publish:#, subscribe:#, wire:*"
+    );
+    assert_eq!(
+        grants(&Table::compile(Arc::default(), machines(), &[]), 0),
+        ""
+    );
+    let reserved = Document::parse(&deny_except(&[("node:ana uid/0", "wire:db")]))
+        .unwrap()
+        .node_names();
     assert_eq!(reserved, ["ana".parse().unwrap()].into());
 }
 
@@ -72,10 +94,26 @@ fn an_answer_names_the_deciding_line_or_the_closest_rule() {
         "ana uid/1000 → topic:garden: access.toml line 5 allows tag:staff uid/1000 → topic:garden/#"
     );
     for (from, to, why) in [
-        ("ana", "publish:garden/t", "but only for the users that it names"),
-        ("ana uid/0", "publish:garden/t", "but only for the users that it names"),
-        ("pi", "publish:house/t", "but it does not include publish:house/t"),
-        ("nas", "publish:garden/a/t", "but nas does not match tag:sensor (it has no tags)"),
+        (
+            "ana",
+            "publish:garden/t",
+            "but only for the users that it names",
+        ),
+        (
+            "ana uid/0",
+            "publish:garden/t",
+            "but only for the users that it names",
+        ),
+        (
+            "pi",
+            "publish:house/t",
+            "but it does not include publish:house/t",
+        ),
+        (
+            "nas",
+            "publish:garden/a/t",
+            "but nas does not match tag:sensor (it has no tags)",
+        ),
         ("everyone", "channel:a", "but pi does not match node:ana"),
     ] {
         let no = may(&table, from, to);
@@ -114,9 +152,16 @@ fn allowed_expects_all_names_and_users_and_denied_expects_none() {
         ("node:pi", "node:ana", "allowed", false),
         ("node:pi", "node:ana tcp", "denied", false),
     ] {
-        let text = format!("{}[[expect]]\nfrom = {from:?}\nto = {to:?}\nis = {is:?}", deny_except(&GARDEN));
+        let text = format!(
+            "{}[[expect]]\nfrom = {from:?}\nto = {to:?}\nis = {is:?}",
+            deny_except(&GARDEN)
+        );
         let findings = compile(&text, &machines()).check();
-        let found = (findings.failures.is_empty(), findings.expectations, findings.warnings.len());
+        let found = (
+            findings.failures.is_empty(),
+            findings.expectations,
+            findings.warnings.len(),
+        );
         assert_eq!(found, (holds, 1, 0), "{from} → {to} is {is}: {findings:?}");
     }
 }
@@ -125,13 +170,20 @@ fn allowed_expects_all_names_and_users_and_denied_expects_none() {
 fn a_preview_lists_resources() {
     let before = table(&[("tag:sensor", "publish:#")]);
     let after = table(&[("tag:sensor", "publish:a"), ("node:nas uid/0", "offer:db")]);
-    let line = |it: &AccessChange| format!("{} {:?} {:?}", it.is_gained, it.sources, it.destinations);
+    let line =
+        |it: &AccessChange| format!("{} {:?} {:?}", it.is_gained, it.sources, it.destinations);
     let expected = [
         r#"true ["ana", "pi", "nas"] ["ana", "pi", "nas"]"#,
         r#"true ["nas"] ["offer:db for uid/0"]"#,
         r#"false ["pi", "phone@ana"] ["publish:# (except publish:a)"]"#,
     ];
-    assert_eq!(compare(&before, &after).iter().map(line).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        compare(&before, &after)
+            .iter()
+            .map(line)
+            .collect::<Vec<_>>(),
+        expected
+    );
 }
 
 #[test]
@@ -141,27 +193,58 @@ fn merges_and_the_log_preserve_users_and_filters() {
         [(RULES.to_owned(), text)].into()
     };
     let base = version("'topic:a/#', 'wire:*'");
-    let (merged, _) =
-        files::merge(&base, &version("'topic:a/#', 'wire:*', 'channel:b'"), &version("'wire:*'"));
-    let expected = ["- allow node:ana uid/7 → topic:a/#", "+ allow node:ana uid/7 → channel:b"];
+    let (merged, _) = files::merge(
+        &base,
+        &version("'topic:a/#', 'wire:*', 'channel:b'"),
+        &version("'wire:*'"),
+    );
+    let expected = [
+        "- allow node:ana uid/7 → topic:a/#",
+        "+ allow node:ana uid/7 → channel:b",
+    ];
     assert_eq!(files::differences(&base, &merged), expected);
 }
 
 #[test]
 fn rego_adds_grants_and_opens_the_links() {
     let ana = machines().machines.remove(0);
-    let grants = "channel:a".parse::<Resource>().unwrap().grants(None).collect();
-    let result = RegoResult { document: "a.rego".to_owned(), ports: Ok(Ports::default()), grants };
+    let grants = "channel:a"
+        .parse::<Resource>()
+        .unwrap()
+        .grants(None)
+        .collect();
+    let result = RegoResult {
+        document: "a.rego".to_owned(),
+        ports: Ok(Ports::default()),
+        grants,
+    };
     let with = table(&[]).with_rego(&[((ana.clone(), ana), result)].into());
-    assert_eq!(may(&with, "ana", "channel:a").reason, "ana → channel:a: a.rego allows it");
-    assert!(!may(&with, "pi", "channel:a").is_allowed && can(&with, "pi", "nas", "tcp/7883").is_allowed);
+    assert_eq!(
+        may(&with, "ana", "channel:a").reason,
+        "ana → channel:a: a.rego allows it"
+    );
+    assert!(
+        !may(&with, "pi", "channel:a").is_allowed && can(&with, "pi", "nas", "tcp/7883").is_allowed
+    );
     assert!(!with.has_same_grants(&table(&[])));
 }
 
 #[test]
 fn replicas_count_only_on_machines_that_may_host_them() {
-    let machines = ["a server", "b server", "eve", "web-0@a web=80", "web-1@eve", "db-0@b", "db-etcd-0@a"];
-    let rules = [("tag:server", "host:*"), ("work:web", "work:db tcp/5432"), ("node:eve", "service:web")];
+    let machines = [
+        "a server",
+        "b server",
+        "eve",
+        "web-0@a web=80",
+        "web-1@eve",
+        "db-0@b",
+        "db-etcd-0@a",
+    ];
+    let rules = [
+        ("tag:server", "host:*"),
+        ("work:web", "work:db tcp/5432"),
+        ("node:eve", "service:web"),
+    ];
     let table = compile(&deny_except(&rules), &network(&machines));
     for (from, to, port, is_allowed) in [
         ("web-0", "db-0", "tcp/5432", true),
@@ -175,7 +258,11 @@ fn replicas_count_only_on_machines_that_may_host_them() {
         ("eve", "web-0", "tcp/80", true),
         ("eve", "a", "tcp/80", false),
     ] {
-        assert_eq!(can(&table, from, to, port).is_allowed, is_allowed, "{from} {to} {port}");
+        assert_eq!(
+            can(&table, from, to, port).is_allowed,
+            is_allowed,
+            "{from} {to} {port}"
+        );
     }
 }
 
@@ -193,13 +280,30 @@ fn only_admins_deploy_and_host_unless_a_rule_grants_it() {
 
 #[test]
 fn no_default_and_no_rule_opens_an_etcd() {
-    let machines = network(&["a", "eve", "db-0@a", "db-1@eve", "web-0@a", "db-etcd-0@a db-etcd=2379"]);
-    let rules = [("node:a", "host:*"), ("everyone", "everyone"), ("everyone", "service:*")];
+    let machines = network(&[
+        "a",
+        "eve",
+        "db-0@a",
+        "db-1@eve",
+        "web-0@a",
+        "db-etcd-0@a db-etcd=2379",
+    ]);
+    let rules = [
+        ("node:a", "host:*"),
+        ("everyone", "everyone"),
+        ("everyone", "service:*"),
+    ];
     let expectation = "[[expect]]\nfrom = 'node:eve'\nto = 'everyone'\nis = 'allowed'";
     for default in ["deny", "allow"] {
-        let table = compile(&(deny_except(&rules).replace("deny", default) + expectation), &machines);
+        let table = compile(
+            &(deny_except(&rules).replace("deny", default) + expectation),
+            &machines,
+        );
         let reaches = |from| can(&table, from, "db-etcd-0", "").is_allowed;
-        assert_eq!(["a", "db-0", "eve", "db-1", "web-0"].map(reaches), [true, true, false, false, false]);
+        assert_eq!(
+            ["a", "db-0", "eve", "db-1", "web-0"].map(reaches),
+            [true, true, false, false, false]
+        );
         assert!(table.check().failures.is_empty());
     }
 }

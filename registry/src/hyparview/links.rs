@@ -63,7 +63,10 @@ impl HyParView {
     }
 
     pub(super) fn handle_answer(&mut self, from: NodeId, is_accepted: bool, now: Instant) {
-        let is_requested = self.attempts.get(&from).is_some_and(|attempt| attempt.request.is_some());
+        let is_requested = self
+            .attempts
+            .get(&from)
+            .is_some_and(|attempt| attempt.request.is_some());
         if is_requested && let Some(attempt) = self.attempts.remove(&from) {
             if !is_accepted {
                 let has_few = self.active.len() < ACTIVE_ENOUGH;
@@ -80,7 +83,11 @@ impl HyParView {
             if !self.confirm(&from, now) {
                 self.send(from, ViewMessage::Disconnect);
             }
-        } else if self.active.get(&from).is_some_and(|link| link.retry.sent > 0) {
+        } else if self
+            .active
+            .get(&from)
+            .is_some_and(|link| link.retry.sent > 0)
+        {
             self.demote(from, now);
         }
     }
@@ -88,16 +95,31 @@ impl HyParView {
     /// Starts an attempt if there is room, unless the node is already a neighbour or being asked.
     pub(super) fn start_attempt(&mut self, node: NodeId, purpose: Purpose, now: Instant) {
         if !self.is_active(&node) && !self.is_wanted(&node) && self.attempts.len() < ATTEMPTS_MAX {
-            let retry = Retry { sent: 0, deadline: now + CONNECT_TIMEOUT };
-            self.attempts.insert(node, Attempt { purpose, request: None, retry });
+            let retry = Retry {
+                sent: 0,
+                deadline: now + CONNECT_TIMEOUT,
+            };
+            self.attempts.insert(
+                node,
+                Attempt {
+                    purpose,
+                    request: None,
+                    retry,
+                },
+            );
             self.outputs.push_back(HyParViewOutput::Connect(node));
         }
     }
 
     /// Continues an attempt that waits for a session with this node, if there is one.
     pub(super) fn send_first_request(&mut self, node: NodeId, now: Instant) {
-        let is_joining = self.attempts.values().any(|attempt| attempt.request == Some(ViewMessage::Join));
-        let Some(attempt @ Attempt { request: None, .. }) = self.attempts.get_mut(&node) else { return };
+        let is_joining = self
+            .attempts
+            .values()
+            .any(|attempt| attempt.request == Some(ViewMessage::Join));
+        let Some(attempt @ Attempt { request: None, .. }) = self.attempts.get_mut(&node) else {
+            return;
+        };
         let request = if !self.has_joined && self.active.is_empty() && !is_joining {
             ViewMessage::Join
         } else {
@@ -105,7 +127,10 @@ impl HyParView {
             ViewMessage::Neighbour { is_high_priority }
         };
         attempt.request = Some(request.clone());
-        attempt.retry = Retry { sent: 1, deadline: now + ANSWER_TIMEOUT };
+        attempt.retry = Retry {
+            sent: 1,
+            deadline: now + ANSWER_TIMEOUT,
+        };
         self.send(node, request);
     }
 
@@ -120,15 +145,30 @@ impl HyParView {
         }
         let age = self.passive.remove(&node).map_or(0, |entry| entry.age);
         self.lost.retain(|entry| entry.node != node);
-        let retry = Retry { sent: 0, deadline: now + self.random.jitter(CONFIRM_INTERVAL) };
-        self.active.insert(node, Link { since: now, age, retry });
+        let retry = Retry {
+            sent: 0,
+            deadline: now + self.random.jitter(CONFIRM_INTERVAL),
+        };
+        self.active.insert(
+            node,
+            Link {
+                since: now,
+                age,
+                retry,
+            },
+        );
         self.outputs.push_back(HyParViewOutput::Joined(node));
     }
 
     /// A node has confirmed its link. Returns whether it is a neighbour.
     pub(super) fn confirm(&mut self, node: &NodeId, now: Instant) -> bool {
-        let Some(link) = self.active.get_mut(node) else { return false };
-        link.retry = Retry { sent: 0, deadline: now + self.random.jitter(CONFIRM_INTERVAL) };
+        let Some(link) = self.active.get_mut(node) else {
+            return false;
+        };
+        link.retry = Retry {
+            sent: 0,
+            deadline: now + self.random.jitter(CONFIRM_INTERVAL),
+        };
         true
     }
 
@@ -140,7 +180,10 @@ impl HyParView {
     /// repeated requests. Dropping always the youngest would make old nodes form a closed group.
     fn evict(&mut self, now: Instant) {
         let drawn = self.random.some_of(self.active.iter().collect(), 2);
-        if let Some((&node, _)) = drawn.into_iter().max_by_key(|(node, link)| (link.since, Reverse(**node))) {
+        if let Some((&node, _)) = drawn
+            .into_iter()
+            .max_by_key(|(node, link)| (link.since, Reverse(**node)))
+        {
             self.demote(node, now);
             self.send(node, ViewMessage::Disconnect);
         }
@@ -167,9 +210,12 @@ impl HyParView {
 
     /// Adds a node to the passive view after we have had a session with it.
     pub(super) fn meet(&mut self, node: NodeId, age: u8, since: Instant) {
-        if node != self.own && !self.active.contains_key(&node) && !self.passive.record_session(&node, since)
+        if node != self.own
+            && !self.active.contains_key(&node)
+            && !self.passive.record_session(&node, since)
         {
-            self.passive.insert(Entry::met(node, age, since), &[], &mut self.random);
+            self.passive
+                .insert(Entry::met(node, age, since), &[], &mut self.random);
         }
     }
 }

@@ -20,7 +20,12 @@ pub(super) struct Entry {
 impl Entry {
     /// A member with which we have had a session.
     pub(super) fn met(node: NodeId, age: u8, at: Instant) -> Self {
-        Self { node, age, met: Some(at), source: None }
+        Self {
+            node,
+            age,
+            met: Some(at),
+            source: None,
+        }
     }
 
     /// Sort key, ascending. Members that we have met rank above reported ones, then earlier contacts above later ones,
@@ -49,7 +54,9 @@ impl Passive {
 
     /// There is a session with a node. Returns whether the node is in this view.
     pub(super) fn record_session(&mut self, node: &NodeId, now: Instant) -> bool {
-        let Some(at) = self.position(node) else { return false };
+        let Some(at) = self.position(node) else {
+            return false;
+        };
         let entry = &mut self.entries[at];
         *entry = Entry::met(entry.node, entry.age, entry.met.unwrap_or(now));
         true
@@ -61,7 +68,12 @@ impl Passive {
         if self.position(&node).is_some() {
             return;
         }
-        let entry = Entry { node, age: 0, met: None, source: None };
+        let entry = Entry {
+            node,
+            age: 0,
+            met: None,
+            source: None,
+        };
         self.known = self.known.saturating_add(1);
         if self.entries.len() < PASSIVE_MAX {
             self.entries.push(entry);
@@ -84,11 +96,18 @@ impl Passive {
             return;
         }
         let is_of_source = |held: &Entry| entry.source.is_some() && held.source == entry.source;
-        let victim = if self.entries.iter().filter(|held| is_of_source(held)).count() >= PER_SOURCE_MAX {
+        let victim = if self
+            .entries
+            .iter()
+            .filter(|held| is_of_source(held))
+            .count()
+            >= PER_SOURCE_MAX
+        {
             self.random_matching(is_of_source, random)
         } else if self.entries.len() >= PASSIVE_MAX {
             let was_given = |held: &Entry| held.met.is_none() && given.contains(&held.node);
-            self.random_matching(was_given, random).or_else(|| self.lowest_ranking(random))
+            self.random_matching(was_given, random)
+                .or_else(|| self.lowest_ranking(random))
         } else {
             None
         };
@@ -98,9 +117,14 @@ impl Passive {
         }
     }
 
-    fn random_matching(&self, is_match: impl Fn(&Entry) -> bool, random: &mut SplitMix64) -> Option<usize> {
-        let matching: Vec<usize> =
-            (0..self.entries.len()).filter(|at| is_match(&self.entries[*at])).collect();
+    fn random_matching(
+        &self,
+        is_match: impl Fn(&Entry) -> bool,
+        random: &mut SplitMix64,
+    ) -> Option<usize> {
+        let matching: Vec<usize> = (0..self.entries.len())
+            .filter(|at| is_match(&self.entries[*at]))
+            .collect();
         random.one_of(&matching)
     }
 
@@ -116,7 +140,15 @@ impl Passive {
         excluded: impl Fn(&NodeId) -> bool,
         random: &mut SplitMix64,
     ) -> Option<NodeId> {
-        let free = self.entries.iter().filter(|entry| !excluded(&entry.node)).collect();
-        random.some_of(free, 2).into_iter().max_by_key(|entry| entry.rank()).map(|entry| entry.node)
+        let free = self
+            .entries
+            .iter()
+            .filter(|entry| !excluded(&entry.node))
+            .collect();
+        random
+            .some_of(free, 2)
+            .into_iter()
+            .max_by_key(|entry| entry.rank())
+            .map(|entry| entry.node)
     }
 }

@@ -6,8 +6,8 @@ use super::HyParView;
 use super::links::Purpose;
 use super::passive::Entry;
 use crate::limits::{
-    JOIN_BURST, JOIN_INTERVAL, SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL, SHUFFLE_INTERVAL_MIN,
-    TRAILS_MAX, WALK_TTL, WALK_TTL_PASSIVE,
+    JOIN_BURST, JOIN_INTERVAL, SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL,
+    SHUFFLE_INTERVAL_MIN, TRAILS_MAX, WALK_TTL, WALK_TTL_PASSIVE,
 };
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -37,7 +37,12 @@ struct ReturnPath {
 impl Shuffles {
     pub(super) fn new(random: &mut SplitMix64, now: Instant) -> Self {
         let interval = SHUFFLE_INTERVAL_MIN;
-        Self { next: now + random.jitter(interval), interval, given: None, trails: VecDeque::new() }
+        Self {
+            next: now + random.jitter(interval),
+            interval,
+            given: None,
+            trails: VecDeque::new(),
+        }
     }
 
     /// The views have changed considerably, so exchange samples soon.
@@ -50,16 +55,31 @@ impl Shuffles {
 impl HyParView {
     /// Announces a new node to all neighbours.
     pub(super) fn forward_join(&mut self, node: NodeId, now: Instant) {
-        if !self.announcements.take(Rate::every(JOIN_INTERVAL, JOIN_BURST), 1, now) {
+        if !self
+            .announcements
+            .take(Rate::every(JOIN_INTERVAL, JOIN_BURST), 1, now)
+        {
             return;
         }
         let others: Vec<NodeId> = self.active().filter(|other| *other != node).collect();
         for other in others {
-            self.send(other, ViewMessage::ForwardJoin { node, ttl: WALK_TTL });
+            self.send(
+                other,
+                ViewMessage::ForwardJoin {
+                    node,
+                    ttl: WALK_TTL,
+                },
+            );
         }
     }
 
-    pub(super) fn handle_forward_join(&mut self, from: NodeId, node: NodeId, ttl: u8, now: Instant) {
+    pub(super) fn handle_forward_join(
+        &mut self,
+        from: NodeId,
+        node: NodeId,
+        ttl: u8,
+        now: Instant,
+    ) {
         if !self.accept_walk(from, now) || node == self.own || self.active.contains_key(&node) {
             return;
         }
@@ -68,7 +88,9 @@ impl HyParView {
             self.add_reported(node, 0, from, &[]);
         }
         match self.step(&[from, node]) {
-            Some(next) if ttl > 0 => self.send(next, ViewMessage::ForwardJoin { node, ttl: ttl - 1 }),
+            Some(next) if ttl > 0 => {
+                self.send(next, ViewMessage::ForwardJoin { node, ttl: ttl - 1 })
+            }
             _ => self.start_attempt(node, Purpose::WalkEnd, now),
         }
     }
@@ -78,13 +100,26 @@ impl HyParView {
         self.shuffles.next = now + self.random.jitter(self.shuffles.interval);
         self.shuffles.interval = (self.shuffles.interval * 2).min(SHUFFLE_INTERVAL);
         let Some(to) = self.step(&[]) else { return };
-        let neighbours = self.active.iter().map(|(node, link)| Sampled { node: *node, age: link.age });
+        let neighbours = self.active.iter().map(|(node, link)| Sampled {
+            node: *node,
+            age: link.age,
+        });
         let neighbours = neighbours.filter(|sampled| sampled.node != to).collect();
         let mut sample = self.random.some_of(neighbours, SAMPLE_ACTIVE);
         sample.extend(self.sample(SAMPLE_PASSIVE));
         self.shuffles.given = Some(sample.iter().map(|sampled| sampled.node).collect());
-        sample.push(Sampled { node: self.own, age: self.age(now) });
-        self.send(to, ViewMessage::Shuffle { origin: self.own, ttl: WALK_TTL, sample });
+        sample.push(Sampled {
+            node: self.own,
+            age: self.age(now),
+        });
+        self.send(
+            to,
+            ViewMessage::Shuffle {
+                origin: self.own,
+                ttl: WALK_TTL,
+                sample,
+            },
+        );
     }
 
     pub(super) fn handle_shuffle(
@@ -101,16 +136,31 @@ impl HyParView {
         let ttl = ttl.min(WALK_TTL);
         match self.step(&[from, origin]) {
             Some(to) if ttl > 0 => {
-                self.shuffles.trails.push_back(ReturnPath { origin, from, to });
+                self.shuffles
+                    .trails
+                    .push_back(ReturnPath { origin, from, to });
                 if self.shuffles.trails.len() > TRAILS_MAX {
                     self.shuffles.trails.pop_front();
                 }
-                self.send(to, ViewMessage::Shuffle { origin, ttl: ttl - 1, sample: sample.to_vec() });
+                self.send(
+                    to,
+                    ViewMessage::Shuffle {
+                        origin,
+                        ttl: ttl - 1,
+                        sample: sample.to_vec(),
+                    },
+                );
             }
             _ => {
                 let answer = self.sample(sample.len());
                 let given: Vec<NodeId> = answer.iter().map(|sampled| sampled.node).collect();
-                self.send(from, ViewMessage::ShuffleAnswer { origin, sample: answer });
+                self.send(
+                    from,
+                    ViewMessage::ShuffleAnswer {
+                        origin,
+                        sample: answer,
+                    },
+                );
                 self.add_sample(from, sample, &given);
             }
         }
@@ -133,10 +183,20 @@ impl HyParView {
             return;
         }
         // A walk that passes twice leaves two trails. The answer uses the later one first, and so retraces the whole path.
-        let at = self.shuffles.trails.iter().rposition(|trail| trail.origin == origin && trail.to == from);
+        let at = self
+            .shuffles
+            .trails
+            .iter()
+            .rposition(|trail| trail.origin == origin && trail.to == from);
         let trail = at.and_then(|at| self.shuffles.trails.remove(at));
         if let Some(trail) = trail.filter(|trail| self.is_active(&trail.from)) {
-            self.send(trail.from, ViewMessage::ShuffleAnswer { origin, sample: sample.to_vec() });
+            self.send(
+                trail.from,
+                ViewMessage::ShuffleAnswer {
+                    origin,
+                    sample: sample.to_vec(),
+                },
+            );
         }
     }
 
@@ -152,14 +212,24 @@ impl HyParView {
 
     /// A random neighbour that is not excluded.
     fn step(&mut self, excluded: &[NodeId]) -> Option<NodeId> {
-        let free: Vec<NodeId> = self.active().filter(|node| !excluded.contains(node)).collect();
+        let free: Vec<NodeId> = self
+            .active()
+            .filter(|node| !excluded.contains(node))
+            .collect();
         self.random.one_of(&free)
     }
 
     /// Random members of the passive view.
     fn sample(&mut self, count: usize) -> Vec<Sampled> {
-        let all =
-            self.passive.entries.iter().map(|entry| Sampled { node: entry.node, age: entry.age }).collect();
+        let all = self
+            .passive
+            .entries
+            .iter()
+            .map(|entry| Sampled {
+                node: entry.node,
+                age: entry.age,
+            })
+            .collect();
         self.random.some_of(all, count)
     }
 
@@ -174,7 +244,12 @@ impl HyParView {
     fn add_reported(&mut self, node: NodeId, age: u8, source: NodeId, given: &[NodeId]) {
         if node != self.own && !self.active.contains_key(&node) {
             self.passive.insert(
-                Entry { node, age, met: None, source: Some(source) },
+                Entry {
+                    node,
+                    age,
+                    met: None,
+                    source: Some(source),
+                },
                 given,
                 &mut self.random,
             );

@@ -1,19 +1,26 @@
 use super::*;
 use crate::limits::{
-    ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, CONFIRM_INTERVAL, JOIN_BURST,
-    MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, PASSIVE_MAX, PER_SOURCE_MAX, PROMOTION_PAUSE_MAX, SHUFFLE_INTERVAL,
-    START_DELAY, WALK_TTL,
+    ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, CONFIRM_INTERVAL,
+    JOIN_BURST, MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, PASSIVE_MAX, PER_SOURCE_MAX,
+    PROMOTION_PAUSE_MAX, SHUFFLE_INTERVAL, START_DELAY, WALK_TTL,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::view::{SAMPLE_MAX, Sampled};
 
-const LOW: ViewMessage = ViewMessage::Neighbour { is_high_priority: false };
-const HIGH: ViewMessage = ViewMessage::Neighbour { is_high_priority: true };
+const LOW: ViewMessage = ViewMessage::Neighbour {
+    is_high_priority: false,
+};
+const HIGH: ViewMessage = ViewMessage::Neighbour {
+    is_high_priority: true,
+};
 const YES: ViewMessage = ViewMessage::NeighbourAnswer { is_accepted: true };
 const NO: ViewMessage = ViewMessage::NeighbourAnswer { is_accepted: false };
 
-#[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "virtual time counts from any instant"
+)]
 fn beginning() -> Instant {
     Instant::now()
 }
@@ -39,14 +46,26 @@ fn outputs(views: &mut HyParView, now: Instant) -> Vec<HyParViewOutput> {
 
 fn sent(views: &mut HyParView, now: Instant) -> Vec<(NodeId, ViewMessage)> {
     let outputs = outputs(views, now).into_iter();
-    outputs.filter_map(|o| if let HyParViewOutput::Send(to, m) = o { Some((to, m)) } else { None }).collect()
+    outputs
+        .filter_map(|o| {
+            if let HyParViewOutput::Send(to, m) = o {
+                Some((to, m))
+            } else {
+                None
+            }
+        })
+        .collect()
 }
 
 /// A node with `count` neighbours, numbered from 1, each a second younger than the one before.
 fn with_neighbours(count: u16, seed: u64, now: Instant) -> HyParView {
     let mut views = HyParView::new(node(0), seed, now);
     for number in 1..=count {
-        views.handle_message(node(number), &HIGH, now + Duration::from_secs(number.into()));
+        views.handle_message(
+            node(number),
+            &HIGH,
+            now + Duration::from_secs(number.into()),
+        );
     }
     assert_eq!(views.active().count(), usize::from(count));
     outputs(&mut views, now + Duration::from_secs(count.into()));
@@ -72,7 +91,11 @@ impl Lab {
             }
             nodes.insert(node(number), views);
         }
-        Self { now, nodes, muted: vec![] }
+        Self {
+            now,
+            nodes,
+            muted: vec![],
+        }
     }
 
     fn run(&mut self, time: Duration) {
@@ -99,7 +122,11 @@ impl Lab {
                     self.nodes.get_mut(&to).unwrap().handle_connected(id, now);
                     self.nodes.get_mut(&id).unwrap().handle_connected(to, now);
                 }
-                HyParViewOutput::Connect(to) => self.nodes.get_mut(&id).unwrap().handle_unreachable(&to, now),
+                HyParViewOutput::Connect(to) => self
+                    .nodes
+                    .get_mut(&id)
+                    .unwrap()
+                    .handle_unreachable(&to, now),
                 HyParViewOutput::Send(to, message) if !self.muted.contains(&id) => {
                     if let Some(views) = self.nodes.get_mut(&to) {
                         views.handle_message(id, &message, now);
@@ -114,8 +141,11 @@ impl Lab {
     }
 
     fn is_symmetric(&self) -> bool {
-        let mutual = |id: &NodeId, other: NodeId| self.nodes.get(&other).is_some_and(|o| o.is_active(id));
-        self.nodes.iter().all(|(id, views)| views.active().all(|other| mutual(id, other)))
+        let mutual =
+            |id: &NodeId, other: NodeId| self.nodes.get(&other).is_some_and(|o| o.is_active(id));
+        self.nodes
+            .iter()
+            .all(|(id, views)| views.active().all(|other| mutual(id, other)))
     }
 
     /// Number of nodes that can be reached from the first.
@@ -140,21 +170,37 @@ fn a_join_is_accepted_and_forwarded() {
     let mut new = HyParView::new(node(9), 1, now);
     new.handle_known(node(0), now);
     let later = now + START_DELAY;
-    assert_eq!(outputs(&mut new, later), [HyParViewOutput::Connect(node(0))]);
+    assert_eq!(
+        outputs(&mut new, later),
+        [HyParViewOutput::Connect(node(0))]
+    );
     new.handle_connected(node(0), later);
     assert_eq!(sent(&mut new, later), [(node(0), ViewMessage::Join)]);
 
     let mut contact = with_neighbours(3, 1, now);
     let later = now + Duration::from_secs(4);
     contact.handle_message(node(9), &ViewMessage::Join, later);
-    let walk = ViewMessage::ForwardJoin { node: node(9), ttl: WALK_TTL };
+    let walk = ViewMessage::ForwardJoin {
+        node: node(9),
+        ttl: WALK_TTL,
+    };
     let walks: Vec<_> = (1..=3).map(|n| (node(n), walk.clone())).collect();
-    assert_eq!(sent(&mut contact, later), [vec![(node(9), YES)], walks].concat());
+    assert_eq!(
+        sent(&mut contact, later),
+        [vec![(node(9), YES)], walks].concat()
+    );
     contact.handle_message(node(9), &ViewMessage::Join, later);
-    assert_eq!(sent(&mut contact, later), [(node(9), YES)], "a repeated join must be forwarded only once");
+    assert_eq!(
+        sent(&mut contact, later),
+        [(node(9), YES)],
+        "a repeated join must be forwarded only once"
+    );
 
     new.handle_message(node(0), &YES, later);
-    assert_eq!(outputs(&mut new, later), [HyParViewOutput::Joined(node(0)), HyParViewOutput::NeedPeers]);
+    assert_eq!(
+        outputs(&mut new, later),
+        [HyParViewOutput::Joined(node(0)), HyParViewOutput::NeedPeers]
+    );
     assert!(contact.is_active(&node(9)) && new.is_active(&node(0)));
 }
 
@@ -165,7 +211,11 @@ fn a_join_walk_fills_passive_views_and_ends_in_a_connection_attempt() {
     let later = now + Duration::from_secs(3);
     let walk = |ttl| ViewMessage::ForwardJoin { node: node(9), ttl };
     views.handle_message(node(1), &walk(u8::MAX), later);
-    assert_eq!(sent(&mut views, later), [(node(2), walk(WALK_TTL - 1))], "the TTL of a walk must be capped");
+    assert_eq!(
+        sent(&mut views, later),
+        [(node(2), walk(WALK_TTL - 1))],
+        "the TTL of a walk must be capped"
+    );
     assert_eq!(views.passive().count(), 0);
     views.handle_message(node(1), &walk(3), later);
     assert_eq!(sent(&mut views, later), [(node(2), walk(2))]);
@@ -174,7 +224,10 @@ fn a_join_walk_fills_passive_views_and_ends_in_a_connection_attempt() {
     let mut views = with_neighbours(5, 1, now);
     let later = now + Duration::from_secs(6);
     views.handle_message(node(1), &walk(0), later);
-    assert_eq!(outputs(&mut views, later), [HyParViewOutput::Connect(node(9))]);
+    assert_eq!(
+        outputs(&mut views, later),
+        [HyParViewOutput::Connect(node(9))]
+    );
     views.handle_connected(node(9), later);
     assert_eq!(sent(&mut views, later), [(node(9), LOW)]);
     views.handle_message(node(9), &YES, later);
@@ -201,25 +254,41 @@ fn a_full_view_refuses_low_priority_and_never_drops_its_oldest() {
         assert_eq!(sent(&mut views, later), [(node(8), NO)]);
         views.handle_message(node(9), &HIGH, later);
         let outputs = outputs(&mut views, later);
-        let [HyParViewOutput::Left(left), HyParViewOutput::Send(told, ViewMessage::Disconnect), ..] =
-            &outputs[..]
+        let [
+            HyParViewOutput::Left(left),
+            HyParViewOutput::Send(told, ViewMessage::Disconnect),
+            ..,
+        ] = &outputs[..]
         else {
             panic!("{outputs:?}");
         };
         assert_eq!(left, told);
-        assert_eq!(outputs[2..], [HyParViewOutput::Joined(node(9)), HyParViewOutput::Send(node(9), YES)]);
+        assert_eq!(
+            outputs[2..],
+            [
+                HyParViewOutput::Joined(node(9)),
+                HyParViewOutput::Send(node(9), YES)
+            ]
+        );
         assert!(
             views.passive().any(|known| known == *left),
             "the evicted neighbour must move to the passive view"
         );
         *dropped.entry(*left).or_insert(0) += 1;
     }
-    assert!(!dropped.contains_key(&node(1)), "the oldest neighbour must never be evicted");
+    assert!(
+        !dropped.contains_key(&node(1)),
+        "the oldest neighbour must never be evicted"
+    );
     assert!(
         dropped[&node(5)] > dropped[&node(2)],
         "younger neighbours must be evicted more often: {dropped:?}"
     );
-    assert_eq!(dropped.len(), 4, "every neighbour except the oldest must be evicted sometimes");
+    assert_eq!(
+        dropped.len(),
+        4,
+        "every neighbour except the oldest must be evicted sometimes"
+    );
 }
 
 #[test]
@@ -228,10 +297,21 @@ fn a_silent_node_is_retried_and_then_abandoned() {
     let mut views = with_neighbours(1, 1, now);
     now += Duration::from_secs(2);
     views.handle_known(node(7), now);
-    assert_eq!(outputs(&mut views, now), [HyParViewOutput::Connect(node(7))]);
+    assert_eq!(
+        outputs(&mut views, now),
+        [HyParViewOutput::Connect(node(7))]
+    );
     views.handle_connected(node(7), now);
     for _ in 0..ANSWER_TRIES {
-        assert_eq!(sent(&mut views, now), [(node(7), ViewMessage::Neighbour { is_high_priority: false })]);
+        assert_eq!(
+            sent(&mut views, now),
+            [(
+                node(7),
+                ViewMessage::Neighbour {
+                    is_high_priority: false
+                }
+            )]
+        );
         now += ANSWER_TIMEOUT;
     }
     assert_eq!(
@@ -281,7 +361,9 @@ fn a_single_free_slot_is_not_refilled_at_once() {
         outputs(&mut views, now);
         views.handle_known(node(7), now);
         (1..=count).for_each(|n| views.handle_message(node(n), &ViewMessage::Disconnect, now));
-        outputs(&mut views, now).iter().any(|output| matches!(output, HyParViewOutput::Connect(_)))
+        outputs(&mut views, now)
+            .iter()
+            .any(|output| matches!(output, HyParViewOutput::Connect(_)))
     };
     assert!(!lost(1) && lost(2));
 }
@@ -306,7 +388,10 @@ fn detects_a_one_sided_neighbour_link() {
         lab.now = lab.drain(node(0)).min(end);
         lab.drain(node(1));
     }
-    assert!(!lab.nodes[&node(0)].is_active(&node(1)), "the one-sided link must be dropped");
+    assert!(
+        !lab.nodes[&node(0)].is_active(&node(1)),
+        "the one-sided link must be dropped"
+    );
 }
 
 #[test]
@@ -316,7 +401,11 @@ fn a_silent_neighbour_is_lost_and_replaced() {
     assert!(lab.is_symmetric());
     lab.muted = vec![node(3)];
     lab.run(Duration::from_secs(400));
-    let holders = lab.nodes.iter().filter(|(id, v)| **id != node(3) && v.is_active(&node(3))).count();
+    let holders = lab
+        .nodes
+        .iter()
+        .filter(|(id, v)| **id != node(3) && v.is_active(&node(3)))
+        .count();
     assert_eq!(holders, 0, "no node may keep a silent neighbour");
     lab.muted.clear();
     lab.run(PROMOTION_PAUSE_MAX * 2);
@@ -328,7 +417,11 @@ fn the_overlay_stays_connected_when_half_of_the_nodes_fail() {
     let mut lab = Lab::new(40);
     lab.run(Duration::from_secs(300));
     assert_eq!(lab.component(), 40);
-    assert!(lab.nodes.values().all(|views| views.active().count() >= ACTIVE_ENOUGH));
+    assert!(
+        lab.nodes
+            .values()
+            .all(|views| views.active().count() >= ACTIVE_ENOUGH)
+    );
     for number in (0..40).filter(|number| number % 2 == 0) {
         lab.nodes.remove(&node(number));
     }
@@ -341,7 +434,9 @@ fn the_overlay_stays_connected_when_half_of_the_nodes_fail() {
 fn an_isolated_node_rejoins() {
     let mut lab = Lab::new(3);
     lab.run(Duration::from_secs(10));
-    let others: Vec<_> = [node(0), node(1)].map(|id| (id, lab.nodes.remove(&id).unwrap())).into();
+    let others: Vec<_> = [node(0), node(1)]
+        .map(|id| (id, lab.nodes.remove(&id).unwrap()))
+        .into();
     lab.run(Duration::from_secs(3600));
     assert_eq!(lab.nodes[&node(2)].active().count(), 0);
     let now = lab.now;
@@ -371,10 +466,15 @@ fn a_full_view_periodically_connects_to_a_new_node_to_heal_partitions() {
     // No member is supplied, so one from the passive view is used.
     later += MIX_INTERVAL * 5 / 4;
     let members: Vec<NodeId> = views.active().collect();
-    members.iter().for_each(|member| views.handle_message(*member, &YES, later));
+    members
+        .iter()
+        .for_each(|member| views.handle_message(*member, &YES, later));
     assert!(outputs(&mut views, later).contains(&HyParViewOutput::NeedPeers));
     let outputs = outputs(&mut views, later + MIX_CANDIDATE_TIMEOUT);
-    assert!(matches!(outputs[..], [HyParViewOutput::Connect(_)]), "{outputs:?}");
+    assert!(
+        matches!(outputs[..], [HyParViewOutput::Connect(_)]),
+        "{outputs:?}"
+    );
 }
 
 #[test]
@@ -382,12 +482,28 @@ fn one_neighbour_fills_at_most_a_third_of_the_passive_view() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
     for round in 0..100 {
-        let sample: Vec<_> = (0..8).map(|n| Sampled { node: node(1000 + round * 8 + n), age: 64 }).collect();
+        let sample: Vec<_> = (0..8)
+            .map(|n| Sampled {
+                node: node(1000 + round * 8 + n),
+                age: 64,
+            })
+            .collect();
         let origin = node(500 + round);
-        views.handle_message(node(1), &ViewMessage::Shuffle { origin, ttl: 0, sample }, now);
+        views.handle_message(
+            node(1),
+            &ViewMessage::Shuffle {
+                origin,
+                ttl: 0,
+                sample,
+            },
+            now,
+        );
     }
     assert_eq!(views.passive().count(), PER_SOURCE_MAX);
-    assert!(views.passive().any(|known| known >= node(1700)), "the neighbour's latest samples must be kept");
+    assert!(
+        views.passive().any(|known| known >= node(1700)),
+        "the neighbour's latest samples must be kept"
+    );
 }
 
 #[test]
@@ -395,18 +511,40 @@ fn a_shuffle_reply_returns_along_the_path_of_the_request() {
     let now = beginning();
     let mut views = with_neighbours(2, 1, now);
     let later = now + Duration::from_secs(3);
-    let sample = vec![Sampled { node: node(50), age: 1 }];
-    let shuffle = |ttl| ViewMessage::Shuffle { origin: node(40), ttl, sample: sample.clone() };
-    let answer = ViewMessage::ShuffleAnswer { origin: node(40), sample: sample.clone() };
+    let sample = vec![Sampled {
+        node: node(50),
+        age: 1,
+    }];
+    let shuffle = |ttl| ViewMessage::Shuffle {
+        origin: node(40),
+        ttl,
+        sample: sample.clone(),
+    };
+    let answer = ViewMessage::ShuffleAnswer {
+        origin: node(40),
+        sample: sample.clone(),
+    };
     views.handle_message(node(1), &shuffle(2), later);
     assert_eq!(sent(&mut views, later), [(node(2), shuffle(1))]);
     views.handle_message(node(1), &answer, later);
-    assert_eq!(sent(&mut views, later), [], "an unsolicited answer must be ignored");
+    assert_eq!(
+        sent(&mut views, later),
+        [],
+        "an unsolicited answer must be ignored"
+    );
     views.handle_message(node(2), &answer, later);
     assert_eq!(sent(&mut views, later), [(node(1), answer.clone())]);
     views.handle_message(node(2), &answer, later);
-    assert_eq!(sent(&mut views, later), [], "an answer must be forwarded only once");
-    assert_eq!(views.passive().count(), 0, "a forwarding node must not add the sample to its view");
+    assert_eq!(
+        sent(&mut views, later),
+        [],
+        "an answer must be forwarded only once"
+    );
+    assert_eq!(
+        views.passive().count(),
+        0,
+        "a forwarding node must not add the sample to its view"
+    );
 }
 
 #[test]
@@ -418,7 +556,13 @@ fn arbitrary_messages_cause_bounded_output_and_state() {
     for round in 0..20_000 {
         let from = any(40);
         let about = any(3000);
-        let sample = vec![Sampled { node: about, age: 9 }; round % (SAMPLE_MAX + 2)];
+        let sample = vec![
+            Sampled {
+                node: about,
+                age: 9
+            };
+            round % (SAMPLE_MAX + 2)
+        ];
         let ttl = (round % 9) as u8;
         let message = match round % 11 {
             0 => ViewMessage::Join,
@@ -428,22 +572,44 @@ fn arbitrary_messages_cause_bounded_output_and_state() {
             4 => NO,
             5 => ViewMessage::Disconnect,
             6..8 => ViewMessage::ForwardJoin { node: about, ttl },
-            8 => ViewMessage::Shuffle { origin: about, ttl, sample },
-            9 => ViewMessage::Shuffle { origin: node(0), ttl, sample },
-            _ => ViewMessage::ShuffleAnswer { origin: about, sample },
+            8 => ViewMessage::Shuffle {
+                origin: about,
+                ttl,
+                sample,
+            },
+            9 => ViewMessage::Shuffle {
+                origin: node(0),
+                ttl,
+                sample,
+            },
+            _ => ViewMessage::ShuffleAnswer {
+                origin: about,
+                sample,
+            },
         };
         views.handle_message(from, &message, now);
-        assert!(views.outputs.len() <= ACTIVE_MAX + 4, "{message:?}: {:?}", views.outputs);
+        assert!(
+            views.outputs.len() <= ACTIVE_MAX + 4,
+            "{message:?}: {:?}",
+            views.outputs
+        );
         views.outputs.clear();
         views.handle_connected(from, now);
         views.outputs.clear();
         assert!(views.active().count() <= ACTIVE_MAX && views.passive().count() <= PASSIVE_MAX);
         assert!(
-            views.active().chain(views.passive()).all(|known| known != node(0)),
+            views
+                .active()
+                .chain(views.passive())
+                .all(|known| known != node(0)),
             "a node must not be in its own views"
         );
         assert!(views.passive().all(|known| !views.is_active(&known)));
-        let wanted = || (0..3000).filter(|number| views.is_wanted(&node(*number))).count();
+        let wanted = || {
+            (0..3000)
+                .filter(|number| views.is_wanted(&node(*number)))
+                .count()
+        };
         assert!(round % 500 != 0 || wanted() <= ATTEMPTS_MAX);
         outputs(&mut views, now);
     }
@@ -458,8 +624,14 @@ fn joins_are_announced_at_a_bounded_pace() {
     for number in 100..200 {
         views.handle_message(node(number), &ViewMessage::Join, later);
         let sent = sent(&mut views, later);
-        assert!(sent.contains(&(node(number), YES)), "every join must be accepted");
-        walks += sent.iter().filter(|(_, m)| matches!(m, ViewMessage::ForwardJoin { .. })).count();
+        assert!(
+            sent.contains(&(node(number), YES)),
+            "every join must be accepted"
+        );
+        walks += sent
+            .iter()
+            .filter(|(_, m)| matches!(m, ViewMessage::ForwardJoin { .. }))
+            .count();
     }
     assert_eq!(walks, JOIN_BURST as usize * (ACTIVE_MAX - 1));
 }
@@ -473,13 +645,24 @@ fn a_removed_node_leaves_no_state() {
     views.handle_gone(&node(9), later);
     views.handle_gone(&node(1), later);
     assert_eq!(outputs(&mut views, later), [HyParViewOutput::Left(node(1))]);
-    assert!(!views.active().chain(views.passive()).any(|known| [node(1), node(9)].contains(&known)));
+    assert!(
+        !views
+            .active()
+            .chain(views.passive())
+            .any(|known| [node(1), node(9)].contains(&known))
+    );
 }
 
 #[test]
 fn the_same_seed_gives_the_same_views() {
     let mut labs = [Lab::new(15), Lab::new(15)];
-    labs.iter_mut().for_each(|lab| lab.run(Duration::from_secs(600)));
-    let [a, b] = labs.map(|lab| lab.nodes.values().map(|v| v.passive().collect()).collect::<Vec<Vec<_>>>());
+    labs.iter_mut()
+        .for_each(|lab| lab.run(Duration::from_secs(600)));
+    let [a, b] = labs.map(|lab| {
+        lab.nodes
+            .values()
+            .map(|v| v.passive().collect())
+            .collect::<Vec<Vec<_>>>()
+    });
     assert_eq!(a, b);
 }

@@ -16,17 +16,32 @@ impl HyParView {
         if self.outputs.is_empty() {
             self.run_timers(now);
         }
-        self.outputs.pop_front().unwrap_or_else(|| HyParViewOutput::Wait(self.deadline()))
+        self.outputs
+            .pop_front()
+            .unwrap_or_else(|| HyParViewOutput::Wait(self.deadline()))
     }
 
     fn run_timers(&mut self, now: Instant) {
-        let due = self.attempts.iter_mut().filter(|(_, attempt)| attempt.retry.deadline <= now);
-        let requests =
-            due.map(|(node, attempt)| (*node, attempt.retry.repeat(attempt.request.clone(), now))).collect();
+        let due = self
+            .attempts
+            .iter_mut()
+            .filter(|(_, attempt)| attempt.retry.deadline <= now);
+        let requests = due
+            .map(|(node, attempt)| (*node, attempt.retry.repeat(attempt.request.clone(), now)))
+            .collect();
         self.send_or_give_up(requests, now);
-        let due = self.active.iter_mut().filter(|(_, link)| link.retry.deadline <= now);
-        let confirmation = || Some(ViewMessage::Neighbour { is_high_priority: false });
-        let requests = due.map(|(node, link)| (*node, link.retry.repeat(confirmation(), now))).collect();
+        let due = self
+            .active
+            .iter_mut()
+            .filter(|(_, link)| link.retry.deadline <= now);
+        let confirmation = || {
+            Some(ViewMessage::Neighbour {
+                is_high_priority: false,
+            })
+        };
+        let requests = due
+            .map(|(node, link)| (*node, link.retry.repeat(confirmation(), now)))
+            .collect();
         self.send_or_give_up(requests, now);
         if self.search.next <= now {
             self.promote(now);
@@ -78,27 +93,41 @@ impl HyParView {
     }
 
     fn candidate(&mut self) -> Option<NodeId> {
-        self.passive.candidate(|node| self.attempts.contains_key(node), &mut self.random)
+        self.passive
+            .candidate(|node| self.attempts.contains_key(node), &mut self.random)
     }
 
     fn wants_more(&self) -> bool {
-        let promotions = self.attempts.values().filter(|attempt| attempt.purpose == Purpose::Promotion);
+        let promotions = self
+            .attempts
+            .values()
+            .filter(|attempt| attempt.purpose == Purpose::Promotion);
         self.active.len() + promotions.count() < ACTIVE_MAX && self.attempts.len() < ATTEMPTS_MAX
     }
 
     /// Whether there are few neighbours, no candidates, and no pending attempts.
     pub(super) fn needs_peers(&self) -> bool {
-        self.active.len() < ACTIVE_ENOUGH && self.attempts.is_empty() && self.passive.entries.is_empty()
+        self.active.len() < ACTIVE_ENOUGH
+            && self.attempts.is_empty()
+            && self.passive.entries.is_empty()
     }
 
     fn deadline(&self) -> Instant {
-        let has_candidate = self.passive.entries.iter().any(|entry| !self.attempts.contains_key(&entry.node));
+        let has_candidate = self
+            .passive
+            .entries
+            .iter()
+            .any(|entry| !self.attempts.contains_key(&entry.node));
         let search = self.wants_more() && (has_candidate || self.needs_peers());
         let search = search.then_some(self.search.next);
         let mix = (!self.active.is_empty()).then_some(self.mixing.next);
         let attempts = self.attempts.values().map(|attempt| attempt.retry.deadline);
         let links = self.active.values().map(|link| link.retry.deadline);
-        attempts.chain(links).chain(search).chain(mix).fold(self.shuffles.next, Instant::min)
+        attempts
+            .chain(links)
+            .chain(search)
+            .chain(mix)
+            .fold(self.shuffles.next, Instant::min)
     }
 }
 
@@ -129,7 +158,10 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now + START_DELAY, pause: PROMOTION_PAUSE }
+        Self {
+            next: now + START_DELAY,
+            pause: PROMOTION_PAUSE,
+        }
     }
 
     /// There is a new reason to search: do it at once.
@@ -148,7 +180,11 @@ impl Search {
     pub(super) fn back_off(&mut self, has_few: bool, random: &mut SplitMix64, now: Instant) {
         if self.next <= now {
             self.next = now + random.jitter(self.pause);
-            let longest = if has_few { PROMOTION_PAUSE_FEW } else { PROMOTION_PAUSE_MAX };
+            let longest = if has_few {
+                PROMOTION_PAUSE_FEW
+            } else {
+                PROMOTION_PAUSE_MAX
+            };
             self.pause = (self.pause * 2).min(longest);
         }
     }
@@ -167,7 +203,11 @@ pub(super) struct ShuffleTimer {
 impl ShuffleTimer {
     pub(super) fn new(random: &mut SplitMix64, now: Instant) -> Self {
         let interval = MIX_INTERVAL_MIN;
-        Self { next: now + random.jitter(interval), interval, awaits_candidate: false }
+        Self {
+            next: now + random.jitter(interval),
+            interval,
+            awaits_candidate: false,
+        }
     }
 
     /// A candidate is available. Returns whether it should be asked now.

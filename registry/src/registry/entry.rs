@@ -9,16 +9,27 @@ use wire::{Kind, NodeId, Record, Revision};
 #[derive(Debug, Clone)]
 pub(crate) enum Entry {
     /// A record, and its expiry if it is a lease.
-    Held { record: Record, ends: Option<Instant> },
+    Held {
+        record: Record,
+        ends: Option<Instant>,
+    },
     /// An ended lease. Until `forgotten`, records up to this sequence are rejected.
-    Ended { key: Key, sequence: u64, forgotten: Instant },
+    Ended {
+        key: Key,
+        sequence: u64,
+        forgotten: Instant,
+    },
 }
 
 impl Entry {
     /// The entry of a lease that ends now.
     pub(crate) fn ended(key: Key, sequence: u64, now: Instant) -> Self {
         let forgotten = now + sequence_life(key.kind);
-        Self::Ended { key, sequence, forgotten }
+        Self::Ended {
+            key,
+            sequence,
+            forgotten,
+        }
     }
 
     pub(crate) fn record(&self) -> Option<&Record> {
@@ -30,12 +41,18 @@ impl Entry {
 
     pub(crate) fn key(&self) -> Key {
         let (kind, owner, name) = self.key_parts();
-        Key { kind, owner, name: name.to_owned() }
+        Key {
+            kind,
+            owner,
+            name: name.to_owned(),
+        }
     }
 
     pub(crate) fn key_parts(&self) -> (Kind, NodeId, &str) {
         match self {
-            Self::Held { record, .. } => (record.body().kind, record.body().owner, &record.body().name),
+            Self::Held { record, .. } => {
+                (record.body().kind, record.body().owner, &record.body().name)
+            }
             Self::Ended { key, .. } => (key.kind, key.owner, &key.name),
         }
     }
@@ -71,7 +88,9 @@ impl Entry {
             return self.rank() < other.rank();
         }
         match (self, other) {
-            (Self::Held { record, .. }, Self::Held { record: other, .. }) => version(record) > version(other),
+            (Self::Held { record, .. }, Self::Held { record: other, .. }) => {
+                version(record) > version(other)
+            }
             (Self::Held { .. }, Self::Ended { .. }) | (Self::Ended { .. }, _) => {
                 self.sequence() >= other.sequence()
             }
@@ -100,7 +119,11 @@ mod tests {
     fn a_hash_collision_keeps_the_earlier_revision_then_the_shorter_name() {
         let now = Instant::now();
         let of_kind = |kind, owner: u8, name: &str, sequence| {
-            let key = Key { kind, owner: NodeId([owner; 32]), name: name.to_owned() };
+            let key = Key {
+                kind,
+                owner: NodeId([owner; 32]),
+                name: name.to_owned(),
+            };
             Entry::ended(key, sequence, now)
         };
         let place = |owner, name: &str, sequence| of_kind(Kind::Service, owner, name, sequence);

@@ -23,7 +23,10 @@ impl Registry {
     pub fn end_leases(&mut self, now: Instant) -> Vec<Key> {
         let mut ended = vec![];
         while let Some((at, hash)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
-            let entry = self.entries.get(&hash).expect("every scheduled expiry has an entry");
+            let entry = self
+                .entries
+                .get(&hash)
+                .expect("every scheduled expiry has an entry");
             let key = entry.key();
             let sequence = entry.sequence();
             let is_held = entry.record().is_some();
@@ -48,13 +51,17 @@ impl Registry {
     /// Whether the lease with this key has ended, and is still remembered.
     #[must_use]
     pub fn has_ended(&self, key: &Key) -> bool {
-        self.entry(key).is_some_and(|entry| entry.record().is_none())
+        self.entry(key)
+            .is_some_and(|entry| entry.record().is_none())
     }
 
     /// Forgets the sequences of a kind's ended leases, except for the latest `kept` ones.
     pub fn forget_ended(&mut self, kind: Kind, kept: usize) {
-        let is_ended =
-            |hash: &u64| self.entries.get(hash).is_some_and(|it| it.kind() == kind && it.record().is_none());
+        let is_ended = |hash: &u64| {
+            self.entries
+                .get(hash)
+                .is_some_and(|it| it.kind() == kind && it.record().is_none())
+        };
         let latest_first = self.deadlines.iter().rev().map(|(_, hash)| *hash);
         let forgotten: Vec<u64> = latest_first.filter(is_ended).skip(kept).collect();
         forgotten.into_iter().for_each(|hash| self.remove(hash));
@@ -70,23 +77,39 @@ impl Registry {
     #[must_use]
     pub fn age(&self, record: &Record, now: Instant) -> Option<Duration> {
         record.ttl()?;
-        let Entry::Held { record, ends } = self.entries.get(&record.key_hash())? else { return None };
-        Some(record.ttl()?.saturating_sub((*ends)?.saturating_duration_since(now)))
+        let Entry::Held { record, ends } = self.entries.get(&record.key_hash())? else {
+            return None;
+        };
+        Some(
+            record
+                .ttl()?
+                .saturating_sub((*ends)?.saturating_duration_since(now)),
+        )
     }
 
     /// The sequences of all leases, including ended ones.
     pub fn sequences(&self) -> impl Iterator<Item = Sequence> {
-        let leases = self.entries.values().filter(|entry| entry.deadline().is_some());
+        let leases = self
+            .entries
+            .values()
+            .filter(|entry| entry.deadline().is_some());
         leases.map(|entry| {
             // After a restart, a valid lease may be received again, but an ended one may not.
-            let floor = entry.sequence().saturating_add(u64::from(entry.record().is_none()));
-            Sequence { key: entry.key(), floor }
+            let floor = entry
+                .sequence()
+                .saturating_add(u64::from(entry.record().is_none()));
+            Sequence {
+                key: entry.key(),
+                floor,
+            }
         })
     }
 
     /// Restores a sequence after a restart. Lower sequences are rejected from now on.
     pub fn remember(&mut self, sequence: Sequence, now: Instant) -> Merge {
-        let Some(below) = sequence.floor.checked_sub(1) else { return Merge::Old };
+        let Some(below) = sequence.floor.checked_sub(1) else {
+            return Merge::Old;
+        };
         self.put(sequence.key.hash(), Entry::ended(sequence.key, below, now))
     }
 }

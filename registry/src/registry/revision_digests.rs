@@ -35,20 +35,29 @@ impl RevisionDigests {
 
     /// The digest of all records that an audience holds.
     pub(super) fn digest(&self, audience: Audience) -> u64 {
-        self.known(audience).fold(0, |digest, digests| digest ^ digests.total)
+        self.known(audience)
+            .fold(0, |digest, digests| digest ^ digests.total)
     }
 
     /// The same for a range; `None` if it is smaller than the stored ranges.
     pub(super) fn digest_of(&self, range: Range, audience: Audience) -> Option<u64> {
         let prefixes = prefix(range.first())..=prefix(range.last());
-        let parts = self.known(audience).flat_map(|digests| digests.ranges.range(prefixes.clone()));
+        let parts = self
+            .known(audience)
+            .flat_map(|digests| digests.ranges.range(prefixes.clone()));
         (range.bits <= DIGEST_BITS).then(|| parts.fold(0, |digest, (_, part)| digest ^ part))
     }
 
     /// The digests of a revision and all earlier ones. Revisions later than ours know all our kinds.
     fn known(&self, audience: Audience) -> impl Iterator<Item = &Digests> {
         let revisions = self.0.iter().take(audience.revision.number().into());
-        revisions.flat_map(move |both| if audience.is_public { &both[..1] } else { &both[..] })
+        revisions.flat_map(move |both| {
+            if audience.is_public {
+                &both[..1]
+            } else {
+                &both[..]
+            }
+        })
     }
 }
 

@@ -117,7 +117,9 @@ impl Registry {
     /// All records about a name ([`wire::record::LookupName`]).
     pub fn of_name<'a>(&'a self, name: &'a impl AsRef<str>) -> impl Iterator<Item = &'a Record> {
         let range = Range::of_shard(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX));
-        let records = self.in_range(range.first(), range.last()).map(|(_, record)| record);
+        let records = self
+            .in_range(range.first(), range.last())
+            .map(|(_, record)| record);
         records.filter(move |record| record.key().lookup_name() == name.as_ref())
     }
 
@@ -145,7 +147,10 @@ impl Registry {
         if !self.shard_state.kept.remove(name.as_ref()) || self.covers(name) {
             return vec![];
         }
-        self.give_up(Range::of_shard(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX)))
+        self.give_up(Range::of_shard(Shard::around(
+            ShardKey::of_name(name.as_ref()),
+            u8::MAX,
+        )))
     }
 
     /// Sets the maximum depth, which must leave enough replicas of every shard. A deeper shard grows at once.
@@ -169,7 +174,8 @@ impl Registry {
     pub fn split_to(&mut self, depth: u8) -> Vec<Key> {
         let mut given_up = vec![];
         while self.shard().depth() < depth.min(self.shard_state.deepest) {
-            self.shard_state.shard = Shard::around(self.shard_state.position, self.shard().depth() + 1);
+            self.shard_state.shard =
+                Shard::around(self.shard_state.position, self.shard().depth() + 1);
             given_up.extend(self.give_up(Range::of_shard(self.shard().sibling())));
             self.recount_entries();
         }
@@ -179,7 +185,8 @@ impl Registry {
     /// Whether the shard is small enough to add its other half.
     #[must_use]
     pub fn can_grow(&self) -> bool {
-        self.shard().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * MERGE_EIGHTHS
+        self.shard().depth() > 0
+            && self.shard_state.total() < self.shard_state.max / 8 * MERGE_EIGHTHS
     }
 
     /// Adds the other half of the shard. The caller must request its records.
@@ -205,7 +212,9 @@ impl Registry {
     fn give_up(&mut self, range: Range) -> Vec<Key> {
         let entries = self.entries.range(range.first()..=range.last());
         let keys = entries.map(|(hash, entry): (&u64, &Entry)| (*hash, entry.key()));
-        let evicted: Vec<_> = keys.filter(|(_, key)| !self.shard_state.keeps(key)).collect();
+        let evicted: Vec<_> = keys
+            .filter(|(_, key)| !self.shard_state.keeps(key))
+            .collect();
         evicted.iter().for_each(|(hash, _)| self.remove(*hash));
         evicted.into_iter().map(|(_, key)| key).collect()
     }
@@ -225,8 +234,14 @@ impl Registry {
             count > 0 && count >= self.shard_state.max * tenths(*kind) / 10
         };
         let others = self.shard_state.counts.keys().copied().find(exceeds_share);
-        let kind = if exceeds_share(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
-        let highest = self.highest_in_shard(kind).ok_or(RefusalReason::TotalQuota)?;
+        let kind = if exceeds_share(&key.kind) {
+            key.kind
+        } else {
+            others.unwrap_or(key.kind)
+        };
+        let highest = self
+            .highest_in_shard(kind)
+            .ok_or(RefusalReason::TotalQuota)?;
         if kind != key.kind || *key < highest.0 {
             Ok(Some(highest.1))
         } else {
@@ -237,10 +252,16 @@ impl Registry {
     fn highest_in_shard(&self, kind: Kind) -> Option<(Key, u64)> {
         let owners = self.owners.range(super::all_owners(kind)).rev();
         let mut all = owners.flat_map(|((_, owner), names)| {
-            names
-                .iter()
-                .rev()
-                .map(move |(name, hash)| (Key { kind, owner: *owner, name: name.clone() }, *hash))
+            names.iter().rev().map(move |(name, hash)| {
+                (
+                    Key {
+                        kind,
+                        owner: *owner,
+                        name: name.clone(),
+                    },
+                    *hash,
+                )
+            })
         });
         all.find(|(key, hash)| self.shard().covers_hash(*hash) && !self.shard_state.keeps(key))
     }

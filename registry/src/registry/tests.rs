@@ -52,16 +52,25 @@ fn pool(rng: &mut SplitMix64, twice: bool) -> Vec<Record> {
 }
 
 fn tight(_: Kind) -> Quota {
-    Quota { per_owner: 2, total: 5 }
+    Quota {
+        per_owner: 2,
+        total: 5,
+    }
 }
 
 fn filled(quota: fn(Kind) -> Quota, records: impl IntoIterator<Item = Record>) -> Registry {
-    let mut registry = Registry { quota, ..Registry::default() };
+    let mut registry = Registry {
+        quota,
+        ..Registry::default()
+    };
     insert_all(&mut registry, records);
     registry
 }
 
-#[expect(clippy::disallowed_methods, reason = "records that are no leases know no time")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "records that are no leases know no time"
+)]
 fn insert(registry: &mut Registry, record: Record) -> Merge {
     registry.insert(record, Duration::ZERO, Instant::now())
 }
@@ -102,7 +111,10 @@ fn expected(quota: fn(Kind) -> Quota, records: &[Record]) -> Vec<Record> {
 
 /// One registry handles a message from another. Returns its answers.
 fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
-    let send = |record: &Record| Message::Record { bytes: record.bytes().to_vec().into(), age_s: None };
+    let send = |record: &Record| Message::Record {
+        bytes: record.bytes().to_vec().into(),
+        age_s: None,
+    };
     if let Message::Digests { bits, ranges } = &message {
         let answers = registry.compare_digests(*bits, ranges, NEWEST);
         assert!(answers.len() <= DIGESTS_ANSWERS_MAX);
@@ -117,7 +129,9 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
     if let Message::Want { keys } = &message {
         return registry.by_hashes(keys).into_iter().map(send).collect();
     }
-    let Message::Record { bytes, .. } = &message else { panic!("{message:?}") };
+    let Message::Record { bytes, .. } = &message else {
+        panic!("{message:?}")
+    };
     let _ = insert(registry, Record::verify(bytes).unwrap());
     vec![]
 }
@@ -128,12 +142,18 @@ fn sync_once(a: &mut Registry, b: &mut Registry) -> usize {
     let mut sent = 0;
     let mut to_b = a.summary(Shard::WHOLE, NEWEST);
     while !to_b.is_empty() {
-        let to_a: Vec<Message> = to_b.iter().flat_map(|message| consume(b, message.clone())).collect();
+        let to_a: Vec<Message> = to_b
+            .iter()
+            .flat_map(|message| consume(b, message.clone()))
+            .collect();
         sent += to_b.len() + to_a.len();
         for message in to_b.iter().chain(&to_a) {
             assert!(wire::cbor::encode(message).len() + OVERHEAD <= SLOW_LENGTH_MAX);
         }
-        to_b = to_a.into_iter().flat_map(|message| consume(a, message)).collect();
+        to_b = to_a
+            .into_iter()
+            .flat_map(|message| consume(a, message))
+            .collect();
     }
     sent
 }
@@ -152,12 +172,17 @@ fn rounds(mut a: Registry, mut b: Registry) -> (usize, Registry) {
 }
 
 fn many(_: Kind) -> Quota {
-    Quota { per_owner: 200_000, total: 200_000 }
+    Quota {
+        per_owner: 200_000,
+        total: 200_000,
+    }
 }
 
 /// `count` records of one owner.
 fn many_records(count: u32) -> Vec<Record> {
-    (0..count).map(|n| record(Kind::Revocation, 1, &n.to_string(), 1, b"")).collect()
+    (0..count)
+        .map(|n| record(Kind::Revocation, 1, &n.to_string(), 1, b""))
+        .collect()
 }
 
 #[test]
@@ -189,8 +214,14 @@ fn any_order_of_arrival_gives_the_same_set_and_digest() {
                 let again = some_of(&mut rng, &records);
                 let registry = filled(quota, records.iter().cloned().chain(again));
                 assert_eq!(set(&registry), expected, "seed {seed}");
-                let digest = expected.iter().fold(0, |digest, record| digest ^ record.version_hash());
-                assert_eq!((registry.digest(), registry.len()), (digest, expected.len()), "seed {seed}");
+                let digest = expected
+                    .iter()
+                    .fold(0, |digest, record| digest ^ record.version_hash());
+                assert_eq!(
+                    (registry.digest(), registry.len()),
+                    (digest, expected.len()),
+                    "seed {seed}"
+                );
             }
         }
     }
@@ -229,8 +260,13 @@ fn large_registries_converge_whatever_each_has_missed() {
 #[test]
 fn an_empty_registry_catches_up_in_bounded_steps() {
     let records = many_records(3000);
-    let (rounds, both) =
-        rounds(Registry { quota: many, ..Registry::default() }, filled(many, records.clone()));
+    let (rounds, both) = rounds(
+        Registry {
+            quota: many,
+            ..Registry::default()
+        },
+        filled(many, records.clone()),
+    );
     assert_eq!(both.len(), records.len());
     assert!(rounds <= 12, "{rounds}");
 }
@@ -243,7 +279,10 @@ fn one_difference_among_many_is_found_in_a_few_datagrams() {
     let newer = record(Kind::Revocation, 1, "77", 2, b"");
     let _ = insert(&mut b, newer.clone());
     let sent = sync_once(&mut a, &mut b);
-    assert_eq!((a.get(&newer.key()), a.digest()), (Some(&newer), b.digest()));
+    assert_eq!(
+        (a.get(&newer.key()), a.digest()),
+        (Some(&newer), b.digest())
+    );
     assert!(sent <= 6, "{sent}");
     let _ = insert(&mut a, record(Kind::Revocation, 1, "new", 1, b""));
     assert!(sync_once(&mut a, &mut b) <= 6);
@@ -254,8 +293,11 @@ fn one_difference_among_many_is_found_in_a_few_datagrams() {
 fn small_registries_send_full_summaries_and_large_ones_only_differences() {
     for count in [0, 1, HAVE_ENTRIES_MAX] {
         let registry = filled(many, many_records(count as u32));
-        let Message::Have { from: 0, to: u64::MAX, entries } =
-            registry.summary(Shard::WHOLE, NEWEST).remove(0)
+        let Message::Have {
+            from: 0,
+            to: u64::MAX,
+            entries,
+        } = registry.summary(Shard::WHOLE, NEWEST).remove(0)
         else {
             panic!("{count}")
         };
@@ -268,21 +310,43 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
         );
     }
     let registry = filled(many, many_records(2000));
-    let Message::Digests { bits: 4, ranges } = registry.summary(Shard::WHOLE, NEWEST).remove(0) else {
+    let Message::Digests { bits: 4, ranges } = registry.summary(Shard::WHOLE, NEWEST).remove(0)
+    else {
         panic!("a large registry must send digests")
     };
-    assert_eq!(ranges.iter().fold(0, |digest, range| digest ^ range.digest), registry.digest());
-    assert_eq!(registry.compare_digests(4, &ranges, NEWEST), [], "equal registries must have no difference");
+    assert_eq!(
+        ranges.iter().fold(0, |digest, range| digest ^ range.digest),
+        registry.digest()
+    );
+    assert_eq!(
+        registry.compare_digests(4, &ranges, NEWEST),
+        [],
+        "equal registries must have no difference"
+    );
     let mut other = ranges.clone();
     other[3].digest ^= 1;
     let answers = registry.compare_digests(4, &other, NEWEST);
-    let [Message::Digests { bits: 8, ranges: parts }] = &answers[..] else { panic!("{answers:?}") };
-    assert_eq!(parts.iter().fold(0, |digest, part| digest ^ part.digest), ranges[3].digest);
+    let [
+        Message::Digests {
+            bits: 8,
+            ranges: parts,
+        },
+    ] = &answers[..]
+    else {
+        panic!("{answers:?}")
+    };
+    assert_eq!(
+        parts.iter().fold(0, |digest, part| digest ^ part.digest),
+        ranges[3].digest
+    );
     assert!(parts.iter().all(|part| part.prefix >> 4 == 3));
     // Ranges with stored digests, and smaller ones whose digests are computed.
     for bits in [12, 16, 20] {
         let hash = registry.in_range(0, u64::MAX).next().unwrap().0;
-        let wrong = RangeDigest { prefix: hash >> (64 - bits), digest: 5 };
+        let wrong = RangeDigest {
+            prefix: hash >> (64 - bits),
+            digest: 5,
+        };
         let answers = registry.compare_digests(bits, &[wrong], NEWEST);
         assert!(matches!(&answers[..], [Message::Have { entries, .. }] if entries[0].key == hash));
     }
@@ -330,9 +394,18 @@ fn malformed_summaries_are_harmless() {
         "a reversed range must be ignored"
     );
     let many = vec![entry(1, 1); HAVE_ENTRIES_MAX + 1];
-    assert_eq!(registry.compare(0, u64::MAX, &many, NEWEST), nothing, "an oversized summary must be ignored");
     assert_eq!(
-        registry.compare(hash, hash, &[entry(hash, 5), entry(hash.wrapping_add(1), 9)], NEWEST),
+        registry.compare(0, u64::MAX, &many, NEWEST),
+        nothing,
+        "an oversized summary must be ignored"
+    );
+    assert_eq!(
+        registry.compare(
+            hash,
+            hash,
+            &[entry(hash, 5), entry(hash.wrapping_add(1), 9)],
+            NEWEST
+        ),
         nothing
     );
     assert_eq!(
@@ -342,8 +415,18 @@ fn malformed_summaries_are_harmless() {
     );
     let unsorted = [entry(hash, 4), entry(3, 1), entry(2, 1), entry(3, 1)];
     let difference = registry.compare(0, u64::MAX, &unsorted, NEWEST);
-    assert_eq!(difference, Difference { newer: vec![held.clone()], wanted: vec![2, 3] });
-    assert_eq!(registry.by_hashes(&[hash, 7, hash]), [&held], "each record must be returned once");
+    assert_eq!(
+        difference,
+        Difference {
+            newer: vec![held.clone()],
+            wanted: vec![2, 3]
+        }
+    );
+    assert_eq!(
+        registry.by_hashes(&[hash, 7, hash]),
+        [&held],
+        "each record must be returned once"
+    );
     let behind_too_many = [vec![7; WANT_KEYS_MAX], vec![hash]].concat();
     assert!(registry.by_hashes(&behind_too_many).is_empty());
 }
@@ -352,10 +435,18 @@ fn malformed_summaries_are_harmless() {
 fn two_records_with_one_sequence_cause_no_endless_exchange() {
     let x = record(Kind::Member, 1, "", 1, b"x");
     let y = record(Kind::Member, 1, "", 1, b"y");
-    let (low, high) = if x.bytes() < y.bytes() { (x, y) } else { (y, x) };
+    let (low, high) = if x.bytes() < y.bytes() {
+        (x, y)
+    } else {
+        (y, x)
+    };
     let mut a = filled(quota, [low.clone()]);
     let mut b = filled(quota, [high.clone()]);
-    assert_eq!(a.digest(), b.digest(), "the digests must be equal, so that no summary is sent");
+    assert_eq!(
+        a.digest(),
+        b.digest(),
+        "the digests must be equal, so that no summary is sent"
+    );
     let _ = sync_once(&mut a, &mut b);
     assert_eq!(
         (set(&a), set(&b)),
@@ -377,9 +468,15 @@ fn a_forgotten_record_leaves_no_state() {
     let kept = record(Kind::Member, 2, "", 1, b"y");
     let mut registry = filled(quota, [gone.clone(), kept.clone()]);
     assert!(registry.forget(&gone.key()));
-    assert!(!registry.forget(&gone.key()), "the record must already be gone");
+    assert!(
+        !registry.forget(&gone.key()),
+        "the record must already be gone"
+    );
     let without = filled(quota, [kept]);
-    assert_eq!((set(&registry), registry.digest()), (set(&without), without.digest()));
+    assert_eq!(
+        (set(&registry), registry.digest()),
+        (set(&without), without.digest())
+    );
     assert_eq!(insert(&mut registry, gone), Merge::New);
 }
 
@@ -390,13 +487,21 @@ fn a_flood_of_one_kind_leaves_the_others_alone() {
     let mut refusals = Vec::new();
     for owner in 1..=4 {
         for name in ["c", "b", "a", "d"] {
-            if let Merge::Refused(reason) = insert(&mut registry, record(Kind::Member, owner, name, 1, b"")) {
+            if let Merge::Refused(reason) =
+                insert(&mut registry, record(Kind::Member, owner, name, 1, b""))
+            {
                 refusals.push(reason);
             }
         }
     }
-    assert!(refusals.contains(&RefusalReason::OwnerQuota) && refusals.contains(&RefusalReason::TotalQuota));
+    assert!(
+        refusals.contains(&RefusalReason::OwnerQuota)
+            && refusals.contains(&RefusalReason::TotalQuota)
+    );
     assert_eq!(registry.len(), 5 + 1);
     assert_eq!(registry.get(&revocation.key()), Some(&revocation));
-    assert!(quota(Kind::Revocation).per_owner >= 4096, "an admin can revoke every peer");
+    assert!(
+        quota(Kind::Revocation).per_owner >= 4096,
+        "an admin can revoke every peer"
+    );
 }

@@ -46,29 +46,57 @@ impl Stage {
             expires_s: 1000,
         };
         let members = (1..=4).map(|n| (node(n), claims(n))).collect();
-        Self { members, round_trips: BTreeMap::new(), services: Services::default() }
+        Self {
+            members,
+            round_trips: BTreeMap::new(),
+            services: Services::default(),
+        }
     }
 
     fn say(&mut self, n: u8, content: &Content) -> bool {
-        let lease = Lease { sequence: 1, not_before_s: 1, ttl_s: 60, labels: BTreeMap::new() };
+        let lease = Lease {
+            sequence: 1,
+            not_before_s: 1,
+            ttl_s: 60,
+            labels: BTreeMap::new(),
+        };
         let record = content.sign_lease(lease, &key(n)).unwrap();
         self.services.handle_record(&record, content)
     }
 
     fn claim(&mut self, n: u8, sharing: Sharing) -> bool {
-        self.say(n, &Content::Claim { node: node(n), name: name("web"), sharing })
+        self.say(
+            n,
+            &Content::Claim {
+                node: node(n),
+                name: name("web"),
+                sharing,
+            },
+        )
     }
 
     /// Admin `n` attests the claim of `of`.
     fn attest(&mut self, n: u8, of: u8) -> bool {
-        let content = Content::Attestation { by: node(n), node: node(of), name: name("web") };
-        let lease = Lease { sequence: 1, not_before_s: 1, ttl_s: 0, labels: BTreeMap::new() };
+        let content = Content::Attestation {
+            by: node(n),
+            node: node(of),
+            name: name("web"),
+        };
+        let lease = Lease {
+            sequence: 1,
+            not_before_s: 1,
+            ttl_s: 0,
+            labels: BTreeMap::new(),
+        };
         let record = content.sign_lease(lease, &key(n)).unwrap();
         self.services.handle_record(&record, &content)
     }
 
     fn basis(&mut self) -> Option<OwnershipBasis> {
-        self.zone().services.get(&name("web")).map(|service| service.basis)
+        self.zone()
+            .services
+            .get(&name("web"))
+            .map(|service| service.basis)
     }
 
     fn make_admin(&mut self, n: u8) {
@@ -79,7 +107,17 @@ impl Stage {
         let version = version.map(|version| version.parse().unwrap());
         let node = node(n);
         let protocol = Protocol::Tcp;
-        self.say(n, &Content::Service { node, name: name("web"), version, protocol, port: 80, is_healthy })
+        self.say(
+            n,
+            &Content::Service {
+                node,
+                name: name("web"),
+                version,
+                protocol,
+                port: 80,
+                is_healthy,
+            },
+        )
     }
 
     fn is_at(&mut self, n: u8, ms: u64) {
@@ -87,12 +125,21 @@ impl Stage {
     }
 
     fn zone(&mut self) -> Zone {
-        let members = self.members.iter().map(|(node, claims)| (*node, claims)).collect();
+        let members = self
+            .members
+            .iter()
+            .map(|(node, claims)| (*node, claims))
+            .collect();
         let network = name("home");
         let round_trips = &self.round_trips;
         let guests = Guests::default();
-        let around =
-            ZoneInputs { network: &network, own: node(1), members: &members, guests: &guests, round_trips };
+        let around = ZoneInputs {
+            network: &network,
+            own: node(1),
+            members: &members,
+            guests: &guests,
+            round_trips,
+        };
         self.services.zone(around)
     }
 
@@ -101,7 +148,10 @@ impl Stage {
         let zone = self.zone();
         let number = |of: NodeId| (1..=4).find(|n| node(*n) == of).unwrap();
         let service = zone.services.get(&name("web"))?;
-        Some((number(service.owner), service.instances.iter().map(|i| number(i.node)).collect()))
+        Some((
+            number(service.owner),
+            service.instances.iter().map(|i| number(i.node)).collect(),
+        ))
     }
 }
 
@@ -117,7 +167,11 @@ fn the_owner_of_a_name_decides_which_instances_count() {
     assert!(stage.claim(3, Sharing::Nodes(vec![node(4)])));
     assert_eq!(stage.web().map(|(_, all)| all.len()), Some(2));
     assert!(stage.claim(2, Sharing::Owner));
-    assert_eq!(stage.web(), Some((2, vec![2])), "the older member must own the name");
+    assert_eq!(
+        stage.web(),
+        Some((2, vec![2])),
+        "the older member must own the name"
+    );
     if let Some(claims) = stage.members.get_mut(&node(4)) {
         claims.services = vec![name("web")];
     }
@@ -127,11 +181,27 @@ fn the_owner_of_a_name_decides_which_instances_count() {
         "a delegated node must be allowed to publish"
     );
     assert!(stage.claim(4, Sharing::Owner));
-    assert_eq!(stage.web(), Some((4, vec![4])), "a delegated claim must win the name");
+    assert_eq!(
+        stage.web(),
+        Some((4, vec![4])),
+        "a delegated claim must win the name"
+    );
     stage.members.remove(&node(4));
-    assert_eq!(stage.web(), Some((2, vec![2])), "a delegated claim must lapse with the membership");
-    assert!(stage.services.handle_end(&key_of_claim(node(2), &name("web"))));
-    assert!(!stage.services.handle_end(&key_of_claim(node(2), &name("web"))));
+    assert_eq!(
+        stage.web(),
+        Some((2, vec![2])),
+        "a delegated claim must lapse with the membership"
+    );
+    assert!(
+        stage
+            .services
+            .handle_end(&key_of_claim(node(2), &name("web")))
+    );
+    assert!(
+        !stage
+            .services
+            .handle_end(&key_of_claim(node(2), &name("web")))
+    );
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3));
     stage.services.forget_owner(node(3));
     stage.services.forget_owner(node(4));
@@ -146,19 +216,41 @@ fn an_attested_name_is_not_taken_over_by_an_older_member() {
     stage.make_admin(4);
     stage.claim(3, Sharing::Owner);
     assert_eq!(stage.basis(), Some(OwnershipBasis::Claimed));
-    assert!(stage.attest(4, 3) && !stage.attest(4, 3), "a repeated attestation must change nothing");
+    assert!(
+        stage.attest(4, 3) && !stage.attest(4, 3),
+        "a repeated attestation must change nothing"
+    );
     stage.claim(1, Sharing::Owner);
     assert_eq!(
         (stage.web().map(|(owner, _)| owner), stage.basis()),
         (Some(3), Some(OwnershipBasis::Attested))
     );
-    assert!(stage.attest(2, 1), "a non-admin's attestation must be stored");
-    assert_eq!(stage.web().map(|(owner, _)| owner), Some(3), "a non-admin's attestation must have no effect");
+    assert!(
+        stage.attest(2, 1),
+        "a non-admin's attestation must be stored"
+    );
+    assert_eq!(
+        stage.web().map(|(owner, _)| owner),
+        Some(3),
+        "a non-admin's attestation must have no effect"
+    );
     stage.make_admin(2);
-    assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "the older admin's attestation must win");
-    assert!(stage.services.handle_end(&key_of_attestation(node(2), &name("web"))));
+    assert_eq!(
+        stage.web().map(|(owner, _)| owner),
+        Some(1),
+        "the older admin's attestation must win"
+    );
+    assert!(
+        stage
+            .services
+            .handle_end(&key_of_attestation(node(2), &name("web")))
+    );
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3));
-    assert!(stage.services.handle_end(&key_of_claim(node(3), &name("web"))));
+    assert!(
+        stage
+            .services
+            .handle_end(&key_of_claim(node(3), &name("web")))
+    );
     assert_eq!(
         (stage.web().map(|(owner, _)| owner), stage.basis()),
         (Some(1), Some(OwnershipBasis::Claimed)),
@@ -201,7 +293,11 @@ fn the_instance_in_use_comes_first_then_the_nearest_healthy_one() {
     stage.claim(2, Sharing::Members);
     (2..=4).for_each(|n| assert!(stage.offer(n, None, true)));
     stage.is_at(4, 10);
-    assert_eq!(stage.web().unwrap().1[0], 4, "an instance with a known round trip must come first");
+    assert_eq!(
+        stage.web().unwrap().1[0],
+        4,
+        "an instance with a known round trip must come first"
+    );
     stage.is_at(3, 5);
     stage.is_at(2, 20);
     assert_eq!(
@@ -212,11 +308,23 @@ fn the_instance_in_use_comes_first_then_the_nearest_healthy_one() {
     assert!(stage.offer(4, None, false));
     assert_eq!(stage.web().unwrap().1, [3, 2, 4]);
     assert!(stage.offer(4, None, true));
-    assert_eq!(stage.web().unwrap().1, [3, 4, 2], "a recovered instance must not displace the one in use");
+    assert_eq!(
+        stage.web().unwrap().1,
+        [3, 4, 2],
+        "a recovered instance must not displace the one in use"
+    );
     assert!(stage.offer(1, None, true));
     assert_eq!(stage.web().unwrap().1, [3, 1, 4, 2]);
-    assert!(stage.services.handle_end(&key_of_service(node(3), &name("web"), None)));
-    assert_eq!(stage.web().unwrap().1, [1, 4, 2], "the local instance must come first");
+    assert!(
+        stage
+            .services
+            .handle_end(&key_of_service(node(3), &name("web"), None))
+    );
+    assert_eq!(
+        stage.web().unwrap().1,
+        [1, 4, 2],
+        "the local instance must come first"
+    );
     stage.round_trips.clear();
     assert_eq!(stage.web().unwrap().1[0], 1);
 }
@@ -235,7 +343,11 @@ fn each_version_has_its_own_instance_in_use() {
     let zone = stage.zone();
     let of = |version: &str| {
         let instances = &zone.services[&name("web")].instances;
-        instances.iter().find(|i| i.version.as_ref().map(Version::as_str) == Some(version)).unwrap().node
+        instances
+            .iter()
+            .find(|i| i.version.as_ref().map(Version::as_str) == Some(version))
+            .unwrap()
+            .node
     };
     assert_eq!((of("1"), of("2")), (node(2), node(4)));
 }

@@ -30,7 +30,11 @@ pub struct ZoneInputs<'a> {
 fn name_guests(zone: &mut Zone) {
     let mut named = vec![];
     for guest in zone.guests.keys().filter_map(|name| zone.guest(name, None)) {
-        let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
+        let addresses = guest
+            .v4
+            .map(IpAddr::V4)
+            .into_iter()
+            .chain([IpAddr::V6(guest.v6)]);
         named.extend(addresses.map(|address| (address, guest.name.clone())));
     }
     for (address, name) in named {
@@ -47,9 +51,15 @@ impl Services {
         members.sort_unstable_by_key(|claims| (claims.precedence(), claims.node));
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
         for claims in members {
-            let node = ZoneNode { node: claims.node, v4: claims.ipv4.addr(), v6: claims.ipv6() };
+            let node = ZoneNode {
+                node: claims.node,
+                v4: claims.ipv4.addr(),
+                v6: claims.ipv6(),
+            };
             for address in [IpAddr::V4(node.v4), IpAddr::V6(node.v6)] {
-                zone.addresses.entry(address).or_insert_with(|| claims.name.clone());
+                zone.addresses
+                    .entry(address)
+                    .or_insert_with(|| claims.name.clone());
             }
             if !self.outranks_node(claims, credentials) {
                 zone.nodes.entry(claims.name.clone()).or_insert(node);
@@ -61,14 +71,24 @@ impl Services {
         }
         zone.guests.retain(|_, guests| !guests.is_empty());
         let mut chosen = SelectedInstances::new();
-        for name in self.claimed_names().filter(|name| !zone.nodes.contains_key(*name)) {
-            let Some(ownership) = self.ownership(name, credentials) else { continue };
+        for name in self
+            .claimed_names()
+            .filter(|name| !zone.nodes.contains_key(*name))
+        {
+            let Some(ownership) = self.ownership(name, credentials) else {
+                continue;
+            };
             if ownership.is_guest {
                 let guests = zone.guests.get_mut(name).into_iter();
-                guests.for_each(|guests| guests.sort_by_key(|guest| guest.host != ownership.holder.node));
+                guests.for_each(|guests| {
+                    guests.sort_by_key(|guest| guest.host != ownership.holder.node)
+                });
                 continue;
             }
-            zone.services.insert(name.clone(), self.service(name, ownership, inputs, &mut chosen));
+            zone.services.insert(
+                name.clone(),
+                self.service(name, ownership, inputs, &mut chosen),
+            );
         }
         self.chosen = chosen;
         name_guests(&mut zone);
@@ -79,15 +99,24 @@ impl Services {
     pub fn zone_of(&mut self, name: Option<&Name>, inputs: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
         for claims in inputs.members.values() {
-            let node = ZoneNode { node: claims.node, v4: claims.ipv4.addr(), v6: claims.ipv6() };
+            let node = ZoneNode {
+                node: claims.node,
+                v4: claims.ipv4.addr(),
+                v6: claims.ipv6(),
+            };
             zone.nodes.insert(claims.name.clone(), node);
         }
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
         if let Some(name) = name
-            && let Some(ownership) = self.ownership(name, credentials).filter(|ownership| !ownership.is_guest)
+            && let Some(ownership) = self
+                .ownership(name, credentials)
+                .filter(|ownership| !ownership.is_guest)
         {
             let mut chosen = SelectedInstances::new();
-            zone.services.insert(name.clone(), self.service(name, ownership, inputs, &mut chosen));
+            zone.services.insert(
+                name.clone(),
+                self.service(name, ownership, inputs, &mut chosen),
+            );
             self.chosen.extend(chosen);
         }
         zone
@@ -103,23 +132,44 @@ impl Services {
         let mut instances = self.instances(name, ownership, inputs);
         self.order(name, &mut instances, chosen);
         // A reserved name is as safe as an attested one, although no admin attests it.
-        let weakest =
-            if ownership.hosts.is_some() { OwnershipBasis::Attested } else { OwnershipBasis::Claimed };
-        ZoneService { owner: ownership.holder.node, basis: ownership.holder.basis().min(weakest), instances }
+        let weakest = if ownership.hosts.is_some() {
+            OwnershipBasis::Attested
+        } else {
+            OwnershipBasis::Claimed
+        };
+        ZoneService {
+            owner: ownership.holder.node,
+            basis: ownership.holder.basis().min(weakest),
+            instances,
+        }
     }
 
     /// The valid instances, nearest first.
-    fn instances(&self, name: &Name, ownership: Ownership<'_>, inputs: ZoneInputs<'_>) -> Vec<Instance> {
+    fn instances(
+        &self,
+        name: &Name,
+        ownership: Ownership<'_>,
+        inputs: ZoneInputs<'_>,
+    ) -> Vec<Instance> {
         let offers = self.offers.get(name).into_iter().flatten();
         let instance = |((node, version), offer): (&(NodeId, Option<Version>), &super::Offer)| {
-            let claims = inputs.members.get(node).filter(|claims| ownership.admits(claims, name))?;
+            let claims = inputs
+                .members
+                .get(node)
+                .filter(|claims| ownership.admits(claims, name))?;
             let measured = inputs.round_trips.get(node).copied();
-            let round_trip = if *node == inputs.own { Some(Duration::ZERO) } else { measured };
+            let round_trip = if *node == inputs.own {
+                Some(Duration::ZERO)
+            } else {
+                measured
+            };
             let (v4, v6) = match offer.labels.get(GUEST_LABEL) {
                 None => (claims.ipv4.addr(), claims.ipv6()),
                 Some(wanted) => {
-                    let (name, guest) =
-                        inputs.guests.of_host(node).find(|(name, _)| name.as_str() == wanted)?;
+                    let (name, guest) = inputs
+                        .guests
+                        .of_host(node)
+                        .find(|(name, _)| name.as_str() == wanted)?;
                     let guest = guest.with_addresses(name, claims);
                     (guest.v4?, guest.v6)
                 }
@@ -127,7 +177,9 @@ impl Services {
             // This label would add the instance to `_NAME._tcp`.
             let mut labels = offer.labels.clone();
             let kind = labels.get(TYPE_LABEL).and_then(|kind| kind.parse().ok());
-            if kind.is_some_and(|kind| self.excludes(&kind, node, |node| inputs.members.get(node).copied())) {
+            if kind.is_some_and(|kind| {
+                self.excludes(&kind, node, |node| inputs.members.get(node).copied())
+            }) {
                 labels.remove(TYPE_LABEL);
             }
             let is_on_guest = labels.contains_key(GUEST_LABEL);
@@ -142,13 +194,22 @@ impl Services {
                 labels,
                 is_healthy: offer.is_healthy && !(is_on_guest && self.silent_hosts.contains(node)),
                 round_trip,
-                ttl_s: offer.ttl_s.min(if is_on_guest { GUEST_ANSWER_TTL_S_MAX } else { ANSWER_TTL_S_MAX }),
+                ttl_s: offer.ttl_s.min(if is_on_guest {
+                    GUEST_ANSWER_TTL_S_MAX
+                } else {
+                    ANSWER_TTL_S_MAX
+                }),
             })
         };
         let mut instances: Vec<Instance> = offers.filter_map(instance).collect();
         let far = |instance: &Instance| (instance.round_trip.is_none(), instance.round_trip);
         instances.sort_by(|a, b| {
-            (!a.is_healthy, far(a), a.node, &a.version).cmp(&(!b.is_healthy, far(b), b.node, &b.version))
+            (!a.is_healthy, far(a), a.node, &a.version).cmp(&(
+                !b.is_healthy,
+                far(b),
+                b.node,
+                &b.version,
+            ))
         });
         instances
     }
@@ -164,14 +225,17 @@ impl Services {
                 chosen.entry(service).or_insert(instance.node);
             }
         }
-        let is_chosen = |i: &Instance| chosen.get(&(name.clone(), i.version.clone())) == Some(&i.node);
+        let is_chosen =
+            |i: &Instance| chosen.get(&(name.clone(), i.version.clone())) == Some(&i.node);
         instances.sort_by_cached_key(|instance| (!instance.is_healthy, !is_chosen(instance)));
     }
 
     /// Whether the instance in use for a service is still available.
     fn stays(&self, service: &(Name, Option<Version>), instances: &[Instance]) -> bool {
         self.chosen.get(service).is_some_and(|node| {
-            instances.iter().any(|i| i.is_healthy && i.node == *node && i.version == service.1)
+            instances
+                .iter()
+                .any(|i| i.is_healthy && i.node == *node && i.version == service.1)
         })
     }
 }

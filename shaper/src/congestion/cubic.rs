@@ -33,14 +33,30 @@ impl Cubic {
     pub(super) fn after_loss(window: f64, previous: Option<Self>, now: Instant) -> Self {
         // Fast convergence (section 4.7): leave room for a new flow.
         let is_shrinking = previous.is_some_and(|previous| window < previous.plateau);
-        let plateau = if is_shrinking { window * (1.0 + BETA) / 2.0 } else { window };
-        let reno = (window * BETA).min(window - REDUCTION_MIN).max(window * 0.7).max(WINDOW_MIN);
-        Self { start: now, plateau, plateau_s: ((plateau - reno) / C).cbrt(), reno }
+        let plateau = if is_shrinking {
+            window * (1.0 + BETA) / 2.0
+        } else {
+            window
+        };
+        let reno = (window * BETA)
+            .min(window - REDUCTION_MIN)
+            .max(window * 0.7)
+            .max(WINDOW_MIN);
+        Self {
+            start: now,
+            plateau,
+            plateau_s: ((plateau - reno) / C).cbrt(),
+            reno,
+        }
     }
 
     /// A round trip has passed.
     pub(super) fn finish_round(&mut self, is_competing: bool) {
-        self.reno += if is_competing { RENO_STEP_COMPETING } else { RENO_STEP };
+        self.reno += if is_competing {
+            RENO_STEP_COMPETING
+        } else {
+            RENO_STEP
+        };
     }
 
     pub(super) fn window(&self, now: Instant) -> f64 {

@@ -2,8 +2,8 @@
 //! The offset between the two clocks cancels out, and a queue in the other direction has no effect.
 
 use crate::limits::{
-    BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, PAUSES_MEMORY, PAUSES_RARE_MAX,
-    QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET,
+    BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, PAUSES_MEMORY,
+    PAUSES_RARE_MAX, QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET,
 };
 use std::time::{Duration, Instant};
 
@@ -29,26 +29,39 @@ pub(super) struct Delay {
 impl Delay {
     /// Adds a delay: the receiver's clock at the arrival less ours at the `departure`.
     /// Returns the time that the datagram has spent in queues; `None` for an outlier.
-    pub(super) fn add(&mut self, delay_us: u32, departure: Instant, now: Instant) -> Option<Duration> {
+    pub(super) fn add(
+        &mut self,
+        delay_us: u32,
+        departure: Instant,
+        now: Instant,
+    ) -> Option<Duration> {
         let latest_us = *self.latest_us.get_or_insert_with(|| {
             self.lowest_us.fill(delay_us.into());
             delay_us.into()
         });
         let step_us = delay_us.wrapping_sub(latest_us as u32).cast_signed();
         let step = Duration::from_micros(step_us.unsigned_abs().into());
-        if step_us < 0 && step > 4 * self.jitter + 2 * QUEUE_EMPTY && self.doubts < DELAY_DOUBTS_MAX {
+        if step_us < 0 && step > 4 * self.jitter + 2 * QUEUE_EMPTY && self.doubts < DELAY_DOUBTS_MAX
+        {
             self.doubts += 1;
             return None;
         }
         self.doubts = 0;
         self.jitter = (self.jitter * 15 + step.min(QUEUE_TARGET)) / 16;
-        let gap = departure.saturating_duration_since(self.departure.replace(departure).unwrap_or(departure));
-        self.pause = self.pause.mul_f64((1.0 - gap.div_duration_f64(PAUSE_MEMORY)).max(0.0));
-        self.pauses = self.pauses.mul_f64((1.0 - gap.div_duration_f64(PAUSES_MEMORY)).max(0.0));
+        let gap = departure
+            .saturating_duration_since(self.departure.replace(departure).unwrap_or(departure));
+        self.pause = self
+            .pause
+            .mul_f64((1.0 - gap.div_duration_f64(PAUSE_MEMORY)).max(0.0));
+        self.pauses = self
+            .pauses
+            .mul_f64((1.0 - gap.div_duration_f64(PAUSES_MEMORY)).max(0.0));
         // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was there before, we may have
         // caused the pause ourselves, by overflowing it.
         let queue_us = latest_us.abs_diff(self.lowest_us.into_iter().fold(latest_us, i64::min));
-        if step_us > 0 && step > QUEUE_DRAINED + 2 * gap && Duration::from_micros(queue_us) <= PAUSE_QUEUE_MAX
+        if step_us > 0
+            && step > QUEUE_DRAINED + 2 * gap
+            && Duration::from_micros(queue_us) <= PAUSE_QUEUE_MAX
         {
             self.pause = self.pause.max(step.min(QUEUE_SLACK_MAX));
             self.pauses += step.min(QUEUE_SLACK_MAX);
@@ -62,7 +75,9 @@ impl Delay {
         }
         // No queue is longer than the round trip. If it seems so, the receiver has restarted with another clock.
         let floor_us = delay_us - now.saturating_duration_since(departure).as_micros() as i64;
-        self.lowest_us = self.lowest_us.map(|lowest| if lowest < floor_us { delay_us } else { lowest });
+        self.lowest_us = self
+            .lowest_us
+            .map(|lowest| if lowest < floor_us { delay_us } else { lowest });
         self.lowest_us[0] = self.lowest_us[0].min(delay_us);
         let base_us = self.lowest_us.into_iter().fold(delay_us, i64::min);
         Some(Duration::from_micros(delay_us.abs_diff(base_us)))
@@ -94,13 +109,22 @@ mod tests {
 
     /// Whether a path that pauses for 40 ms at this interval pauses often, after five seconds with a datagram each millisecond.
     fn pauses_often(interval_ms: u32) -> bool {
-        #[expect(clippy::disallowed_methods, reason = "a test needs some instant to begin with")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a test needs some instant to begin with"
+        )]
         let start = Instant::now();
         let mut delay = Delay::default();
         for sent_ms in 0..5000 {
-            let wait_ms = (sent_ms % interval_ms).checked_sub(interval_ms - 40).map_or(0, |into| 40 - into);
+            let wait_ms = (sent_ms % interval_ms)
+                .checked_sub(interval_ms - 40)
+                .map_or(0, |into| 40 - into);
             let departure = start + Duration::from_millis(sent_ms.into());
-            delay.add(1000 * wait_ms, departure, departure + Duration::from_millis(80));
+            delay.add(
+                1000 * wait_ms,
+                departure,
+                departure + Duration::from_millis(80),
+            );
         }
         delay.pauses_often()
     }

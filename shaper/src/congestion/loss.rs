@@ -11,7 +11,10 @@ use std::ops::{Add, AddAssign};
 /// A round has not filled the path if its rate was below this share of the mean rate that was delivered.
 const RATE_SHARE: f64 = 0.95;
 /// The estimate rests on at most about this many runs and datagrams, so that it follows a change.
-const REMEMBERED: Tally = Tally { datagrams: 20_000.0, runs: 32.0 };
+const REMEMBERED: Tally = Tally {
+    datagrams: 20_000.0,
+    runs: 32.0,
+};
 /// An estimate of fewer runs is too uncertain to be aged further.
 const RUNS_MIN: f64 = 4.0;
 /// Losses are judged as if among at least this many datagrams. Among fewer, a single one would often seem too many.
@@ -28,7 +31,10 @@ impl Add for Tally {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        Self { datagrams: self.datagrams + other.datagrams, runs: self.runs + other.runs }
+        Self {
+            datagrams: self.datagrams + other.datagrams,
+            runs: self.runs + other.runs,
+        }
     }
 }
 
@@ -60,9 +66,17 @@ impl RandomLoss {
         self.rounds.truncate(ROUNDS_COMPARED - 1);
         self.rounds.push_front(sample);
         // Single rounds can exceed the rate of a policer, by the size of its bucket.
-        let mean =
-            self.rounds.iter().map(|round| round.delivered_rate).sum::<f64>() / self.rounds.len() as f64;
-        for round in self.rounds.iter_mut().filter(|round| round.sent_rate <= RATE_SHARE * mean) {
+        let mean = self
+            .rounds
+            .iter()
+            .map(|round| round.delivered_rate)
+            .sum::<f64>()
+            / self.rounds.len() as f64;
+        for round in self
+            .rounds
+            .iter_mut()
+            .filter(|round| round.sent_rate <= RATE_SHARE * mean)
+        {
             self.known += std::mem::take(&mut round.unqueued);
         }
         if self.known.runs > REMEMBERED.runs || self.known.datagrams > REMEMBERED.datagrams {
@@ -89,11 +103,15 @@ impl RandomLoss {
 
     /// Whether these losses are within three standard deviations of the random loss, with a margin for its uncertainty.
     pub(super) fn explains(&self, tally: Tally) -> bool {
-        let expected = tally.datagrams.max(DATAGRAMS_MIN) * self.known.runs / self.known.datagrams.max(1.0);
+        let expected =
+            tally.datagrams.max(DATAGRAMS_MIN) * self.known.runs / self.known.datagrams.max(1.0);
         self.exists() && tally.runs <= 1.5 * expected + 3.0 * expected.sqrt()
     }
 
     fn scale(&mut self, factor: f64) {
-        self.known = Tally { datagrams: self.known.datagrams * factor, runs: self.known.runs * factor };
+        self.known = Tally {
+            datagrams: self.known.datagrams * factor,
+            runs: self.known.runs * factor,
+        };
     }
 }

@@ -1,6 +1,8 @@
 //! Spreads datagrams over the round trip, so that they do not overflow a short queue: a token bucket.
 
-use crate::limits::{BURST_TIME, BURST_TIME_MAX, OVERDRAFT_MIN, SEGMENT, STREAM_RETRY, STREAM_WAIT_MAX};
+use crate::limits::{
+    BURST_TIME, BURST_TIME_MAX, OVERDRAFT_MIN, SEGMENT, STREAM_RETRY, STREAM_WAIT_MAX,
+};
 use std::time::{Duration, Instant};
 
 /// The pacer of one path.
@@ -42,7 +44,10 @@ impl Pacer {
     /// Waits a moment while the stream has a backlog, unless that lasts: traffic to another peer causes it then.
     pub(super) fn set_backlog(&mut self, has_backlog: bool, now: Instant) {
         self.backlog_since = has_backlog.then(|| self.backlog_since.unwrap_or(now));
-        if self.backlog_since.is_some_and(|since| now < since + STREAM_WAIT_MAX) {
+        if self
+            .backlog_since
+            .is_some_and(|since| now < since + STREAM_WAIT_MAX)
+        {
             self.next = self.next.max(now + STREAM_RETRY);
         }
     }
@@ -72,6 +77,8 @@ impl Pacer {
         let burst = BURST_TIME.max(self.lateness * 3 / 2).max(time_of(SEGMENT));
         self.next += late.saturating_sub(burst) + time_of(length);
         // Sparse flows do not wait for the pacer, and must not run up a debt that stops the others for long.
-        self.next = self.next.min(now + self.batch_time + time_of(OVERDRAFT_MIN + length));
+        self.next = self
+            .next
+            .min(now + self.batch_time + time_of(OVERDRAFT_MIN + length));
     }
 }

@@ -8,8 +8,8 @@ use super::queues::{Entry, Queues};
 use crate::congestion::{Congestion, Departure};
 use crate::limits::{
     FLIGHT_DATAGRAMS_MAX, LOST_REMEMBERED, REORDER_MEMORY, REORDER_WINDOW_MIN, REPAIR_TIME,
-    REQUEST_DATAGRAMS_MAX, REQUEST_INTERVAL, REQUEST_INTERVAL_SPARSE, ROUND_TRIP_INITIAL, STALL_TIMEOUTS,
-    TIMEOUT_INITIAL, TIMEOUT_MARGIN_MIN,
+    REQUEST_DATAGRAMS_MAX, REQUEST_INTERVAL, REQUEST_INTERVAL_SPARSE, ROUND_TRIP_INITIAL,
+    STALL_TIMEOUTS, TIMEOUT_INITIAL, TIMEOUT_MARGIN_MIN,
 };
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -85,7 +85,8 @@ impl<P> Path<P> {
     }
 
     pub(super) fn round_trip(&self) -> Duration {
-        self.round_trip.map_or(ROUND_TRIP_INITIAL, |(smoothed, _)| smoothed)
+        self.round_trip
+            .map_or(ROUND_TRIP_INITIAL, |(smoothed, _)| smoothed)
     }
 
     pub(super) fn is_stalled(&self) -> bool {
@@ -105,8 +106,13 @@ impl<P> Path<P> {
     /// Whether a datagram that is sent now should request a report.
     pub(super) fn should_request(&self, is_urgent: bool, now: Instant) -> bool {
         let is_urgent = is_urgent || 2 * self.flight_bytes > self.congestion.window();
-        let interval = if is_urgent { REQUEST_INTERVAL } else { REQUEST_INTERVAL_SPARSE };
-        self.unrequested + 1 >= REQUEST_DATAGRAMS_MAX || self.requested.is_none_or(|at| now >= at + interval)
+        let interval = if is_urgent {
+            REQUEST_INTERVAL
+        } else {
+            REQUEST_INTERVAL_SPARSE
+        };
+        self.unrequested + 1 >= REQUEST_DATAGRAMS_MAX
+            || self.requested.is_none_or(|at| now >= at + interval)
     }
 
     /// Notes a datagram of `length` bytes. Returns its packet, if that is kept for a repair.
@@ -120,7 +126,8 @@ impl<P> Path<P> {
         now: Instant,
     ) -> Option<&Entry> {
         if self.round_trip.is_some() {
-            self.pacer.take(length, self.congestion.pacing_rate(self.round_trip()), now);
+            self.pacer
+                .take(length, self.congestion.pacing_rate(self.round_trip()), now);
         }
         self.unrequested += 1;
         if is_request {
@@ -129,7 +136,12 @@ impl<P> Path<P> {
         }
         self.flight_bytes += length;
         self.reliable += usize::from(entry.is_some());
-        let departure = Departure { at: now, length, flight: self.flight_bytes, is_limited };
+        let departure = Departure {
+            at: now,
+            length,
+            flight: self.flight_bytes,
+            is_limited,
+        };
         self.flight.push_back(Sent {
             counter,
             departure,
@@ -149,11 +161,20 @@ impl<P> Path<P> {
         outcomes: &mut Outcomes,
         now: Instant,
     ) {
-        if let Some(request) = self.sent(report.request).filter(|sent| sent.is_request && !sent.has_arrived) {
+        if let Some(request) = self
+            .sent(report.request)
+            .filter(|sent| sent.is_request && !sent.has_arrived)
+        {
             let sample = now.saturating_duration_since(request.departure.at);
-            self.round_trip = Some(self.round_trip.map_or((sample, sample / 2), |(smoothed, deviation)| {
-                ((smoothed * 7 + sample) / 8, (deviation * 3 + smoothed.abs_diff(sample)) / 4)
-            }));
+            self.round_trip = Some(self.round_trip.map_or(
+                (sample, sample / 2),
+                |(smoothed, deviation)| {
+                    (
+                        (smoothed * 7 + sample) / 8,
+                        (deviation * 3 + smoothed.abs_diff(sample)) / 4,
+                    )
+                },
+            ));
         }
         for &(counter, arrival_us) in &report.arrivals {
             match self.sent(counter) {
@@ -164,8 +185,14 @@ impl<P> Path<P> {
         let end = u64::from(report.first) + 8 * report.bitmap.len() as u64;
         let newest_before = self.newest_arrived;
         let mut oldest_news = None;
-        let start = self.flight.partition_point(|sent| sent.counter < report.first);
-        for sent in self.flight.range_mut(start..).take_while(|sent| u64::from(sent.counter) < end) {
+        let start = self
+            .flight
+            .partition_point(|sent| sent.counter < report.first);
+        for sent in self
+            .flight
+            .range_mut(start..)
+            .take_while(|sent| u64::from(sent.counter) < end)
+        {
             if sent.has_arrived || !report.contains(sent.counter) {
                 continue;
             }
@@ -181,33 +208,51 @@ impl<P> Path<P> {
         if let Some(departure) = oldest_news {
             self.note_order(departure, newest_before, now);
             self.resolve(queues, outcomes, now);
-            let is_open = |sent: &&Sent| sent.is_request && Some(sent.departure.at) > self.newest_arrived;
-            self.awaited_since = self.flight.iter().find(is_open).map(|sent| sent.departure.at);
+            let is_open =
+                |sent: &&Sent| sent.is_request && Some(sent.departure.at) > self.newest_arrived;
+            self.awaited_since = self
+                .flight
+                .iter()
+                .find(is_open)
+                .map(|sent| sent.departure.at);
             self.timeouts = 0;
         }
     }
 
     fn sent(&mut self, counter: u32) -> Option<&mut Sent> {
-        let position = self.flight.binary_search_by_key(&counter, |sent| sent.counter).ok()?;
+        let position = self
+            .flight
+            .binary_search_by_key(&counter, |sent| sent.counter)
+            .ok()?;
         self.flight.get_mut(position)
     }
 
     /// Handles the arrival of a datagram that is no longer in flight. It may have been taken for lost.
     fn handle_late(&mut self, counter: u32, now: Instant) {
-        let Ok(position) = self.lost.binary_search_by_key(&counter, |(counter, _)| *counter) else { return };
-        let Some((_, departure)) = self.lost.remove(position) else { return };
+        let Ok(position) = self
+            .lost
+            .binary_search_by_key(&counter, |(counter, _)| *counter)
+        else {
+            return;
+        };
+        let Some((_, departure)) = self.lost.remove(position) else {
+            return;
+        };
         self.note_order(departure, self.newest_arrived, now);
         self.congestion.handle_spurious_loss(departure);
     }
 
     /// Adapts the reorder window to a datagram that has arrived after the one with the departure `newest`.
     fn note_order(&mut self, departure: Instant, newest: Option<Instant>, now: Instant) {
-        let overtaken = newest.map_or(Duration::ZERO, |newest| newest.saturating_duration_since(departure));
+        let overtaken = newest.map_or(Duration::ZERO, |newest| {
+            newest.saturating_duration_since(departure)
+        });
         let needed = (overtaken * 5 / 4).min(self.round_trip());
         if 2 * needed >= self.reorder_window {
             (self.reorder_window, self.reordered) = (self.reorder_window.max(needed), now);
         } else if now >= self.reordered + REORDER_MEMORY {
-            (self.reorder_window, self.reordered) = (REORDER_WINDOW_MIN.max(self.reorder_window / 2), now);
+            (self.reorder_window, self.reordered) =
+                (REORDER_WINDOW_MIN.max(self.reorder_window / 2), now);
         }
     }
 
@@ -215,13 +260,17 @@ impl<P> Path<P> {
     fn resolve(&mut self, queues: &mut Queues, outcomes: &mut Outcomes, now: Instant) {
         loop {
             let is_known = |sent: &mut Sent| {
-                sent.has_arrived || Some(sent.departure.at + self.reorder_window) <= self.newest_arrived
+                sent.has_arrived
+                    || Some(sent.departure.at + self.reorder_window) <= self.newest_arrived
             };
-            let Some(sent) = self.flight.pop_front_if(is_known) else { return };
+            let Some(sent) = self.flight.pop_front_if(is_known) else {
+                return;
+            };
             if sent.has_arrived {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
-                self.congestion.handle_arrival(sent.departure, sent.arrival_us, now);
+                self.congestion
+                    .handle_arrival(sent.departure, sent.arrival_us, now);
                 continue;
             }
             outcomes.lost += 1;
@@ -247,13 +296,17 @@ impl<P> Path<P> {
             // Only a request can show that a stalled path works again.
             None => needs_report || self.timeouts > 0,
         };
-        let follow_up = self.requested.filter(|_| is_due).map(|at| at + REQUEST_INTERVAL);
+        let follow_up = self
+            .requested
+            .filter(|_| is_due)
+            .map(|at| at + REQUEST_INTERVAL);
         follow_up.into_iter().chain(self.timeout()).min()
     }
 
     fn timeout(&self) -> Option<Instant> {
-        let usual =
-            |(smoothed, deviation): (Duration, Duration)| smoothed + TIMEOUT_MARGIN_MIN.max(4 * deviation);
+        let usual = |(smoothed, deviation): (Duration, Duration)| {
+            smoothed + TIMEOUT_MARGIN_MIN.max(4 * deviation)
+        };
         let timeout = self.round_trip.map_or(TIMEOUT_INITIAL, usual);
         let doublings = (self.timeouts + 1).saturating_sub(STALL_TIMEOUTS).min(3);
         Some(self.awaited_since? + timeout * (1 << doublings))
@@ -272,7 +325,11 @@ impl<P> Path<P> {
     /// Whether the path has been silent for so long that its datagrams and its window are worthless.
     pub(super) fn is_dead(&self, now: Instant) -> bool {
         let patience = REPAIR_TIME.max(4 * self.round_trip());
-        self.is_stalled() && self.flight.front().is_some_and(|oldest| now >= oldest.departure.at + patience)
+        self.is_stalled()
+            && self
+                .flight
+                .front()
+                .is_some_and(|oldest| now >= oldest.departure.at + patience)
     }
 
     /// Forgets the datagrams in flight, and returns the packets that were kept for a repair.
@@ -280,6 +337,8 @@ impl<P> Path<P> {
         (self.flight_bytes, self.reliable, self.unrequested) = (0, 0, 0);
         self.awaited_since = None;
         self.lost.clear();
-        std::mem::take(&mut self.flight).into_iter().filter_map(|sent| sent.entry)
+        std::mem::take(&mut self.flight)
+            .into_iter()
+            .filter_map(|sent| sent.entry)
     }
 }

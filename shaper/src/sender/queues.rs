@@ -2,9 +2,9 @@
 
 use super::{Flow, Packet};
 use crate::limits::{
-    CODEL_INTERVAL_MIN, CODEL_INTERVAL_ROUND_TRIPS, CODEL_TARGET_MIN, DATAGRAM_OVERHEAD, DROP_BATCH_MAX,
-    FLOWS_MAX, PACKET_OVERHEAD, REPAIR_TIME, SATURATED_SOJOURN, SEGMENT, SOJOURN_MAX,
-    SOJOURN_ROUND_TRIPS_MAX,
+    CODEL_INTERVAL_MIN, CODEL_INTERVAL_ROUND_TRIPS, CODEL_TARGET_MIN, DATAGRAM_OVERHEAD,
+    DROP_BATCH_MAX, FLOWS_MAX, PACKET_OVERHEAD, REPAIR_TIME, SATURATED_SOJOURN, SEGMENT,
+    SOJOURN_MAX, SOJOURN_ROUND_TRIPS_MAX,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -54,13 +54,20 @@ impl Queue {
     fn should_drop(&mut self, entry: &Entry, round_trip: Duration, now: Instant) -> bool {
         let sojourn = now.saturating_duration_since(entry.since);
         let is_reliable = entry.packet.is_reliable;
-        let limit =
-            if is_reliable { REPAIR_TIME } else { SOJOURN_MAX.max(SOJOURN_ROUND_TRIPS_MAX * round_trip) };
+        let limit = if is_reliable {
+            REPAIR_TIME
+        } else {
+            SOJOURN_MAX.max(SOJOURN_ROUND_TRIPS_MAX * round_trip)
+        };
         if sojourn > limit || entry.original.is_some() {
             return sojourn > limit;
         }
         // With a queue of one round trip, TCP still fills the path after it has backed off.
-        let target = if is_reliable { CODEL_TARGET_MIN.max(round_trip) } else { CODEL_TARGET_MIN };
+        let target = if is_reliable {
+            CODEL_TARGET_MIN.max(round_trip)
+        } else {
+            CODEL_TARGET_MIN
+        };
         if sojourn < target || self.entries.is_empty() {
             self.dropping = None;
             return false;
@@ -68,7 +75,10 @@ impl Queue {
         let interval = CODEL_INTERVAL_MIN.max(CODEL_INTERVAL_ROUND_TRIPS * round_trip);
         let (next, drops) = *self.dropping.get_or_insert((now + interval, 0));
         if now >= next {
-            self.dropping = Some((now + interval.div_f64(f64::from(drops + 1).sqrt()), drops + 1));
+            self.dropping = Some((
+                now + interval.div_f64(f64::from(drops + 1).sqrt()),
+                drops + 1,
+            ));
         }
         now >= next
     }
@@ -103,7 +113,12 @@ impl Queues {
             (packet.flow, packet.is_reliable) = (Flow::OTHERS, false);
         }
         let flow = packet.flow;
-        let entry = Entry { packet, since: now, original: None, previous: None };
+        let entry = Entry {
+            packet,
+            since: now,
+            original: None,
+            previous: None,
+        };
         self.memory += entry.memory();
         let queue = self.flows.entry(flow).or_default();
         queue.entries.push_back(entry);
@@ -115,7 +130,11 @@ impl Queues {
 
     /// Returns whether there was anything to drop.
     fn drop_from_longest(&mut self) -> bool {
-        let Some(longest) = self.flows.values_mut().max_by_key(|queue| queue.entries.len()) else {
+        let Some(longest) = self
+            .flows
+            .values_mut()
+            .max_by_key(|queue| queue.entries.len())
+        else {
             return false;
         };
         let count = longest.entries.len().div_ceil(2).min(DROP_BATCH_MAX);
@@ -128,8 +147,12 @@ impl Queues {
     /// Takes the first packet of a flow that was idle, if it has at most `length_max` bytes. The others wait for their turn.
     pub(super) fn pop_sparse(&mut self, length_max: usize) -> Option<Entry> {
         while let Some(flow) = self.sparse.pop_front() {
-            let Some(queue) = self.flows.get_mut(&flow) else { continue };
-            let entry = queue.entries.pop_front_if(|entry| entry.datagram_length() <= length_max);
+            let Some(queue) = self.flows.get_mut(&flow) else {
+                continue;
+            };
+            let entry = queue
+                .entries
+                .pop_front_if(|entry| entry.datagram_length() <= length_max);
             queue.is_listed = !queue.entries.is_empty();
             if queue.is_listed {
                 self.rotation.push_back(flow);
@@ -143,7 +166,12 @@ impl Queues {
     }
 
     /// Takes the next packet in turn; with `only_reliable`, the next one that the receiver can put in order.
-    pub(super) fn pop(&mut self, only_reliable: bool, round_trip: Duration, now: Instant) -> Option<Entry> {
+    pub(super) fn pop(
+        &mut self,
+        only_reliable: bool,
+        round_trip: Duration,
+        now: Instant,
+    ) -> Option<Entry> {
         loop {
             let is_eligible = |flow: &Flow| {
                 let next = self.flows.get(flow).and_then(|queue| queue.entries.front());
@@ -178,7 +206,10 @@ impl Queues {
     pub(super) fn number(&mut self, entry: &mut Entry, counter: u32, now: Instant) {
         let queue = self.flows.entry(entry.packet.flow).or_default();
         // If nothing is outstanding, the receiver has delivered everything.
-        entry.previous = queue.latest.replace(counter).filter(|_| queue.outstanding > 0);
+        entry.previous = queue
+            .latest
+            .replace(counter)
+            .filter(|_| queue.outstanding > 0);
         (entry.original, entry.since) = (Some(counter), now);
         queue.outstanding += 1;
     }
@@ -188,7 +219,9 @@ impl Queues {
         let flow = entry.packet.flow;
         let queue = self.flows.entry(flow).or_default();
         let is_older = |other: &Entry| other.original.is_some() && other.original < entry.original;
-        queue.entries.insert(queue.entries.partition_point(is_older), entry);
+        queue
+            .entries
+            .insert(queue.entries.partition_point(is_older), entry);
         if !std::mem::replace(&mut queue.is_listed, true) {
             self.rotation.push_back(flow);
         }
@@ -205,7 +238,11 @@ impl Queues {
 
     /// Drops a packet. If the receiver waits for it, new packets of its flow need not wait too.
     pub(super) fn give_up(&mut self, entry: &Entry) {
-        if let Some(queue) = self.flows.get_mut(&entry.packet.flow).filter(|_| entry.original.is_some()) {
+        if let Some(queue) = self
+            .flows
+            .get_mut(&entry.packet.flow)
+            .filter(|_| entry.original.is_some())
+        {
             queue.latest = None;
         }
         self.dropped += 1;
@@ -215,7 +252,9 @@ impl Queues {
     /// Forgets the queued retransmissions, because their counters no longer mean anything.
     pub(super) fn discard_retransmissions(&mut self) {
         let take = |queue: &mut Queue| {
-            let count = queue.entries.partition_point(|entry| entry.original.is_some());
+            let count = queue
+                .entries
+                .partition_point(|entry| entry.original.is_some());
             queue.entries.drain(..count).collect::<Vec<_>>()
         };
         for entry in self.flows.values_mut().flat_map(take).collect::<Vec<_>>() {
@@ -224,7 +263,11 @@ impl Queues {
     }
 
     fn remove_if_unused(&mut self, flow: Flow) {
-        if self.flows.get(&flow).is_some_and(|queue| !queue.is_listed && queue.outstanding == 0) {
+        if self
+            .flows
+            .get(&flow)
+            .is_some_and(|queue| !queue.is_listed && queue.outstanding == 0)
+        {
             self.flows.remove(&flow);
         }
     }

@@ -10,7 +10,11 @@ use wire::datagram::{Report, ShapedContent, ShapedHeader};
 const MEMORY_MAX: usize = 1 << 20;
 
 fn header(original_distance: u16, previous_distance: u16) -> ShapedHeader {
-    ShapedHeader { original_distance, previous_distance, ..ShapedHeader::of(ShapedContent::Packet) }
+    ShapedHeader {
+        original_distance,
+        previous_distance,
+        ..ShapedHeader::of(ShapedContent::Packet)
+    }
 }
 
 #[test]
@@ -23,21 +27,38 @@ fn false_reports_cause_neither_more_memory_nor_a_flood() {
         let (mut counter, mut bytes) = (0, 0);
         for number in 0..20_000 {
             now += ms(0.2);
-            sender.handle_packet(packet(Some(random.below(3000) as u16), number), MEMORY_MAX, now);
+            sender.handle_packet(
+                packet(Some(random.below(3000) as u16), number),
+                MEMORY_MAX,
+                now,
+            );
             if seed > 0 && random.below(20) == 0 {
                 let first = u32::saturating_sub(counter, random.below(300) as u32);
                 let mut bitmap = vec![0; random.below(64)];
                 random.fill(&mut bitmap);
-                let arrivals =
-                    (0..8).map(|_| (first + random.below(300) as u32, random.draw() as u32)).collect();
+                let arrivals = (0..8)
+                    .map(|_| (first + random.below(300) as u32, random.draw() as u32))
+                    .collect();
                 let request = first + random.below(300) as u32;
-                sender.handle_report(&Report { request, first, time_us: 0, arrivals, bitmap }, now);
+                sender.handle_report(
+                    &Report {
+                        request,
+                        first,
+                        time_us: 0,
+                        arrivals,
+                        bitmap,
+                    },
+                    now,
+                );
             }
             while let Some(transmit) = sender.poll_transmit(|| counter + 1, now) {
                 (counter, bytes) = (counter + 1, bytes + transmit.payload.len());
             }
             assert!(sender.memory() <= MEMORY_MAX, "seed {seed}");
-            assert!(sender.deadline().is_none_or(|at| at > now), "seed {seed}: the sender must wait");
+            assert!(
+                sender.deadline().is_none_or(|at| at > now),
+                "seed {seed}: the sender must wait"
+            );
         }
         assert!(bytes < 2 * 20_000 * 1440, "seed {seed}: {bytes} bytes");
     }
@@ -50,10 +71,18 @@ fn a_ping_leaves_at_once_while_the_window_is_full() {
     sender.set_paths(0..1, now);
     (0..2000).for_each(|number| sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now));
     let mut counters = 1..;
-    while sender.poll_transmit(|| counters.next().unwrap(), now).is_some() {}
+    while sender
+        .poll_transmit(|| counters.next().unwrap(), now)
+        .is_some()
+    {}
     sender.handle_packet(packet(None, 7), MEMORY_MAX, now);
-    let transmit = sender.poll_transmit(|| counters.next().unwrap(), now).unwrap();
-    assert_eq!((transmit.payload.len(), number_of(transmit.payload)), (84, 7));
+    let transmit = sender
+        .poll_transmit(|| counters.next().unwrap(), now)
+        .unwrap();
+    assert_eq!(
+        (transmit.payload.len(), number_of(transmit.payload)),
+        (84, 7)
+    );
 }
 
 #[test]
@@ -65,8 +94,11 @@ fn a_gap_delays_only_its_own_flow_and_not_for_ever() {
         let header = header(0, if counter == 2 { 0 } else { 2 });
         receiver.handle_datagram((), counter.into(), header, Some([counter]), now);
     }
-    let mut ready =
-        |now| std::iter::from_fn(|| receiver.poll_packet(MEMORY_MAX, now)).flatten().collect::<Vec<_>>();
+    let mut ready = |now| {
+        std::iter::from_fn(|| receiver.poll_packet(MEMORY_MAX, now))
+            .flatten()
+            .collect::<Vec<_>>()
+    };
     assert_eq!(ready(now + ms(1900.0)), [2, 4]);
     assert_eq!(ready(now + ms(2000.0)), [3, 5]);
     assert_eq!((receiver.memory(), receiver.deadline()), (0, None));
@@ -81,8 +113,11 @@ fn false_headers_make_the_receiver_neither_keep_nor_lose_packets() {
     for number in 0..50_000 {
         now += ms(0.01);
         receiver.set_session(number / 20_000);
-        let counter =
-            if number % 5000 == 4999 { random.draw() as u32 } else { number + random.below(100) as u32 };
+        let counter = if number % 5000 == 4999 {
+            random.draw() as u32
+        } else {
+            number + random.below(100) as u32
+        };
         let header = ShapedHeader {
             is_request: number % 50 == 0,
             ..header(random.below(3) as u16, random.draw() as u16 % 200)
@@ -91,7 +126,9 @@ fn false_headers_make_the_receiver_neither_keep_nor_lose_packets() {
         delivered += std::iter::from_fn(|| receiver.poll_packet(MEMORY_MAX, now)).count();
         assert!(receiver.memory() <= MEMORY_MAX);
         assert!(
-            receiver.poll_report(now).is_none_or(|(_, report)| Report::parse(&report.encode()).is_some())
+            receiver
+                .poll_report(now)
+                .is_none_or(|(_, report)| Report::parse(&report.encode()).is_some())
         );
     }
     delivered += std::iter::from_fn(|| receiver.poll_packet(MEMORY_MAX, now + ms(2000.0))).count();
@@ -128,7 +165,11 @@ fn a_steady_stream_on_a_lossy_link_is_not_throttled() {
                 receiver.handle_datagram((), counter, transmit.header, None::<[u8; 0]>, now);
             }
         }
-        reports.extend(receiver.poll_report(now).map(|((), report)| (now + ms(100.0), report)));
+        reports.extend(
+            receiver
+                .poll_report(now)
+                .map(|((), report)| (now + ms(100.0), report)),
+        );
         assert_eq!(sender.memory(), 0, "packet {number} has to wait");
     }
 }

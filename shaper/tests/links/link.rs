@@ -25,7 +25,16 @@ pub(crate) struct Conditions {
 
 impl Conditions {
     pub(crate) const fn new(rate: f64, delay: f64, buffer: f64) -> Self {
-        Self { rate, delay, buffer, loss: 0.0, burst: 1.0, jitter: 0.0, shortcut: 0.0, policer: None }
+        Self {
+            rate,
+            delay,
+            buffer,
+            loss: 0.0,
+            burst: 1.0,
+            jitter: 0.0,
+            shortcut: 0.0,
+            policer: None,
+        }
     }
 }
 
@@ -65,7 +74,16 @@ impl<T> Link<T> {
 
     /// Returns whether the datagram will arrive.
     pub(crate) fn send(&mut self, datagram: T, length: usize, now: Instant) -> bool {
-        let Conditions { rate, delay, buffer, loss, burst, jitter, shortcut, .. } = self.conditions;
+        let Conditions {
+            rate,
+            delay,
+            buffer,
+            loss,
+            burst,
+            jitter,
+            shortcut,
+            ..
+        } = self.conditions;
         self.sent += 1;
         let continues = self.is_in_burst && uniform(&mut self.random) > 1.0 / burst;
         self.is_in_burst = continues || uniform(&mut self.random) * 100.0 < loss;
@@ -75,20 +93,38 @@ impl<T> Link<T> {
         }
         self.busy_until = self.busy_until.max(now) + ms(length as f64 * 8e-3 / rate);
         let usual = self.busy_until + ms(delay + jitter * uniform(&mut self.random));
-        let arrival = if uniform(&mut self.random) * 100.0 < shortcut { now } else { usual };
+        let arrival = if uniform(&mut self.random) * 100.0 < shortcut {
+            now
+        } else {
+            usual
+        };
         self.travelling.insert((arrival, self.sent), datagram);
         true
     }
 
     fn conforms(&mut self, length: usize, now: Instant) -> bool {
-        let Some((rate, size)) = self.conditions.policer else { return true };
+        let Some((rate, size)) = self.conditions.policer else {
+            return true;
+        };
         let tokens = (self.tokens.0 + (now - self.tokens.1).as_secs_f64() * rate * 125e3).min(size);
         let conforms = tokens >= length as f64;
-        self.tokens = (if conforms { tokens - length as f64 } else { tokens }, now);
+        self.tokens = (
+            if conforms {
+                tokens - length as f64
+            } else {
+                tokens
+            },
+            now,
+        );
         conforms
     }
 
     pub(crate) fn receive(&mut self, now: Instant) -> Option<T> {
-        Some(self.travelling.first_entry().filter(|first| first.key().0 <= now)?.remove())
+        Some(
+            self.travelling
+                .first_entry()
+                .filter(|first| first.key().0 <= now)?
+                .remove(),
+        )
     }
 }

@@ -16,8 +16,14 @@ use world::{Figures, World};
 const CABLE: Conditions = Conditions::new(50.0, 15.0, 31.0);
 const BLOATED: Conditions = Conditions::new(10.0, 15.0, 400.0);
 const SHALLOW: Conditions = Conditions::new(100.0, 15.0, 3.0);
-const LOSSY: Conditions = Conditions { loss: 1.0, ..Conditions::new(50.0, 30.0, 60.0) };
-const BAD: Conditions = Conditions { loss: 5.0, ..Conditions::new(20.0, 50.0, 100.0) };
+const LOSSY: Conditions = Conditions {
+    loss: 1.0,
+    ..Conditions::new(50.0, 30.0, 60.0)
+};
+const BAD: Conditions = Conditions {
+    loss: 5.0,
+    ..Conditions::new(20.0, 50.0, 100.0)
+};
 
 /// One tunnel, alone for 15 s.
 fn alone(conditions: Conditions) -> Figures {
@@ -26,8 +32,15 @@ fn alone(conditions: Conditions) -> Figures {
 
 #[test]
 fn a_lossy_link_is_filled_and_its_segments_arrive_in_order() {
-    let bursts = Conditions { loss: 0.3, burst: 8.0, ..LOSSY };
-    let jitter = Conditions { jitter: 20.0, ..LOSSY };
+    let bursts = Conditions {
+        loss: 0.3,
+        burst: 8.0,
+        ..LOSSY
+    };
+    let jitter = Conditions {
+        jitter: 20.0,
+        ..LOSSY
+    };
     for (conditions, share) in [(LOSSY, 0.85), (BAD, 0.85), (bursts, 0.6), (jitter, 0.7)] {
         let figures = alone(conditions);
         assert!(
@@ -39,7 +52,14 @@ fn a_lossy_link_is_filled_and_its_segments_arrive_in_order() {
 
 #[test]
 fn a_deep_queue_stays_short() {
-    for conditions in [BLOATED, Conditions { jitter: 10.0, ..BLOATED }, Conditions::new(2.0, 15.0, 2000.0)] {
+    for conditions in [
+        BLOATED,
+        Conditions {
+            jitter: 10.0,
+            ..BLOATED
+        },
+        Conditions::new(2.0, 15.0, 2000.0),
+    ] {
         let figures = alone(conditions);
         assert!(
             figures.rate > 0.9 * conditions.rate && figures.ping_p50 < 50.0,
@@ -52,15 +72,30 @@ fn a_deep_queue_stays_short() {
 fn a_short_queue_rarely_overflows() {
     for (conditions, share) in [(CABLE, 0.95), (SHALLOW, 0.7)] {
         let figures = alone(conditions);
-        assert!(figures.rate > share * conditions.rate && figures.ping_loss_percent < 1.0, "{figures:?}");
+        assert!(
+            figures.rate > share * conditions.rate && figures.ping_loss_percent < 1.0,
+            "{figures:?}"
+        );
     }
 }
 
 #[test]
 fn reordering_causes_few_retransmissions() {
-    for conditions in [Conditions { jitter: 10.0, ..CABLE }, Conditions { shortcut: 2.0, ..CABLE }] {
+    for conditions in [
+        Conditions {
+            jitter: 10.0,
+            ..CABLE
+        },
+        Conditions {
+            shortcut: 2.0,
+            ..CABLE
+        },
+    ] {
         let figures = alone(conditions);
-        assert!(figures.rate > 35.0 && figures.repair_percent < 3.0 && figures.reordered == 0, "{figures:?}");
+        assert!(
+            figures.rate > 35.0 && figures.repair_percent < 3.0 && figures.reordered == 0,
+            "{figures:?}"
+        );
     }
 }
 
@@ -68,7 +103,10 @@ fn reordering_causes_few_retransmissions() {
 fn the_tunnel_backs_off_at_a_policer() {
     for (rate, bucket) in [(10.0, 30e3), (10.0, 1e6), (2.0, 15e3), (40.0, 100e3)] {
         let mut world = World::new(
-            &[Conditions { policer: Some((rate, bucket)), ..Conditions::new(200.0, 15.0, 20.0) }],
+            &[Conditions {
+                policer: Some((rate, bucket)),
+                ..Conditions::new(200.0, 15.0, 20.0)
+            }],
             1,
         );
         world.run(5.0);
@@ -111,7 +149,10 @@ fn tunnels_share_an_uplink_and_keep_its_queue_short() {
             tunnel.rate > 0.5 * conditions.rate / f64::from(count)
                 && tunnel.ping_p50 < conditions.delay + 35.0
         };
-        assert!(results.tunnels.iter().all(is_served), "{conditions:?}: {results:?}");
+        assert!(
+            results.tunnels.iter().all(is_served),
+            "{conditions:?}: {results:?}"
+        );
     }
 }
 
@@ -119,7 +160,10 @@ fn tunnels_share_an_uplink_and_keep_its_queue_short() {
 fn the_rate_follows_a_change_by_a_factor_of_ten() {
     let mut world = World::new(&[Conditions::new(50.0, 15.0, 80.0)], 1);
     world.run(4.0);
-    for conditions in [Conditions::new(5.0, 15.0, 800.0), Conditions::new(50.0, 15.0, 80.0)] {
+    for conditions in [
+        Conditions::new(5.0, 15.0, 800.0),
+        Conditions::new(50.0, 15.0, 80.0),
+    ] {
         world.set_conditions(0, conditions);
         world.run(2.0);
         let figures = world.run(3.0).tunnels[0];
@@ -135,7 +179,13 @@ fn the_rate_returns_after_an_outage() {
     let mut world = World::new(&[CABLE], 1);
     world.run(3.0);
     for seconds in [0.3, 4.0] {
-        world.set_conditions(0, Conditions { loss: 100.0, ..CABLE });
+        world.set_conditions(
+            0,
+            Conditions {
+                loss: 100.0,
+                ..CABLE
+            },
+        );
         world.run(seconds);
         world.set_conditions(0, CABLE);
         let figures = world.run(3.0).tunnels[0];
@@ -145,14 +195,26 @@ fn the_rate_returns_after_an_outage() {
 
 #[test]
 fn two_uplinks_add_up_in_order_and_either_may_fail() {
-    let uplinks = [Conditions::new(20.0, 10.0, 140.0), Conditions::new(20.0, 25.0, 50.0)];
+    let uplinks = [
+        Conditions::new(20.0, 10.0, 140.0),
+        Conditions::new(20.0, 25.0, 50.0),
+    ];
     let mut world = World::new(&uplinks, 1);
     for (path, conditions) in uplinks.into_iter().enumerate() {
         let both = world.run(6.0).tunnels[0];
         assert!(both.rate > 33.0 && both.reordered == 0, "{both:?}");
-        world.set_conditions(path, Conditions { loss: 100.0, ..conditions });
+        world.set_conditions(
+            path,
+            Conditions {
+                loss: 100.0,
+                ..conditions
+            },
+        );
         let one = world.run(5.0).tunnels[0];
-        assert!(one.rate > 17.0 && one.reordered == 0 && one.ping_loss_percent < 6.0, "{one:?}");
+        assert!(
+            one.rate > 17.0 && one.reordered == 0 && one.ping_loss_percent < 6.0,
+            "{one:?}"
+        );
         world.set_conditions(path, conditions);
     }
 }
@@ -164,8 +226,16 @@ fn random_links_are_used_well_and_not_flooded() {
         let mut random = SplitMix64::new(seed);
         let mut between = |least: f64, most: f64| least * (most / least).powf(uniform(&mut random));
         let conditions = Conditions {
-            loss: if seed % 2 == 0 { between(0.5, 8.0) } else { 0.0 },
-            jitter: if seed % 3 == 0 { between(0.5, 10.0) } else { 0.0 },
+            loss: if seed % 2 == 0 {
+                between(0.5, 8.0)
+            } else {
+                0.0
+            },
+            jitter: if seed % 3 == 0 {
+                between(0.5, 10.0)
+            } else {
+                0.0
+            },
             ..Conditions::new(between(2.0, 40.0), between(3.0, 80.0), between(30.0, 500.0))
         };
         let mut world = World::new(&[conditions], seed);

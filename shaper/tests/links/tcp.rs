@@ -38,19 +38,25 @@ impl Tcp {
     pub(crate) fn handle_arrival(&mut self, now: Instant, link: Conditions) {
         self.delivered += 1;
         let late_ms = uniform(&mut self.random) * 24.0 / link.rate;
-        self.acknowledgements.push_back(now + ms(link.delay + late_ms));
+        self.acknowledgements
+            .push_back(now + ms(link.delay + late_ms));
     }
 
     /// Sends what the window allows. `send` returns whether a segment will arrive.
     pub(crate) fn run(&mut self, mut send: impl FnMut() -> bool, now: Instant) {
-        while self.acknowledgements.pop_front_if(|at| *at <= now).is_some() {
+        while self
+            .acknowledgements
+            .pop_front_if(|at| *at <= now)
+            .is_some()
+        {
             while let Some((sent, false)) = self.flight.pop_front() {
                 self.handle_loss(sent, now);
             }
             self.grow(now);
         }
-        while let Some((sent, _)) =
-            self.flight.pop_front_if(|(sent, arrives)| !*arrives && now > *sent + TIMEOUT)
+        while let Some((sent, _)) = self
+            .flight
+            .pop_front_if(|(sent, arrives)| !*arrives && now > *sent + TIMEOUT)
         {
             self.handle_loss(sent, now);
         }
@@ -69,7 +75,9 @@ impl Tcp {
     }
 
     fn grow(&mut self, now: Instant) {
-        let Some((start, plateau)) = self.curve else { return self.window += 1.0 };
+        let Some((start, plateau)) = self.curve else {
+            return self.window += 1.0;
+        };
         self.reno += 0.53 / self.window;
         let seconds = (now - start).as_secs_f64() - (plateau * 0.3 / 0.4).cbrt();
         let target = (0.4 * seconds.powi(3) + plateau).max(self.reno);

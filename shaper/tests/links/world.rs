@@ -17,7 +17,9 @@ const DATAGRAM_LENGTH: usize = 1500;
 /// A packet from 10.0.0.1 to 10.0.0.2 that ends with a number: a TCP segment of this port, or else a ping.
 pub(crate) fn packet(port: Option<u16>, number: u64) -> Packet {
     let length = if port.is_some() { PACKET_LENGTH } else { 84 };
-    let mut bytes = vec![0x45, 0, 0, 0, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
+    let mut bytes = vec![
+        0x45, 0, 0, 0, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2,
+    ];
     bytes[2..4].copy_from_slice(&(length as u16).to_be_bytes());
     bytes.resize(length - 8, 0);
     if let Some(port) = port {
@@ -33,12 +35,20 @@ pub(crate) fn number_of(packet: &[u8]) -> u64 {
 }
 
 pub(crate) fn start() -> Instant {
-    #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "virtual time counts from any instant"
+    )]
     Instant::now()
 }
 
 enum Datagram {
-    Shaped { tunnel: usize, counter: u32, header: ShapedHeader, payload: Vec<u8> },
+    Shaped {
+        tunnel: usize,
+        counter: u32,
+        header: ShapedHeader,
+        payload: Vec<u8>,
+    },
     Tcp,
 }
 
@@ -118,10 +128,19 @@ impl World {
         let now = start();
         let link = |(path, conditions): (usize, &Conditions)| {
             let seed = seed << 8 | (path as u64) << 1;
-            (Link::new(*conditions, seed, now), Link::new(*conditions, seed | 1, now))
+            (
+                Link::new(*conditions, seed, now),
+                Link::new(*conditions, seed | 1, now),
+            )
         };
         let links = paths.iter().enumerate().map(link).collect();
-        let mut world = Self { epoch: now, now, links, tunnels: vec![], tcp: None };
+        let mut world = Self {
+            epoch: now,
+            now,
+            links,
+            tunnels: vec![],
+            tcp: None,
+        };
         world.add_tunnel();
         world
     }
@@ -159,11 +178,24 @@ impl World {
         }
         let rate = |segments: u64| segments as f64 * DATAGRAM_LENGTH as f64 * 8e-6 / seconds;
         let figures = |tunnel: &mut Tunnel| {
-            let Measured { segments, reordered, repairs, pings, ping_delays } =
-                std::mem::take(&mut tunnel.measured);
-            let mut delays: Vec<f64> = ping_delays.values().map(|delay| delay.as_secs_f64() * 1e3).collect();
+            let Measured {
+                segments,
+                reordered,
+                repairs,
+                pings,
+                ping_delays,
+            } = std::mem::take(&mut tunnel.measured);
+            let mut delays: Vec<f64> = ping_delays
+                .values()
+                .map(|delay| delay.as_secs_f64() * 1e3)
+                .collect();
             delays.sort_by(f64::total_cmp);
-            let percentile = |percent| delays.get(delays.len() * percent / 100).copied().unwrap_or(f64::MAX);
+            let percentile = |percent| {
+                delays
+                    .get(delays.len() * percent / 100)
+                    .copied()
+                    .unwrap_or(f64::MAX)
+            };
             Figures {
                 rate: rate(segments),
                 ping_p50: percentile(50),
@@ -175,7 +207,10 @@ impl World {
         };
         Results {
             tunnels: self.tunnels.iter_mut().map(figures).collect(),
-            tcp_rate: self.tcp.as_mut().map_or(0.0, |tcp| rate(std::mem::take(&mut tcp.delivered))),
+            tcp_rate: self
+                .tcp
+                .as_mut()
+                .map_or(0.0, |tcp| rate(std::mem::take(&mut tcp.delivered))),
             loss_percent: 100.0 * self.links[0].0.lost as f64 / self.links[0].0.sent as f64,
         }
     }
@@ -185,20 +220,35 @@ impl World {
         for path in 0..self.links.len() {
             while let Some(datagram) = self.links[path].0.receive(now) {
                 match (datagram, &mut self.tcp) {
-                    (Datagram::Shaped { tunnel, counter, header, payload }, _) => {
+                    (
+                        Datagram::Shaped {
+                            tunnel,
+                            counter,
+                            header,
+                            payload,
+                        },
+                        _,
+                    ) => {
                         self.tunnels[tunnel].receive(path, counter, header, payload, now);
                     }
-                    (Datagram::Tcp, Some(tcp)) => tcp.handle_arrival(now, self.links[0].1.conditions),
+                    (Datagram::Tcp, Some(tcp)) => {
+                        tcp.handle_arrival(now, self.links[0].1.conditions)
+                    }
                     (Datagram::Tcp, None) => {}
                 }
             }
             while let Some((tunnel, report)) = self.links[path].1.receive(now) {
-                self.tunnels[tunnel].sender.handle_report(&Report::parse(&report).unwrap(), now);
+                self.tunnels[tunnel]
+                    .sender
+                    .handle_report(&Report::parse(&report).unwrap(), now);
                 self.tunnels[tunnel].next_timer = Some(now);
             }
         }
         if let Some(tcp) = &mut self.tcp {
-            tcp.run(|| self.links[0].0.send(Datagram::Tcp, DATAGRAM_LENGTH, now), now);
+            tcp.run(
+                || self.links[0].0.send(Datagram::Tcp, DATAGRAM_LENGTH, now),
+                now,
+            );
         }
         for (number, tunnel) in self.tunnels.iter_mut().enumerate() {
             tunnel.deliver(now);
@@ -208,9 +258,17 @@ impl World {
                 self.links[path].1.send((number, bytes), length, now);
             }
             tunnel.send(now, |path, counter, header, payload| {
-                let datagram =
-                    Datagram::Shaped { tunnel: number, counter, header, payload: payload.to_vec() };
-                self.links[path].0.send(datagram, payload.len() + DATAGRAM_LENGTH - PACKET_LENGTH, now);
+                let datagram = Datagram::Shaped {
+                    tunnel: number,
+                    counter,
+                    header,
+                    payload: payload.to_vec(),
+                };
+                self.links[path].0.send(
+                    datagram,
+                    payload.len() + DATAGRAM_LENGTH - PACKET_LENGTH,
+                    now,
+                );
             });
         }
     }
@@ -219,7 +277,8 @@ impl World {
 impl Tunnel {
     fn send(&mut self, now: Instant, mut send: impl FnMut(usize, u32, ShapedHeader, &[u8])) {
         if self.pings.last().is_none_or(|last| now >= *last + ms(50.0)) {
-            self.sender.handle_packet(packet(None, self.pings.len() as u64), PEER_BYTES_MAX, now);
+            self.sender
+                .handle_packet(packet(None, self.pings.len() as u64), PEER_BYTES_MAX, now);
             self.pings.push(now);
             self.measured.pings += 1;
         } else if self.next_timer.is_none_or(|at| now < at) {
@@ -228,11 +287,14 @@ impl Tunnel {
         loop {
             // The download always has a few segments in the queue.
             while self.offered < self.taken + 3 {
-                self.sender.handle_packet(packet(Some(1), self.offered), PEER_BYTES_MAX, now);
+                self.sender
+                    .handle_packet(packet(Some(1), self.offered), PEER_BYTES_MAX, now);
                 self.offered += 1;
             }
             let counter = self.counter + 1;
-            let Some(transmit) = self.sender.poll_transmit(|| counter, now) else { break };
+            let Some(transmit) = self.sender.poll_transmit(|| counter, now) else {
+                break;
+            };
             self.counter = counter;
             if transmit.payload.len() == PACKET_LENGTH {
                 self.taken = self.taken.max(number_of(transmit.payload) + 1);
@@ -246,12 +308,20 @@ impl Tunnel {
         self.next_timer = self.sender.deadline().map(|at| at.max(now + ms(1.0)));
     }
 
-    fn receive(&mut self, path: usize, counter: u32, header: ShapedHeader, payload: Vec<u8>, now: Instant) {
+    fn receive(
+        &mut self,
+        path: usize,
+        counter: u32,
+        header: ShapedHeader,
+        payload: Vec<u8>,
+        now: Instant,
+    ) {
         let original = counter - u32::from(header.original_distance);
         if self.replay_window.insert(counter.into()) {
             let is_new = original == counter || self.replay_window.insert(original.into());
             let packet = (is_new && !payload.is_empty()).then_some(payload);
-            self.receiver.handle_datagram(path, counter, header, packet, now);
+            self.receiver
+                .handle_datagram(path, counter, header, packet, now);
         }
     }
 
@@ -261,9 +331,15 @@ impl Tunnel {
             if packet.len() == PACKET_LENGTH {
                 self.measured.segments += 1;
                 self.measured.reordered += u64::from(self.delivered.0.len() as u64 > number);
-                assert!(self.delivered.insert(number), "segment {number} was delivered twice");
+                assert!(
+                    self.delivered.insert(number),
+                    "segment {number} was delivered twice"
+                );
             } else {
-                let before = self.measured.ping_delays.insert(number, now - self.pings[number as usize]);
+                let before = self
+                    .measured
+                    .ping_delays
+                    .insert(number, now - self.pings[number as usize]);
                 assert_eq!(before, None, "ping {number} was delivered twice");
             }
         }

@@ -51,20 +51,36 @@ impl Session {
         let entering = Some(client.refresh());
 
         let next_refresh = clock::now() + REFRESH_INTERVAL;
-        Ok(Self { socket, client, events, bootstrap, entering, next_refresh, requests: BTreeMap::new() })
+        Ok(Self {
+            socket,
+            client,
+            events,
+            bootstrap,
+            entering,
+            next_refresh,
+            requests: BTreeMap::new(),
+        })
     }
 
     /// Starts the operation for a request. An invalid request fails at once.
     pub(super) fn start(&mut self, request: DhtRequest) {
         let operation = match request {
-            DhtRequest::Put { seed, ref value, sequence } => {
-                let Some(item) = sign(&seed, value, sequence) else { return self.events.finish(&request, 0) };
+            DhtRequest::Put {
+                seed,
+                ref value,
+                sequence,
+            } => {
+                let Some(item) = sign(&seed, value, sequence) else {
+                    return self.events.finish(&request, 0);
+                };
                 self.client.put(item)
             }
-            DhtRequest::Get { seed } => {
-                self.client.get_versions(SigningKey::from_bytes(&seed).verifying_key().as_bytes())
+            DhtRequest::Get { seed } => self
+                .client
+                .get_versions(SigningKey::from_bytes(&seed).verifying_key().as_bytes()),
+            DhtRequest::Announce { info_hash, port } => {
+                self.client.announce_peer(Id(info_hash), port)
             }
-            DhtRequest::Announce { info_hash, port } => self.client.announce_peer(Id(info_hash), port),
             DhtRequest::Lookup { info_hash } => self.client.get_peers(Id(info_hash)),
             DhtRequest::Refresh => return,
         };
@@ -76,7 +92,8 @@ impl Session {
         let mut buffer = [0; DATAGRAM_BYTES_MAX];
         // On Windows, an error reports that an earlier query was refused. That query times out.
         if let Ok((length, SocketAddr::V4(from))) = self.socket.recv_from(&mut buffer).await {
-            self.client.handle_datagram(from, &buffer[..length], clock::now());
+            self.client
+                .handle_datagram(from, &buffer[..length], clock::now());
         }
     }
 
@@ -108,11 +125,16 @@ impl Session {
             Event::Item(item) => {
                 let is_valid = item.sequence >= 0 && item.value.len() <= VALUE_LENGTH_MAX;
                 if is_valid && let Some(&DhtRequest::Get { seed }) = self.requests.get(&operation) {
-                    self.events.report(DhtEvent::Value { seed, bytes: item.value });
+                    self.events.report(DhtEvent::Value {
+                        seed,
+                        bytes: item.value,
+                    });
                 }
             }
             Event::Peers(addresses) => {
-                let candidates = addresses.into_iter().filter_map(|address| Candidate::new(address.into()));
+                let candidates = addresses
+                    .into_iter()
+                    .filter_map(|address| Candidate::new(address.into()));
                 self.events.report(DhtEvent::Peers(candidates.collect()));
             }
             Event::Done { .. } if self.entering == Some(operation) => self.entering = None,
@@ -136,7 +158,11 @@ impl Session {
         // Bootstrap nodes come last: they are busy, and the next session knows them anyway.
         contacts.sort_by_key(|contact| self.bootstrap.contains(contact));
         contacts.truncate(CONTACTS_MAX);
-        Some(DhtState { is_entered: nodes > 0, nodes: nodes as u32, contacts })
+        Some(DhtState {
+            is_entered: nodes > 0,
+            nodes: nodes as u32,
+            contacts,
+        })
     }
 
     /// The number of unfinished requests.
@@ -153,7 +179,10 @@ impl Session {
 async fn resolve(bootstrap: Option<&[HostPort]>) -> Vec<SocketAddrV4> {
     let hosts = match bootstrap {
         Some(hosts) => hosts.to_vec(),
-        None => ROUTERS.iter().filter_map(|router| router.parse().ok()).collect(),
+        None => ROUTERS
+            .iter()
+            .filter_map(|router| router.parse().ok())
+            .collect(),
     };
 
     let mut lookups = JoinSet::new();
@@ -178,5 +207,10 @@ fn sign(seed: &[u8; 32], value: &[u8], sequence: u64) -> Option<Item> {
         return None;
     }
     let sequence = i64::try_from(sequence).ok()?;
-    Some(Item::sign(&SigningKey::from_bytes(seed), b"", sequence, value.to_vec()))
+    Some(Item::sign(
+        &SigningKey::from_bytes(seed),
+        b"",
+        sequence,
+        value.to_vec(),
+    ))
 }

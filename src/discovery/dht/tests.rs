@@ -1,6 +1,9 @@
 //! Tests the client against other implementations on loopback: twenty nodes of the `mainline` crate, and libtorrent.
 
-#![expect(clippy::wildcard_enum_match_arm, reason = "a test waits for one event among all others")]
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "a test waits for one event among all others"
+)]
 
 mod libtorrent;
 mod queries;
@@ -28,7 +31,11 @@ fn network() -> Testnet {
 /// Starts a client with these bootstrap nodes.
 fn client(entries: &[String]) -> Dht {
     let bootstrap: Vec<HostPort> = entries.iter().map(|entry| entry.parse().unwrap()).collect();
-    Dht::start(Settings { bootstrap: Some(bootstrap), contacts: vec![], bind: Ipv4Addr::LOCALHOST })
+    Dht::start(Settings {
+        bootstrap: Some(bootstrap),
+        contacts: vec![],
+        bind: Ipv4Addr::LOCALHOST,
+    })
 }
 
 /// Waits for an event for which `wanted` returns a value, and returns that value.
@@ -40,12 +47,18 @@ async fn until<T>(dht: &mut Dht, mut wanted: impl FnMut(&Event) -> Option<T>) ->
             }
         }
     };
-    tokio::time::timeout(PATIENCE, found).await.expect("the event must arrive in time")
+    tokio::time::timeout(PATIENCE, found)
+        .await
+        .expect("the event must arrive in time")
 }
 
 /// Stores a value and returns the number of nodes that accepted it.
 async fn put(dht: &mut Dht, seed: [u8; 32], value: &[u8], sequence: u64) -> u32 {
-    assert!(dht.command(DhtRequest::Put { seed, value: value.to_vec(), sequence }));
+    assert!(dht.command(DhtRequest::Put {
+        seed,
+        value: value.to_vec(),
+        sequence
+    }));
     until(dht, |event| match event {
         Event::ForNode(DhtEvent::Put { seed: of, nodes }) if *of == seed => Some(*nodes),
         _ => None,
@@ -74,11 +87,16 @@ async fn get(dht: &mut Dht, seed: [u8; 32]) -> Vec<Vec<u8>> {
 fn ping(node: &str) -> (SocketAddr, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    socket.send_to(&write_ping(*b"hop!", b"abcdefghij0123456789"), node).unwrap();
+    socket
+        .send_to(&write_ping(*b"hop!", b"abcdefghij0123456789"), node)
+        .unwrap();
     let mut buffer = [0; 2048];
     let (length, from) = socket.recv_from(&mut buffer).unwrap();
     assert_eq!(from, node.parse().unwrap());
     let answer = PingAnswer::parse(&buffer[..length]).unwrap();
     assert_eq!(answer.transaction, *b"hop!");
-    (socket.local_addr().unwrap(), answer.observed.socket_address())
+    (
+        socket.local_addr().unwrap(),
+        answer.observed.socket_address(),
+    )
 }

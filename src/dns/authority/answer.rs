@@ -11,8 +11,8 @@ use wire::NodeId;
 use super::entry::Entry;
 use super::{Authority, Offer, below, is_supported};
 use crate::dns::limits::{
-    BROWSED_MAX, DESCRIBED_MAX, INSTANCES_MAX, NEGATIVE_TTL_S, NODE_TTL_S, REPLICA_TTL_S, SOA_EXPIRE_S,
-    SOA_REFRESH_S, SOA_RETRY_S, TTL_MAX_S, TXT_LENGTH_MAX, TXT_STRING_LENGTH_MAX,
+    BROWSED_MAX, DESCRIBED_MAX, INSTANCES_MAX, NEGATIVE_TTL_S, NODE_TTL_S, REPLICA_TTL_S,
+    SOA_EXPIRE_S, SOA_REFRESH_S, SOA_RETRY_S, TTL_MAX_S, TXT_LENGTH_MAX, TXT_STRING_LENGTH_MAX,
 };
 
 /// The content of a response.
@@ -41,7 +41,9 @@ impl Authority {
             (entry, wanted) => self.records(&apex, &entry, owner, wanted),
         };
         if answer.answers.is_empty() {
-            answer.authorities.push(Record::from_rdata(apex, NEGATIVE_TTL_S, self.soa()));
+            answer
+                .authorities
+                .push(Record::from_rdata(apex, NEGATIVE_TTL_S, self.soa()));
         }
         answer
     }
@@ -49,16 +51,23 @@ impl Authority {
     fn records(&self, apex: &Name, entry: &Entry<'_>, owner: &Name, wanted: RecordType) -> Answer {
         let is_wanted = |record: &Record| record.record_type() == wanted;
         match (entry, wanted) {
-            (Entry::Apex, RecordType::SOA) => {
-                Answer::of([Record::from_rdata(owner.clone(), NEGATIVE_TTL_S, self.soa())])
-            }
+            (Entry::Apex, RecordType::SOA) => Answer::of([Record::from_rdata(
+                owner.clone(),
+                NEGATIVE_TTL_S,
+                self.soa(),
+            )]),
             (Entry::Apex, RecordType::NS) => self.servers(owner),
             (Entry::Node(node), _) => Answer::of(
-                addresses(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6)).filter(is_wanted),
+                addresses(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6))
+                    .filter(is_wanted),
             ),
             (Entry::Guest(guest), _) => {
                 let usable = self.without_ceded(guest.v4, Some(guest.v6));
-                let ttl_s = if policy::is_replica(&guest.name) { REPLICA_TTL_S } else { NODE_TTL_S };
+                let ttl_s = if policy::is_replica(&guest.name) {
+                    REPLICA_TTL_S
+                } else {
+                    NODE_TTL_S
+                };
                 Answer::of(addresses(owner, ttl_s, usable).filter(is_wanted))
             }
             (Entry::Instances(instances), _) => self.instances(instances, owner, wanted),
@@ -80,11 +89,22 @@ impl Authority {
 
     /// The NS records: every node is the server of its own copy of the zone.
     fn servers(&self, owner: &Name) -> Answer {
-        let mut answer =
-            Answer::of([Record::from_rdata(owner.clone(), NODE_TTL_S, RData::NS(NS(self.server.clone())))]);
-        if let Some(node) = self.zone.nodes.values().find(|node| node.node == self.zone.own) {
+        let mut answer = Answer::of([Record::from_rdata(
+            owner.clone(),
+            NODE_TTL_S,
+            RData::NS(NS(self.server.clone())),
+        )]);
+        if let Some(node) = self
+            .zone
+            .nodes
+            .values()
+            .find(|node| node.node == self.zone.own)
+        {
             let usable = self.usable(&node.node, node.v4, node.v6);
-            add(&mut answer.additionals, addresses(&self.server, NODE_TTL_S, usable));
+            add(
+                &mut answer.additionals,
+                addresses(&self.server, NODE_TTL_S, usable),
+            );
         }
         answer
     }
@@ -95,17 +115,30 @@ impl Authority {
     /// listens only on IPv4, unless we cannot use its IPv4 address.
     fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> impl Iterator<Item = IpAddr> {
         let is_useful = !self.refusing.contains(&v6) || self.domain.is_ceded(v4.into());
-        self.without_ceded(Some(v4), self.zone.usable_ipv6(node, v6).filter(|_| is_useful))
+        self.without_ceded(
+            Some(v4),
+            self.zone.usable_ipv6(node, v6).filter(|_| is_useful),
+        )
     }
 
     /// The addresses at which programs can reach an instance.
     fn usable_for(&self, instance: &Instance) -> impl Iterator<Item = IpAddr> {
-        let v6 = self.zone.usable_ipv6(&instance.node, instance.v6).filter(|_| !instance.is_ipv4_only());
+        let v6 = self
+            .zone
+            .usable_ipv6(&instance.node, instance.v6)
+            .filter(|_| !instance.is_ipv4_only());
         self.without_ceded(Some(instance.v4), v6)
     }
 
-    fn without_ceded(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> impl Iterator<Item = IpAddr> {
-        v4.map(IpAddr::V4).into_iter().chain(v6.map(IpAddr::V6)).filter(|ip| !self.domain.is_ceded(*ip))
+    fn without_ceded(
+        &self,
+        v4: Option<Ipv4Addr>,
+        v6: Option<Ipv6Addr>,
+    ) -> impl Iterator<Item = IpAddr> {
+        v4.map(IpAddr::V4)
+            .into_iter()
+            .chain(v6.map(IpAddr::V6))
+            .filter(|ip| !self.domain.is_ceded(*ip))
     }
 
     /// Address, SRV or TXT records of instances.
@@ -117,10 +150,14 @@ impl Authority {
             if wanted == RecordType::SRV {
                 self.add_service(&mut answer, owner, ttl_s, instance);
             } else if wanted == RecordType::TXT {
-                add(&mut answer.answers, [Record::from_rdata(owner.clone(), ttl_s, text(instance))]);
+                add(
+                    &mut answer.answers,
+                    [Record::from_rdata(owner.clone(), ttl_s, text(instance))],
+                );
             } else {
                 let usable = self.usable_for(instance);
-                let records = addresses(owner, ttl_s, usable).filter(|record| record.record_type() == wanted);
+                let records =
+                    addresses(owner, ttl_s, usable).filter(|record| record.record_type() == wanted);
                 add(&mut answer.answers, records);
             }
         }
@@ -130,8 +167,13 @@ impl Authority {
     /// Adds the SRV record of an instance, with a lower priority than the nearer ones before it, and its address
     /// records.
     fn add_service(&self, answer: &mut Answer, owner: &Name, ttl_s: u32, instance: &Instance) {
-        let Some(node) = below(instance.node_name.as_str(), self.domain.apex()) else { return };
-        let target = instance.guest().and_then(|guest| below(guest, &node)).unwrap_or(node);
+        let Some(node) = below(instance.node_name.as_str(), self.domain.apex()) else {
+            return;
+        };
+        let target = instance
+            .guest()
+            .and_then(|guest| below(guest, &node))
+            .unwrap_or(node);
         let is_known = answer.answers.iter().any(|record| {
             matches!(&record.data, RData::SRV(known) if known.port == instance.port && known.target == target)
         });
@@ -140,9 +182,14 @@ impl Authority {
         }
         let priority = u16::try_from(answer.answers.len()).expect("at most INSTANCES_MAX");
         let usable = self.usable(&instance.node, instance.v4, instance.v6);
-        add(&mut answer.additionals, addresses(&target, NODE_TTL_S, usable));
+        add(
+            &mut answer.additionals,
+            addresses(&target, NODE_TTL_S, usable),
+        );
         let service = RData::SRV(SRV::new(priority, 0, instance.port, target));
-        answer.answers.push(Record::from_rdata(owner.clone(), ttl_s, service));
+        answer
+            .answers
+            .push(Record::from_rdata(owner.clone(), ttl_s, service));
     }
 
     /// Lists the names of instances. If there are few, adds their SRV, TXT and address records (RFC 6763 section 12.1).
@@ -152,25 +199,43 @@ impl Authority {
         let instances = self.instances_of(listed);
         let ttl_s = ttl_s(&instances);
         for (offer, instance) in listed.iter().zip(instances) {
-            let Some(name) = below(&offer.label, owner) else { continue };
+            let Some(name) = below(&offer.label, owner) else {
+                continue;
+            };
             if listed.len() <= DESCRIBED_MAX {
                 let mut described = Answer::empty(ResponseCode::NoError);
                 self.add_service(&mut described, &name, ttl_s, instance);
                 answer.additionals.append(&mut described.answers);
-                answer.additionals.push(Record::from_rdata(name.clone(), ttl_s, text(instance)));
+                answer
+                    .additionals
+                    .push(Record::from_rdata(name.clone(), ttl_s, text(instance)));
                 add(&mut answer.additionals, described.additionals);
             }
-            answer.answers.push(Record::from_rdata(owner.clone(), ttl_s, RData::PTR(PTR(name))));
+            answer.answers.push(Record::from_rdata(
+                owner.clone(),
+                ttl_s,
+                RData::PTR(PTR(name)),
+            ));
         }
         answer
     }
 
-    fn instances_of<'a>(&'a self, offers: impl IntoIterator<Item = &'a Offer>) -> Vec<&'a Instance> {
-        offers.into_iter().map(|offer| self.instance(offer)).collect()
+    fn instances_of<'a>(
+        &'a self,
+        offers: impl IntoIterator<Item = &'a Offer>,
+    ) -> Vec<&'a Instance> {
+        offers
+            .into_iter()
+            .map(|offer| self.instance(offer))
+            .collect()
     }
 
     fn kind_names(&self) -> impl Iterator<Item = Name> {
-        let kinds = self.kinds.iter().filter(|(_, offers)| !offers.is_empty()).map(|(kind, _)| kind);
+        let kinds = self
+            .kinds
+            .iter()
+            .filter(|(_, offers)| !offers.is_empty())
+            .map(|(kind, _)| kind);
         let names = kinds.filter_map(|kind| {
             let protocol = below(&format!("_{}", kind.protocol.as_str()), self.domain.apex())?;
             below(&format!("_{}", kind.name), &protocol)
@@ -198,11 +263,19 @@ impl Authority {
 impl Answer {
     /// An answer without records.
     pub(in crate::dns) fn empty(code: ResponseCode) -> Self {
-        Self { code, answers: vec![], authorities: vec![], additionals: vec![] }
+        Self {
+            code,
+            answers: vec![],
+            authorities: vec![],
+            additionals: vec![],
+        }
     }
 
     fn of(records: impl IntoIterator<Item = Record>) -> Self {
-        Self { answers: records.into_iter().collect(), ..Self::empty(ResponseCode::NoError) }
+        Self {
+            answers: records.into_iter().collect(),
+            ..Self::empty(ResponseCode::NoError)
+        }
     }
 }
 
@@ -223,27 +296,46 @@ fn minimal(owner: &Name) -> Answer {
 
 fn pointers(owner: &Name, names: impl IntoIterator<Item = Name>) -> Answer {
     Answer::of(
-        names.into_iter().map(|name| Record::from_rdata(owner.clone(), NODE_TTL_S, RData::PTR(PTR(name)))),
+        names
+            .into_iter()
+            .map(|name| Record::from_rdata(owner.clone(), NODE_TTL_S, RData::PTR(PTR(name)))),
     )
 }
 
 /// The shortest TTL of the instances: all records of one name and type must have the same TTL (RFC 2181 section 5.2).
 fn ttl_s(instances: &[&Instance]) -> u32 {
-    instances.iter().map(|instance| instance.ttl_s).min().unwrap_or(NODE_TTL_S).min(TTL_MAX_S)
+    instances
+        .iter()
+        .map(|instance| instance.ttl_s)
+        .min()
+        .unwrap_or(NODE_TTL_S)
+        .min(TTL_MAX_S)
 }
 
-fn addresses(owner: &Name, ttl_s: u32, usable: impl Iterator<Item = IpAddr>) -> impl Iterator<Item = Record> {
+fn addresses(
+    owner: &Name,
+    ttl_s: u32,
+    usable: impl Iterator<Item = IpAddr>,
+) -> impl Iterator<Item = Record> {
     usable.map(move |address| Record::from_rdata(owner.clone(), ttl_s, RData::from(address)))
 }
 
 /// The TXT record of an instance: its version and labels, each in a string `key=value` (RFC 6763 section 6). Strings that
 /// are too long are skipped; the record ends before it exceeds its maximum length.
 fn text(instance: &Instance) -> RData {
-    let version = instance.version.iter().map(|version| format!("version={version}"));
-    let labels = instance.labels.iter().filter(|(key, _)| instance.version.is_none() || *key != "version");
+    let version = instance
+        .version
+        .iter()
+        .map(|version| format!("version={version}"));
+    let labels = instance
+        .labels
+        .iter()
+        .filter(|(key, _)| instance.version.is_none() || *key != "version");
     let labels = labels.map(|(key, value)| format!("{key}={value}"));
     let mut length = 0;
-    let strings = version.chain(labels).filter(|string| string.len() <= TXT_STRING_LENGTH_MAX);
+    let strings = version
+        .chain(labels)
+        .filter(|string| string.len() <= TXT_STRING_LENGTH_MAX);
     let mut strings: Vec<String> = strings
         .take_while(|string| {
             length += 1 + string.len();

@@ -44,15 +44,17 @@ impl Authority {
     /// The apex of the zone that contains `name`, and its entry. Returns `None` if we are not authoritative for it.
     pub(super) fn find(&self, name: &Name) -> Option<(Name, Entry<'_>)> {
         let labels = lower_case(name);
-        let labels: Option<Vec<&str>> =
-            labels.as_ref().map(|labels| labels.iter().map(String::as_str).collect());
+        let labels: Option<Vec<&str>> = labels
+            .as_ref()
+            .map(|labels| labels.iter().map(String::as_str).collect());
         let apex = self.domain.apex();
         if !ends_in(name, apex) {
             return self.reverse(&labels?, name);
         }
         // No name in our zone contains non-ASCII bytes.
-        let entry =
-            labels.map_or(Entry::Nothing, |labels| self.entry(&labels[..labels.len() - apex.iter().len()]));
+        let entry = labels.map_or(Entry::Nothing, |labels| {
+            self.entry(&labels[..labels.len() - apex.iter().len()])
+        });
         Some((apex.clone(), entry))
     }
 
@@ -63,7 +65,11 @@ impl Authority {
         }
         let own = self.relative(name)?;
         let labels: Vec<&str> = own.iter().map(String::as_str).collect();
-        let is_node = |label: &str| label.parse().is_ok_and(|name| self.zone.nodes.contains_key(&name));
+        let is_node = |label: &str| {
+            label
+                .parse()
+                .is_ok_and(|name| self.zone.nodes.contains_key(&name))
+        };
         let service = match labels[..] {
             [] | ["_dns-sd" | "_tcp" | "_udp"] | [.., "_dns-sd", "_udp"] => return None,
             [short, SHORT_NAMES_LABEL] => short,
@@ -76,7 +82,10 @@ impl Authority {
             [service, node] if is_node(node) => service,
             [.., parent] => parent,
         };
-        service.parse().ok().filter(|name: &wire::Name| !self.zone.knows(name))
+        service
+            .parse()
+            .ok()
+            .filter(|name: &wire::Name| !self.zone.knows(name))
     }
 
     /// The name in the zone for which a name in the search domain stands: `nas.home.internal` for
@@ -86,10 +95,16 @@ impl Authority {
         let apex = self.domain.apex();
         let mut labels = name.iter();
         let short = labels.next()?;
-        let is_short = labels.next()?.eq_ignore_ascii_case(SHORT_NAMES_LABEL.as_bytes())
+        let is_short = labels
+            .next()?
+            .eq_ignore_ascii_case(SHORT_NAMES_LABEL.as_bytes())
             && labels.len() == apex.iter().len()
             && ends_in(name, apex);
-        if is_short { apex.prepend_label(short).ok() } else { None }
+        if is_short {
+            apex.prepend_label(short).ok()
+        } else {
+            None
+        }
     }
 
     /// Whether a name of our zone exists, or may exist in a shard that this node does not hold.
@@ -108,7 +123,9 @@ impl Authority {
     fn is_guest(&self, label: &str, node: &str) -> bool {
         let guest = label.parse::<wire::Name>();
         let node = node.parse::<wire::Name>();
-        guest.is_ok_and(|guest| node.is_ok_and(|node| self.zone.guest(&guest, Some(&node)).is_some()))
+        guest.is_ok_and(|guest| {
+            node.is_ok_and(|node| self.zone.guest(&guest, Some(&node)).is_some())
+        })
     }
 
     /// The entry for the labels below the domain.
@@ -118,9 +135,9 @@ impl Authority {
             ["_tcp" | "_udp"] | ["_dns-sd", "_udp"] => Entry::EmptyNonTerminal,
             ["_services", "_dns-sd", "_udp"] => Entry::Kinds,
             ["b" | "lb", "_dns-sd", "_udp"] => Entry::BrowsingDomain,
-            [kind, protocol @ ("_tcp" | "_udp")] => {
-                self.kind(kind, protocol).map_or(Entry::Nothing, Entry::ServiceType)
-            }
+            [kind, protocol @ ("_tcp" | "_udp")] => self
+                .kind(kind, protocol)
+                .map_or(Entry::Nothing, Entry::ServiceType),
             [offer, kind, protocol @ ("_tcp" | "_udp")] => self.offers(offer, kind, protocol),
             [_, .., SHORT_NAMES_LABEL] => Entry::Nothing,
             [below @ .., parent] => self.named(below, parent),
@@ -129,20 +146,35 @@ impl Authority {
 
     /// The instances of a service type such as `_http._tcp`. Returns `None` if the type does not exist.
     fn kind(&self, kind: &str, protocol: &str) -> Option<&[Offer]> {
-        let protocol = if protocol == "_tcp" { Protocol::Tcp } else { Protocol::Udp };
-        let kind = ServiceType { protocol, name: kind.strip_prefix('_')?.to_owned() };
+        let protocol = if protocol == "_tcp" {
+            Protocol::Tcp
+        } else {
+            Protocol::Udp
+        };
+        let kind = ServiceType {
+            protocol,
+            name: kind.strip_prefix('_')?.to_owned(),
+        };
         self.kinds.get(&kind).map(Vec::as_slice)
     }
 
     fn offers(&self, label: &str, kind: &str, protocol: &str) -> Entry<'_> {
         let offers = self.kind(kind, protocol).unwrap_or_default().iter();
-        let offers: Vec<&Offer> = offers.filter(|offer| offer.label.eq_ignore_ascii_case(label)).collect();
-        if offers.is_empty() { Entry::Nothing } else { Entry::Offers(offers) }
+        let offers: Vec<&Offer> = offers
+            .filter(|offer| offer.label.eq_ignore_ascii_case(label))
+            .collect();
+        if offers.is_empty() {
+            Entry::Nothing
+        } else {
+            Entry::Offers(offers)
+        }
     }
 
     /// A node, a service, a guest, or a name below one. A node hides a service of the same name, and both hide a guest.
     fn named(&self, below: &[&str], parent: &str) -> Entry<'_> {
-        let Ok(name) = parent.parse::<wire::Name>() else { return Entry::Nothing };
+        let Ok(name) = parent.parse::<wire::Name>() else {
+            return Entry::Nothing;
+        };
         if let Some(node) = self.zone.node(&name) {
             return match below {
                 [] => Entry::Node(node),
@@ -160,12 +192,17 @@ impl Authority {
 
     /// The name of a replica follows it from a silent machine to the next one.
     fn guest(&self, name: &wire::Name) -> Entry<'_> {
-        let Some(first) = self.zone.guest(name, None) else { return Entry::Nothing };
+        let Some(first) = self.zone.guest(name, None) else {
+            return Entry::Nothing;
+        };
         if !policy::is_replica(name) || !self.zone.silent_hosts.contains(&first.host) {
             return Entry::Guest(first);
         }
         // The successor must have an instance, because any member can give a guest such a name.
-        let set = name.as_str().rsplit_once('-').and_then(|(set, _)| set.parse().ok());
+        let set = name
+            .as_str()
+            .rsplit_once('-')
+            .and_then(|(set, _)| set.parse().ok());
         let service = set.and_then(|set| self.zone.services.get(&set));
         let mut healthy = service.into_iter().flat_map(ZoneService::healthy);
         let successor = healthy.find(|instance| instance.guest() == Some(name.as_str()));
@@ -175,7 +212,9 @@ impl Authority {
 
     /// `<service>.<node>` and `<guest>.<node>`: exists if that node publishes the service or hosts the guest.
     fn on_node(&self, label: &str, node: &wire::Name) -> Entry<'_> {
-        let Ok(name) = label.parse::<wire::Name>() else { return Entry::Nothing };
+        let Ok(name) = label.parse::<wire::Name>() else {
+            return Entry::Nothing;
+        };
         let service = self.zone.services.get(&name);
         let on_node = service.and_then(|service| selected(service, |i| i.node_name == *node));
         let guest = || self.zone.guest(&name, Some(node)).map(Entry::Guest);
@@ -193,7 +232,10 @@ impl Authority {
         let bits_per_label = if prefix.addr().is_ipv6() { 4 } else { 8 };
         let apex_labels = usize::from(apex_bits / bits_per_label) + 2;
         let apex = Name::from_labels(name.iter().skip(labels.len() - apex_labels)).ok()?;
-        let mut addresses = self.zone.addresses.range(prefix.addr()..=prefix.broadcast());
+        let mut addresses = self
+            .zone
+            .addresses
+            .range(prefix.addr()..=prefix.broadcast());
         let entry = match addresses.next() {
             _ if has_more => Entry::Nothing,
             _ if bits == apex_bits => Entry::Apex,
@@ -208,9 +250,15 @@ impl Authority {
 /// The healthy instances. The name of a set may lead to only some of its replicas.
 fn serving(service: &ZoneService) -> Vec<&Instance> {
     let has = |instance: &Instance, label: &str| instance.labels.contains_key(label);
-    let is_selective = service.healthy().any(|instance| has(instance, ENDPOINT_LABEL));
-    let is_left_out = |instance: &Instance| has(instance, HOST_LABEL) && !has(instance, ENDPOINT_LABEL);
-    service.healthy().filter(|instance| !(is_selective && is_left_out(instance))).collect()
+    let is_selective = service
+        .healthy()
+        .any(|instance| has(instance, ENDPOINT_LABEL));
+    let is_left_out =
+        |instance: &Instance| has(instance, HOST_LABEL) && !has(instance, ENDPOINT_LABEL);
+    service
+        .healthy()
+        .filter(|instance| !(is_selective && is_left_out(instance)))
+        .collect()
 }
 
 /// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
@@ -222,20 +270,33 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
         return Entry::Nothing;
     }
     // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
-    let has_replicas = service.instances.iter().any(|instance| instance.guest().is_some());
+    let has_replicas = service
+        .instances
+        .iter()
+        .any(|instance| instance.guest().is_some());
     if nearest.parse::<u32>().is_ok() && has_replicas {
-        let is_requested =
-            |instance: &Instance| instance.version.as_ref().is_some_and(|it| it.as_str() == nearest);
+        let is_requested = |instance: &Instance| {
+            instance
+                .version
+                .as_ref()
+                .is_some_and(|it| it.as_str() == nearest)
+        };
         return selected(service, is_requested).unwrap_or(Entry::Nothing);
     }
     selected(service, |instance| instance.node_name.as_str() == nearest)
-        .or_else(|| selected(service, |instance| version_label(instance).as_deref() == Some(nearest)))
+        .or_else(|| {
+            selected(service, |instance| {
+                version_label(instance).as_deref() == Some(nearest)
+            })
+        })
         .or_else(|| selected(service, |instance| host_name(instance) == Some(nearest)))
         .unwrap_or_else(|| {
             // A query for a version that does not exist must not return another version.
-            let is_version =
-                nearest.strip_prefix('v').is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
-            let is_replica = has_replicas && nearest.parse().is_ok_and(|name| policy::is_replica(&name));
+            let is_version = nearest
+                .strip_prefix('v')
+                .is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
+            let is_replica =
+                has_replicas && nearest.parse().is_ok_and(|name| policy::is_replica(&name));
             if is_host(nearest) && !is_version && !is_replica {
                 Entry::Instances(serving(service))
             } else {
@@ -246,16 +307,29 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
 
 /// The healthy ones of the selected instances. Returns `None` if none is selected.
 fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Option<Entry<'_>> {
-    let chosen: Vec<&Instance> = service.instances.iter().filter(|instance| is_chosen(instance)).collect();
+    let chosen: Vec<&Instance> = service
+        .instances
+        .iter()
+        .filter(|instance| is_chosen(instance))
+        .collect();
     if chosen.is_empty() {
         return None;
     }
-    Some(Entry::Instances(chosen.into_iter().filter(|instance| instance.is_healthy).collect()))
+    Some(Entry::Instances(
+        chosen
+            .into_iter()
+            .filter(|instance| instance.is_healthy)
+            .collect(),
+    ))
 }
 
 /// The host name of a replica. Older agents only name its guest.
 pub(super) fn host_name(instance: &Instance) -> Option<&str> {
-    instance.labels.get(HOST_LABEL).map(String::as_str).or(instance.guest())
+    instance
+        .labels
+        .get(HOST_LABEL)
+        .map(String::as_str)
+        .or(instance.guest())
 }
 
 /// A version as a label: `v` and the version, with hyphens for dots and without trailing hyphens.
@@ -267,7 +341,9 @@ pub(super) fn version_label(instance: &Instance) -> Option<String> {
 /// The labels in lower case. Returns `None` if there are non-ASCII bytes.
 fn lower_case(name: &Name) -> Option<Vec<String>> {
     let lower = |label: &[u8]| {
-        let text = std::str::from_utf8(label).ok().filter(|text| text.is_ascii())?;
+        let text = std::str::from_utf8(label)
+            .ok()
+            .filter(|text| text.is_ascii())?;
         Some(text.to_ascii_lowercase())
     };
     name.iter().map(lower).collect()
@@ -277,5 +353,9 @@ fn lower_case(name: &Name) -> Option<Vec<String>> {
 fn ends_in(name: &Name, parent: &Name) -> bool {
     let mut labels = name.iter().rev();
     let mut parent = parent.iter().rev();
-    parent.all(|label| labels.next().is_some_and(|own| own.eq_ignore_ascii_case(label)))
+    parent.all(|label| {
+        labels
+            .next()
+            .is_some_and(|own| own.eq_ignore_ascii_case(label))
+    })
 }

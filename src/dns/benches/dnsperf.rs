@@ -56,7 +56,10 @@ fn main() {
 /// Starts a thread that echoes every query, and returns its port.
 fn mirror() -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("binding a free port must succeed");
-    let port = socket.local_addr().expect("the socket has a local address").port();
+    let port = socket
+        .local_addr()
+        .expect("the socket has a local address")
+        .port();
     let turn_around = move || {
         let mut bytes = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut bytes) {
@@ -64,7 +67,10 @@ fn mirror() -> u16 {
             let _unsent = socket.send_to(&bytes[..length], from);
         }
     };
-    std::thread::Builder::new().name(MIRROR.to_owned()).spawn(turn_around).expect("the thread must start");
+    std::thread::Builder::new()
+        .name(MIRROR.to_owned())
+        .spawn(turn_around)
+        .expect("the thread must start");
     port
 }
 
@@ -83,12 +89,23 @@ fn zone() -> overlay::Zone {
 
 /// The queries, one per line.
 fn questions() -> [(&'static str, String); 4] {
-    let nodes: String = (0..NODES).map(|at| format!("node-{at}.home.internal A\n")).collect();
-    let services: String = (0..SERVICES).map(|at| format!("service-{at}.home.internal SRV\n")).collect();
-    let nothing: String = (0..NODES).map(|at| format!("nobody-{at}.home.internal AAAA\n")).collect();
-    let others: String = (0..NODES).map(|at| format!("host-{at}.example.com A\n")).collect();
-    let mixed = [&nodes, &services, &nothing, &others].map(|kind| kind.lines().take(200).collect::<Vec<_>>());
-    let mixed = (0..200).flat_map(|at| mixed.iter().map(move |kind| format!("{}\n", kind[at]))).collect();
+    let nodes: String = (0..NODES)
+        .map(|at| format!("node-{at}.home.internal A\n"))
+        .collect();
+    let services: String = (0..SERVICES)
+        .map(|at| format!("service-{at}.home.internal SRV\n"))
+        .collect();
+    let nothing: String = (0..NODES)
+        .map(|at| format!("nobody-{at}.home.internal AAAA\n"))
+        .collect();
+    let others: String = (0..NODES)
+        .map(|at| format!("host-{at}.example.com A\n"))
+        .collect();
+    let mixed = [&nodes, &services, &nothing, &others]
+        .map(|kind| kind.lines().take(200).collect::<Vec<_>>());
+    let mixed = (0..200)
+        .flat_map(|at| mixed.iter().map(move |kind| format!("{}\n", kind[at])))
+        .collect();
     [
         ("A of nodes", nodes),
         ("SRV of eight instances", services),
@@ -99,7 +116,8 @@ fn questions() -> [(&'static str, String); 4] {
 
 fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     let mut file = tempfile::NamedTempFile::new().expect("the temporary file must open");
-    file.write_all(questions.as_bytes()).expect("the queries must be written");
+    file.write_all(questions.as_bytes())
+        .expect("the queries must be written");
     let path = file.path().to_str().expect("the path must be UTF-8");
     let port = port.to_string();
     // Write the report to a file, so that no reader competes for a core.
@@ -107,14 +125,27 @@ fn measure(what: &str, questions: &str, port: u16, thread: &str) {
         let report = tempfile::NamedTempFile::new().expect("the temporary file must open");
         let mut command = Command::new("taskset");
         command.args(["-c", cores, "dnsperf", "-W", "-s", "127.0.0.1", "-p", &port]);
-        command.args(["-d", path, "-l", SECONDS, "-c", "4", "-T", "1"]).args(more);
+        command
+            .args(["-d", path, "-l", SECONDS, "-c", "4", "-T", "1"])
+            .args(more);
         let output = command.stdout(report.reopen().expect("the temporary file must open"));
-        assert!(output.status().expect("dnsperf must be installed").success(), "dnsperf must succeed");
+        assert!(
+            output
+                .status()
+                .expect("dnsperf must be installed")
+                .success(),
+            "dnsperf must succeed"
+        );
         fs::read_to_string(report.path()).expect("the report must be readable")
     };
     let task = task(thread);
-    let number = task.file_name().and_then(|name| name.to_str()).expect("the thread ID must be UTF-8");
-    let pinned = Command::new("taskset").args(["-p", "-c", CORES[0], number]).output();
+    let number = task
+        .file_name()
+        .and_then(|name| name.to_str())
+        .expect("the thread ID must be UTF-8");
+    let pinned = Command::new("taskset")
+        .args(["-p", "-c", CORES[0], number])
+        .output();
     assert!(
         pinned.expect("taskset must be installed").status.success(),
         "taskset must pin the server to its own core"
@@ -126,17 +157,31 @@ fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     let rate = figure(&full, "Queries per second:");
     let mut latencies = latencies(&dnsperf(ALL_CORES, &["-q", OUTSTANDING, "-Q", RATE, "-v"]));
     latencies.sort_unstable();
-    let at = |percent: usize| latencies.get(latencies.len() * percent / 100).copied().unwrap_or(0);
+    let at = |percent: usize| {
+        latencies
+            .get(latencies.len() * percent / 100)
+            .copied()
+            .unwrap_or(0)
+    };
     let median = at(50);
     let p99 = at(99);
     let lost = figure(&full, "Queries lost:");
-    println!("{what:<28} {rate:>10.0} {:>14.0} {median:>9} {p99:>9} {lost:>9}", answers / spent);
+    println!(
+        "{what:<28} {rate:>10.0} {:>14.0} {median:>9} {p99:>9} {lost:>9}",
+        answers / spent
+    );
 }
 
 /// The number that follows a label in dnsperf's report.
 fn figure(report: &str, word: &str) -> f64 {
-    let line = report.lines().find_map(|line| line.trim().strip_prefix(word)).unwrap_or_default();
-    line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(f64::NAN)
+    let line = report
+        .lines()
+        .find_map(|line| line.trim().strip_prefix(word))
+        .unwrap_or_default();
+    line.split_whitespace()
+        .next()
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(f64::NAN)
 }
 
 /// Latencies in microseconds, parsed from lines like `> NOERROR node-1.home.internal A 0.000123`.
@@ -149,19 +194,27 @@ fn latencies(report: &str) -> Vec<u32> {
 /// The procfs directory of one of our threads.
 fn task(name: &str) -> PathBuf {
     let find = || {
-        let mut threads =
-            fs::read_dir("/proc/self/task").expect("procfs must be readable").filter_map(Result::ok);
-        let has_name =
-            |path: &Path| fs::read_to_string(path.join("comm")).is_ok_and(|comm| comm.trim() == name);
+        let mut threads = fs::read_dir("/proc/self/task")
+            .expect("procfs must be readable")
+            .filter_map(Result::ok);
+        let has_name = |path: &Path| {
+            fs::read_to_string(path.join("comm")).is_ok_and(|comm| comm.trim() == name)
+        };
         threads.find_map(|thread| Some(thread.path()).filter(|path| has_name(path)))
     };
     // A thread gets its name when it first runs.
-    std::iter::repeat_with(find).flatten().next().expect("the search repeats until it finds the thread")
+    std::iter::repeat_with(find)
+        .flatten()
+        .next()
+        .expect("the search repeats until it finds the thread")
 }
 
 /// Processor time of a thread, in seconds.
 fn seconds_of(task: &Path) -> f64 {
     let schedule = fs::read_to_string(task.join("schedstat")).expect("procfs must be readable");
-    let nanoseconds = schedule.split_whitespace().next().and_then(|first| first.parse::<f64>().ok());
+    let nanoseconds = schedule
+        .split_whitespace()
+        .next()
+        .and_then(|first| first.parse::<f64>().ok());
     nanoseconds.expect("schedstat must start with a number") / 1e9
 }

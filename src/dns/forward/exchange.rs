@@ -35,9 +35,12 @@ pub(super) async fn exchange(
     };
     let answer = match request.transport {
         Transport::Udp => by_udp(network, upstream, &query, accept).await?,
-        Transport::Tcp => Some(by_tcp(network, upstream, &query).await?).filter(|answer| accept(answer)),
+        Transport::Tcp => {
+            Some(by_tcp(network, upstream, &query).await?).filter(|answer| accept(answer))
+        }
     };
-    let mut answer = answer.ok_or_else(|| io::Error::other("its answers are to other questions"))?;
+    let mut answer =
+        answer.ok_or_else(|| io::Error::other("its answers are to other questions"))?;
     answer[..ID_LENGTH].copy_from_slice(&request.bytes[..ID_LENGTH]);
     Ok(answer)
 }
@@ -71,8 +74,11 @@ async fn by_udp(
 
 async fn by_tcp(network: &Network, upstream: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = network.connect(upstream).await?;
-    let length = u16::try_from(query.len()).expect("a question is at most QUESTION_LENGTH_MAX long");
-    stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
+    let length =
+        u16::try_from(query.len()).expect("a question is at most QUESTION_LENGTH_MAX long");
+    stream
+        .write_all(&[&length.to_be_bytes(), query].concat())
+        .await?;
     let mut answer = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut answer).await?;
     Ok(answer)
@@ -82,7 +88,9 @@ async fn by_tcp(network: &Network, upstream: SocketAddr, query: &[u8]) -> io::Re
 pub(in crate::dns) fn fits(query: &[u8], end: usize, answer: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
     const OPCODE: u8 = 0x78;
-    let Some(answer) = answer.get(..end) else { return false };
+    let Some(answer) = answer.get(..end) else {
+        return false;
+    };
     let kind = end - KIND_LENGTH;
     answer[..ID_LENGTH] == query[..ID_LENGTH]
         && answer[2] & (RESPONSE | OPCODE) == RESPONSE
@@ -107,7 +115,16 @@ mod tests {
         other_case[13] = b'A';
         assert!(fits(&query, end, &other_case));
         // Id, response bit, opcode, number of questions, name, type (a letter that differs only in case), class.
-        for (at, byte) in [(0, 0x13), (1, 0), (2, 1), (2, 0x91), (5, 2), (13, b'b'), (20, 0x61), (22, 3)] {
+        for (at, byte) in [
+            (0, 0x13),
+            (1, 0),
+            (2, 1),
+            (2, 0x91),
+            (5, 2),
+            (13, b'b'),
+            (20, 0x61),
+            (22, 3),
+        ] {
             let mut bad = good.clone();
             bad[at] = byte;
             assert!(!fits(&query, end, &bad), "{at}");

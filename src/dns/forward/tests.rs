@@ -22,12 +22,21 @@ const REFUSED: u8 = 5;
 
 /// A server that forwards for the guest to these upstreams, with this timeout for each.
 fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forwarding) {
-    let these = upstreams.iter().map(|upstream| upstream.local_addr().unwrap()).collect();
+    let these = upstreams
+        .iter()
+        .map(|upstream| upstream.local_addr().unwrap())
+        .collect();
     let forwarding = Forwarding::new(Network::System, Some(these), timeout);
     forwarding.permit(&["127.0.0.5/32".parse().unwrap()]);
     let (v4, v6) = world::RANGES;
     let zone = world::home();
-    let domain = Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
+    let domain = Domain::new(
+        &zone.network,
+        "internal",
+        v4.parse().unwrap(),
+        v6.parse().unwrap(),
+    )
+    .unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (nobody, _) = mpsc::channel(1);
     let own = ["127.0.0.1:0".parse().unwrap()];
@@ -52,9 +61,13 @@ fn client(of: &str, server: SocketAddr) -> UdpSocket {
 
 /// A query of type A, with an OPT record that has an unknown option.
 fn question(id: u16, name: &str) -> Vec<u8> {
-    let header: Vec<u8> = [id, 0x0100, 1, 0, 0, 1].into_iter().flat_map(u16::to_be_bytes).collect();
+    let header: Vec<u8> = [id, 0x0100, 1, 0, 0, 1]
+        .into_iter()
+        .flat_map(u16::to_be_bytes)
+        .collect();
     let labels = name.split('.').filter(|label| !label.is_empty());
-    let labels = labels.flat_map(|label| [&[u8::try_from(label.len()).unwrap()], label.as_bytes()].concat());
+    let labels =
+        labels.flat_map(|label| [&[u8::try_from(label.len()).unwrap()], label.as_bytes()].concat());
     let kind = b"\0\0\x01\0\x01";
     let opt = b"\0\0\x29\x10\0\0\0\0\0\0\x06\xfd\xe9\0\x02ab";
     [header, labels.collect(), kind.to_vec(), opt.to_vec()].concat()
@@ -79,9 +92,21 @@ fn code(answer: &[u8]) -> u8 {
 }
 
 fn counters(dns: &Dns) -> (u64, u64, u64, u64, u64) {
-    let Counters { forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid, .. } =
-        dns.counters();
-    (forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid)
+    let Counters {
+        forwarded,
+        forward_answered,
+        forward_failed,
+        forward_refused,
+        upstream_invalid,
+        ..
+    } = dns.counters();
+    (
+        forwarded,
+        forward_answered,
+        forward_failed,
+        forward_refused,
+        upstream_invalid,
+    )
 }
 
 #[test]
@@ -131,7 +156,11 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
         assert_eq!(code(&hear(asker).0), NXDOMAIN);
     }
     own.send(&question(3, "printer.local")).unwrap();
-    assert_eq!(code(&hear(&own).0), NXDOMAIN, "local names must not be forwarded");
+    assert_eq!(
+        code(&hear(&own).0),
+        NXDOMAIN,
+        "local names must not be forwarded"
+    );
     forwarding.set_exit_servers(Some(vec![]));
     own.send(&question(4, "example.org")).unwrap();
     assert_eq!(
@@ -161,7 +190,10 @@ fn invalid_upstream_responses_are_ignored() {
     other.send_to(&answer(&heard, REFUSED), from).unwrap();
     let mut wrong_id = good.clone();
     wrong_id[0] ^= 1;
-    let other_name = answer(&question(u16::from_be_bytes([heard[0], heard[1]]), "example.com"), 0);
+    let other_name = answer(
+        &question(u16::from_be_bytes([heard[0], heard[1]]), "example.com"),
+        0,
+    );
     for forged in [&wrong_id[..], &other_name, &heard, b"x"] {
         upstream.send_to(forged, from).unwrap();
     }
@@ -173,7 +205,11 @@ fn invalid_upstream_responses_are_ignored() {
     for _ in 0..crate::dns::limits::INVALID_ANSWERS_MAX {
         upstream.send_to(&wrong_id, from).unwrap();
     }
-    assert_eq!(code(&hear(&guest).0), SERVFAIL, "guessed responses must not be accepted");
+    assert_eq!(
+        code(&hear(&guest).0),
+        SERVFAIL,
+        "guessed responses must not be accepted"
+    );
 }
 
 #[test]
@@ -195,7 +231,10 @@ fn a_silent_or_failing_upstream_falls_back_to_the_next() {
     let (heard, from) = hear(&unwilling);
     unwilling.send_to(&answer(&heard, REFUSED), from).unwrap();
     let (got, _) = hear(&guest);
-    assert_eq!((code(&got), &got[got.len() - 8..]), (REFUSED, &b"whatever"[..]));
+    assert_eq!(
+        (code(&got), &got[got.len() - 8..]),
+        (REFUSED, &b"whatever"[..])
+    );
     drop(unwilling);
     guest.send(&question(9, "example.org")).unwrap();
     let (got, _) = hear(&guest);
@@ -214,19 +253,30 @@ fn local_and_mesh_names_are_answered_without_forwarding() {
         (code(&got), got[7])
     };
     assert_eq!(ask("laptop.home.internal"), (0, 1));
-    for nowhere in
-        ["no.home.internal", "9.9.77.10.in-addr.arpa", "printer", "localhost", "nas.local", "a.b.internal"]
-    {
+    for nowhere in [
+        "no.home.internal",
+        "9.9.77.10.in-addr.arpa",
+        "printer",
+        "localhost",
+        "nas.local",
+        "a.b.internal",
+    ] {
         assert_eq!(ask(nowhere), (NXDOMAIN, 0), "{nowhere}");
     }
     upstream.set_nonblocking(true).unwrap();
     assert!(upstream.recv(&mut [0; 8]).is_err());
     assert_eq!(counters(&dns).0, 0);
     upstream.set_nonblocking(false).unwrap();
-    guest.send(&question(2, "1.0.168.192.in-addr.arpa")).unwrap();
+    guest
+        .send(&question(2, "1.0.168.192.in-addr.arpa"))
+        .unwrap();
     let (heard, from) = hear(&upstream);
     upstream.send_to(&answer(&heard, 0), from).unwrap();
-    assert_eq!(hear(&guest).0[1], 2, "the office's names must be answered by its server");
+    assert_eq!(
+        hear(&guest).0[1],
+        2,
+        "the office's names must be answered by its server"
+    );
 }
 
 #[test]
@@ -240,18 +290,38 @@ fn clients_need_explicit_permission_and_this_machine_never_has_it() {
     };
     assert!(refused("127.0.0.1:0") && refused("127.0.0.6:0"));
     for everybody in [&["0.0.0.0/0", "::/0"][..], &["127.0.0.1/32"], &[]] {
-        let prefixes: Vec<IpNet> = everybody.iter().map(|prefix| prefix.parse().unwrap()).collect();
+        let prefixes: Vec<IpNet> = everybody
+            .iter()
+            .map(|prefix| prefix.parse().unwrap())
+            .collect();
         forwarding.permit(&prefixes);
         assert_eq!(**forwarding.0.permitted.load(), prefixes);
-        assert!(refused("127.0.0.1:0"), "queries from our own address must be refused: {everybody:?}");
-        assert!(refused(GUEST), "loopback clients must be refused unless they are listed: {everybody:?}");
+        assert!(
+            refused("127.0.0.1:0"),
+            "queries from our own address must be refused: {everybody:?}"
+        );
+        assert!(
+            refused(GUEST),
+            "loopback clients must be refused unless they are listed: {everybody:?}"
+        );
     }
     assert_eq!(counters(&dns).0, 0);
     let permits = |source: &str| forwarding.is_permitted(source.parse().unwrap());
-    forwarding.permit(&["10.77.0.0/16".parse().unwrap(), "fd77::/48".parse().unwrap()]);
-    forwarding.set_own(["10.77.0.1:53".parse().unwrap(), "[fd77::1]:53".parse().unwrap()].into_iter());
+    forwarding.permit(&[
+        "10.77.0.0/16".parse().unwrap(),
+        "fd77::/48".parse().unwrap(),
+    ]);
+    forwarding.set_own(
+        [
+            "10.77.0.1:53".parse().unwrap(),
+            "[fd77::1]:53".parse().unwrap(),
+        ]
+        .into_iter(),
+    );
     assert!(permits("10.77.0.2") && permits("fd77::2"));
-    assert!(!permits("10.77.0.1") && !permits("fd77::1") && !permits("10.78.0.1") && !permits("::1"));
+    assert!(
+        !permits("10.77.0.1") && !permits("fd77::1") && !permits("10.78.0.1") && !permits("::1")
+    );
 }
 
 #[test]
@@ -259,16 +329,22 @@ fn a_tcp_query_is_forwarded_over_tcp() {
     let upstream = upstream();
     let listener = TcpListener::bind(upstream.local_addr().unwrap()).unwrap();
     // On a listener, the read timeout applies to `accept`.
-    socket2::SockRef::from(&listener).set_read_timeout(Some(PATIENCE)).unwrap();
+    socket2::SockRef::from(&listener)
+        .set_read_timeout(Some(PATIENCE))
+        .unwrap();
     let (dns, server, _) = server(&[&upstream], PATIENCE);
     let guest = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
-    guest.bind(&GUEST.parse::<SocketAddr>().unwrap().into()).unwrap();
+    guest
+        .bind(&GUEST.parse::<SocketAddr>().unwrap().into())
+        .unwrap();
     guest.connect(&server.into()).unwrap();
     let mut guest = TcpStream::from(guest);
     guest.set_read_timeout(Some(PATIENCE)).unwrap();
     let say = |stream: &mut TcpStream, message: &[u8]| {
         let length = u16::try_from(message.len()).unwrap();
-        stream.write_all(&[&length.to_be_bytes(), message].concat()).unwrap();
+        stream
+            .write_all(&[&length.to_be_bytes(), message].concat())
+            .unwrap();
     };
     let hear = |stream: &mut TcpStream| {
         let mut length = [0; 2];
@@ -299,11 +375,16 @@ fn a_tcp_query_is_forwarded_over_tcp() {
 fn pending_queries_per_source_are_limited() {
     let upstream = upstream();
     let (dns, server, forwarding) = server(&[&upstream], PATIENCE);
-    forwarding.permit(&["127.0.0.5/32".parse().unwrap(), "127.0.0.6/32".parse().unwrap()]);
+    forwarding.permit(&[
+        "127.0.0.5/32".parse().unwrap(),
+        "127.0.0.6/32".parse().unwrap(),
+    ]);
     let guest = client(GUEST, server);
     let other = client("127.0.0.6:0", server);
     for id in 0..=FORWARDS_PER_SOURCE_MAX {
-        guest.send(&question(u16::try_from(id).unwrap(), "example.org")).unwrap();
+        guest
+            .send(&question(u16::try_from(id).unwrap(), "example.org"))
+            .unwrap();
     }
     let (got, _) = hear(&guest);
     assert_eq!(code(&got), SERVFAIL, "a query over the limit must fail");
@@ -316,11 +397,18 @@ fn pending_queries_per_source_are_limited() {
     for _ in 0..FORWARDS_PER_SOURCE_MAX {
         answered.insert(hear(&guest).0[..2].to_vec());
     }
-    assert_eq!((answered.len(), code(&hear(&other).0)), (FORWARDS_PER_SOURCE_MAX, 0));
+    assert_eq!(
+        (answered.len(), code(&hear(&other).0)),
+        (FORWARDS_PER_SOURCE_MAX, 0)
+    );
     let all = FORWARDS_PER_SOURCE_MAX as u64 + 1;
     assert_eq!(counters(&dns), (all, all, 0, 1, 0));
     guest.send(&question(2, "example.org")).unwrap();
     let (heard, from) = hear(&upstream);
     upstream.send_to(&answer(&heard, 0), from).unwrap();
-    assert_eq!(code(&hear(&guest).0), 0, "a finished query must free its slot");
+    assert_eq!(
+        code(&hear(&guest).0),
+        0,
+        "a finished query must free its slot"
+    );
 }

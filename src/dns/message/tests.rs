@@ -20,11 +20,18 @@ fn authority() -> Authority {
     world::add_service(&mut zone, "many", many(30));
     world::add_service(&mut zone, "several", many(11));
     let wordy = (0..30).map(|port| Instance {
-        labels: (0..20).map(|at| (format!("key{at}"), port.to_string().repeat(40))).collect(),
+        labels: (0..20)
+            .map(|at| (format!("key{at}"), port.to_string().repeat(40)))
+            .collect(),
         ..world::instance("server", port)
     });
     world::add_service(&mut zone, "wordy", wordy);
-    let domain = Domain::new(&zone.network, "internal", RANGES.0.parse().unwrap(), RANGES.1.parse().unwrap());
+    let domain = Domain::new(
+        &zone.network,
+        "internal",
+        RANGES.0.parse().unwrap(),
+        RANGES.1.parse().unwrap(),
+    );
     Authority::new(Arc::new(domain.unwrap()), Arc::new(zone))
 }
 
@@ -32,7 +39,10 @@ fn authority() -> Authority {
 fn question(name: &str, kind: RecordType, payload_max: Option<u16>) -> Message {
     let mut message = Message::new(7, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
-    message.add_query(Query::query(Name::from_ascii(format!("{name}.")).unwrap(), kind));
+    message.add_query(Query::query(
+        Name::from_ascii(format!("{name}.")).unwrap(),
+        kind,
+    ));
     if let Some(payload_max) = payload_max {
         let mut edns = Edns::new();
         // The setter does not allow less than 512, which we must handle.
@@ -73,16 +83,25 @@ fn udp(message: &Message) -> (Vec<u8>, Message) {
 
 /// A header with these counts and opcode 0.
 fn header(flags: u16, counts: [u16; 4]) -> Vec<u8> {
-    [7, flags].into_iter().chain(counts).flat_map(u16::to_be_bytes).collect()
+    [7, flags]
+        .into_iter()
+        .chain(counts)
+        .flat_map(u16::to_be_bytes)
+        .collect()
 }
 
 const LAPTOP: &[u8] = b"\x06laptop\x04home\x08internal\0\0\x01\0\x01";
 
 #[test]
 fn an_answer_repeats_the_question_exactly() {
-    let request = question("LaPtOp.hOmE.iNtErNaL", RecordType::A, None).to_vec().unwrap();
+    let request = question("LaPtOp.hOmE.iNtErNaL", RecordType::A, None)
+        .to_vec()
+        .unwrap();
     let (bytes, message) = answer(&request, Transport::Udp).unwrap();
-    assert_eq!(bytes[HEADER_LENGTH..request.len()], request[HEADER_LENGTH..]);
+    assert_eq!(
+        bytes[HEADER_LENGTH..request.len()],
+        request[HEADER_LENGTH..]
+    );
     assert!(message.queries[0].name.eq_case(&message.answers[0].name));
     assert_eq!(
         (message.id, message.message_type, message.response_code),
@@ -106,13 +125,24 @@ fn other_opcodes_are_not_implemented() {
     for opcode in [1, 2, 4, 5, 6, 15] {
         let request = [header(opcode << 11, [1, 0, 0, 0]), LAPTOP.to_vec()].concat();
         let (bytes, message) = answer(&request, Transport::Udp).unwrap();
-        assert_eq!((message.response_code, bytes.len()), (ResponseCode::NotImp, HEADER_LENGTH), "{opcode}");
+        assert_eq!(
+            (message.response_code, bytes.len()),
+            (ResponseCode::NotImp, HEADER_LENGTH),
+            "{opcode}"
+        );
     }
 }
 
 #[test]
 fn invalid_section_counts_get_formerr() {
-    for counts in [[0, 0, 0, 0], [2, 0, 0, 0], [1, 1, 0, 0], [1, 0, 1, 0], [1, 0, 0, 1], [u16::MAX; 4]] {
+    for counts in [
+        [0, 0, 0, 0],
+        [2, 0, 0, 0],
+        [1, 1, 0, 0],
+        [1, 0, 1, 0],
+        [1, 0, 0, 1],
+        [u16::MAX; 4],
+    ] {
         let request = [header(0, counts), LAPTOP.to_vec(), LAPTOP.to_vec()].concat();
         let (bytes, message) = answer(&request, Transport::Udp).unwrap();
         assert_eq!(
@@ -121,15 +151,26 @@ fn invalid_section_counts_get_formerr() {
             "{counts:?}"
         );
     }
-    let (_, message) = answer(&[header(0, [1, 0, 0, 0]), LAPTOP.to_vec()].concat(), Transport::Udp).unwrap();
+    let (_, message) = answer(
+        &[header(0, [1, 0, 0, 0]), LAPTOP.to_vec()].concat(),
+        Transport::Udp,
+    )
+    .unwrap();
     assert_eq!(message.answers.len(), 1);
 }
 
 #[test]
 fn a_compressed_or_malformed_question_name_gets_formerr() {
-    for name in
-        [&b"\xc0\x0c"[..], b"\xc0\x04", b"\x01a\xc0\x0c", b"\xff\xff", b"\x40a\0", b"\x3fa\0", b"\x01", b""]
-    {
+    for name in [
+        &b"\xc0\x0c"[..],
+        b"\xc0\x04",
+        b"\x01a\xc0\x0c",
+        b"\xff\xff",
+        b"\x40a\0",
+        b"\x3fa\0",
+        b"\x01",
+        b"",
+    ] {
         let request = [&header(0, [1, 0, 0, 0])[..], name, b"\0\x01\0\x01"].concat();
         let (_, message) = answer(&request, Transport::Udp).unwrap();
         assert_eq!(message.response_code, ResponseCode::FormErr, "{name:?}");
@@ -140,28 +181,49 @@ fn a_compressed_or_malformed_question_name_gets_formerr() {
 fn edns_is_answered_with_edns() {
     let (_, message) = udp(&question("laptop.home.internal", RecordType::A, None));
     assert!(message.edns.is_none());
-    for name in ["laptop.home.internal", "nobody.home.internal", "example.com"] {
+    for name in [
+        "laptop.home.internal",
+        "nobody.home.internal",
+        "example.com",
+    ] {
         let (_, message) = udp(&question(name, RecordType::A, Some(4096)));
         assert_eq!(message.edns.unwrap().max_payload(), 1232, "{name}");
     }
     let mut later = question("laptop.home.internal", RecordType::A, Some(1232));
     later.edns.as_mut().unwrap().set_version(1);
     let (_, message) = udp(&later);
-    assert_eq!((u16::from(message.response_code), message.answers.len()), (16, 0));
+    assert_eq!(
+        (u16::from(message.response_code), message.answers.len()),
+        (16, 0)
+    );
     assert_eq!(message.edns.unwrap().version(), 0);
     let opt = b"\0\0\x29\x10\0\0\0\0\0\0\0";
     let twice = [&header(0, [1, 0, 0, 2])[..], LAPTOP, opt, opt].concat();
-    assert_eq!(answer(&twice, Transport::Udp).unwrap().1.response_code, ResponseCode::FormErr);
+    assert_eq!(
+        answer(&twice, Transport::Udp).unwrap().1.response_code,
+        ResponseCode::FormErr
+    );
 }
 
 #[test]
 fn a_udp_answer_is_truncated_at_the_advertised_size() {
-    for (payload_max, limit) in
-        [(None, 512), (Some(512), 512), (Some(700), 700), (Some(1232), 1232), (Some(65_535), 1232)]
-    {
-        let (bytes, message) = udp(&question("wordy.home.internal", RecordType::TXT, payload_max));
+    for (payload_max, limit) in [
+        (None, 512),
+        (Some(512), 512),
+        (Some(700), 700),
+        (Some(1232), 1232),
+        (Some(65_535), 1232),
+    ] {
+        let (bytes, message) = udp(&question(
+            "wordy.home.internal",
+            RecordType::TXT,
+            payload_max,
+        ));
         assert!(bytes.len() <= limit, "{} > {limit}", bytes.len());
-        assert!(message.truncation && message.edns.is_some() == payload_max.is_some(), "{payload_max:?}");
+        assert!(
+            message.truncation && message.edns.is_some() == payload_max.is_some(),
+            "{payload_max:?}"
+        );
         // Nothing remains of the record that did not fit.
         assert_eq!(message.to_vec().unwrap().len(), bytes.len());
     }
@@ -178,9 +240,11 @@ fn a_udp_answer_is_truncated_at_the_advertised_size() {
 
 #[test]
 fn a_response_truncated_over_udp_is_complete_over_tcp() {
-    for (name, kind) in
-        [("wordy", RecordType::TXT), ("many", RecordType::SRV), ("_many._tcp", RecordType::PTR)]
-    {
+    for (name, kind) in [
+        ("wordy", RecordType::TXT),
+        ("many", RecordType::SRV),
+        ("_many._tcp", RecordType::PTR),
+    ] {
         let request = question(&format!("{name}.home.internal"), kind, None);
         assert!(udp(&request).1.truncation, "{name}");
         let (_, message) = answer(&request.to_vec().unwrap(), Transport::Tcp).unwrap();
@@ -193,20 +257,43 @@ fn a_response_truncated_over_udp_is_complete_over_tcp() {
 fn additional_records_are_omitted_silently() {
     let request = question("several.home.internal", RecordType::SRV, None);
     let (_, message) = udp(&request);
-    assert_eq!((message.answers.len(), message.additionals.len(), message.truncation), (11, 1, false));
-    let (_, message) = udp(&question("several.home.internal", RecordType::SRV, Some(1232)));
-    assert_eq!((message.answers.len(), message.additionals.len(), message.truncation), (11, 2, false));
+    assert_eq!(
+        (
+            message.answers.len(),
+            message.additionals.len(),
+            message.truncation
+        ),
+        (11, 1, false)
+    );
+    let (_, message) = udp(&question(
+        "several.home.internal",
+        RecordType::SRV,
+        Some(1232),
+    ));
+    assert_eq!(
+        (
+            message.answers.len(),
+            message.additionals.len(),
+            message.truncation
+        ),
+        (11, 2, false)
+    );
 }
 
 #[test]
 fn a_refusal_is_no_longer_than_the_question() {
-    for (name, kind) in
-        [("example.com", RecordType::ANY), ("home.internal", RecordType::AXFR), ("internal", RecordType::NS)]
-    {
+    for (name, kind) in [
+        ("example.com", RecordType::ANY),
+        ("home.internal", RecordType::AXFR),
+        ("internal", RecordType::NS),
+    ] {
         for payload_max in [None, Some(4096)] {
             let request = question(name, kind, payload_max).to_vec().unwrap();
             let (bytes, message) = answer(&request, Transport::Udp).unwrap();
-            assert_eq!((message.response_code, bytes.len()), (ResponseCode::Refused, request.len()));
+            assert_eq!(
+                (message.response_code, bytes.len()),
+                (ResponseCode::Refused, request.len())
+            );
             assert!(!message.authoritative);
         }
     }

@@ -20,14 +20,22 @@ async fn serve_udp(server: &Rc<Server>, socket: Rc<UdpSocket>) {
     let mut question = [0; QUESTION_LENGTH_MAX];
     while let Ok((length, client, own)) = socket.recv_between(&mut question).await {
         let mut answer = Vec::new();
-        match server.respond(client.ip(), Transport::Udp, &question[..length], &mut answer) {
+        match server.respond(
+            client.ip(),
+            Transport::Udp,
+            &question[..length],
+            &mut answer,
+        ) {
             Response::Now(true) => send(server, &socket, &answer, (own, client)).await,
             Response::Now(false) => {}
             Response::Later(pending) => {
                 let server = server.clone();
                 let socket = socket.clone();
                 spawn_local(async move {
-                    if server.respond_later(client.ip(), *pending, &mut answer).await {
+                    if server
+                        .respond_later(client.ip(), *pending, &mut answer)
+                        .await
+                    {
                         send(&server, &socket, &answer, (own, client)).await;
                     }
                 });
@@ -38,7 +46,12 @@ async fn serve_udp(server: &Rc<Server>, socket: Rc<UdpSocket>) {
     }
 }
 
-async fn send(server: &Server, socket: &UdpSocket, answer: &[u8], (from, to): (SocketAddr, SocketAddr)) {
+async fn send(
+    server: &Server,
+    socket: &UdpSocket,
+    answer: &[u8],
+    (from, to): (SocketAddr, SocketAddr),
+) {
     if socket.send_between(answer, from, to).await.is_err() {
         lock(&server.counters).send_errors += 1;
     }
@@ -50,7 +63,12 @@ async fn serve_tcp(server: &Rc<Server>, listener: &TcpListener) {
         if let Some(permit) = tcp::admit(server, source)
             && let Ok(stream) = incoming.accept()
         {
-            spawn_local(tcp::serve_connection(server.clone(), stream, source, permit));
+            spawn_local(tcp::serve_connection(
+                server.clone(),
+                stream,
+                source,
+                permit,
+            ));
         }
     }
 }

@@ -37,7 +37,11 @@ pub(super) struct Forward {
 
 impl Forward {
     pub(super) fn to(upstreams: Upstreams) -> Self {
-        Self { upstreams, fallback: None, is_part_of_search: false }
+        Self {
+            upstreams,
+            fallback: None,
+            is_part_of_search: false,
+        }
     }
 }
 
@@ -50,7 +54,8 @@ impl Server {
         let is_attracted = rules.attracts(&question.name);
         // The host's own queries always go to the servers that it used before: its site may have names of one label, or
         // below `internal`.
-        let is_host = forwarding.is_served_host(source) || (is_attracted && forwarding.is_host(source));
+        let is_host =
+            forwarding.is_served_host(source) || (is_attracted && forwarding.is_host(source));
         let is_client = is_host || forwarding.is_permitted(source);
         if !is_client || (is_host && self.forwarder.is_forwarding_loop(request)) {
             return Step::Fail(ResponseCode::Refused);
@@ -65,13 +70,18 @@ impl Server {
             true => self.forwarder.upstreams_past_stub(source),
             false => self.forwarder.upstreams(source),
         };
-        let mut forward = match applies.then(|| self.name_servers(source, question, &rules)).flatten() {
+        let mut forward = match applies
+            .then(|| self.name_servers(source, question, &rules))
+            .flatten()
+        {
             Some((servers, has_fallback)) => Forward {
                 fallback: has_fallback.then_some(usual),
                 ..Forward::to(self.forwarder.with_timeout(servers))
             },
             None if forwarding.is_offline(source) => return Step::Fail(ResponseCode::NXDomain),
-            None if is_host || forwarding.is_container(source) || may_leave(question) => Forward::to(usual),
+            None if is_host || forwarding.is_container(source) || may_leave(question) => {
+                Forward::to(usual)
+            }
             None => return Step::Fail(ResponseCode::NXDomain),
         };
         if forwarding.is_served_host(source) && self.precedes_our_short_name(question) {
@@ -107,13 +117,21 @@ impl Server {
     /// Whether only the local network can know a name: it is local by nature, a reverse name, or in a search domain.
     fn is_of_local_network(&self, question: &Query) -> bool {
         let settings = self.forwarder.settings();
-        let mut domains = settings.search.iter().map(String::as_str).chain(["arpa"]).filter_map(parse);
+        let mut domains = settings
+            .search
+            .iter()
+            .map(String::as_str)
+            .chain(["arpa"])
+            .filter_map(parse);
         !may_leave(question) || domains.any(|domain| domain.zone_of(&question.name))
     }
 
     fn is_of_other_mesh(&self, name: &Name) -> bool {
         let settings = self.forwarder.settings();
-        let mut zones = settings.search.iter().filter_map(|domain| parse(zone_of_search_domain(domain)?));
+        let mut zones = settings
+            .search
+            .iter()
+            .filter_map(|domain| parse(zone_of_search_domain(domain)?));
         zones.any(|zone| zone.zone_of(name))
     }
 }

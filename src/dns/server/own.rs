@@ -14,7 +14,14 @@ use crate::dns::resolver::{NoAnswer, Question, Resolved};
 const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Answers a question, unless its sender gives up first.
-pub(super) async fn answer(server: Rc<Server>, Question { name, is_short, mut reply }: Question) {
+pub(super) async fn answer(
+    server: Rc<Server>,
+    Question {
+        name,
+        is_short,
+        mut reply,
+    }: Question,
+) {
     tokio::select! {
         resolved = server.resolve_own(name, is_short) => drop(reply.send(resolved)),
         () = reply.closed() => {}
@@ -30,7 +37,10 @@ impl Server {
             }
         }
         let forwarding = &self.forwarder.forwarding;
-        if self.authority().is_ours(&name) || forwarding.uses_exit() || forwarding.rules().applies_to(&name) {
+        if self.authority().is_ours(&name)
+            || forwarding.uses_exit()
+            || forwarding.rules().applies_to(&name)
+        {
             return self.addresses(&name).await.map(Some);
         }
         Ok(None)
@@ -38,7 +48,10 @@ impl Server {
 
     /// The addresses of both families, IPv4 first.
     async fn addresses(&self, name: &Name) -> Result<Vec<IpAddr>, NoAnswer> {
-        match tokio::join!(self.records(name, RecordType::A), self.records(name, RecordType::AAAA)) {
+        match tokio::join!(
+            self.records(name, RecordType::A),
+            self.records(name, RecordType::AAAA)
+        ) {
             (Some(v4), Some(v6)) => Ok([v4, v6].concat()),
             (Some(some), None) | (None, Some(some)) if !some.is_empty() => Ok(some),
             _ => Err(NoAnswer),
@@ -57,12 +70,17 @@ impl Server {
                 }
             };
             let mut response = Vec::new();
-            self.respond_later(SOURCE, (request, step), &mut response).await;
-            let Message { metadata, answers, .. } = Message::from_vec(&response).ok()?;
+            self.respond_later(SOURCE, (request, step), &mut response)
+                .await;
+            let Message {
+                metadata, answers, ..
+            } = Message::from_vec(&response).ok()?;
             if !metadata.truncation {
                 let addresses = answers.iter().filter_map(|record| record.data.ip_addr());
-                let is_final =
-                    matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+                let is_final = matches!(
+                    metadata.response_code,
+                    ResponseCode::NoError | ResponseCode::NXDomain
+                );
                 return is_final.then(|| addresses.map(|address| address.to_canonical()).collect());
             }
         }

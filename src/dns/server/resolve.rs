@@ -38,9 +38,10 @@ pub(super) enum Step {
 impl From<Found> for Step {
     fn from(found: Found) -> Self {
         match found {
-            Found::Records(answers) => {
-                Self::Answer(Answer { answers, ..Answer::empty(ResponseCode::NoError) })
-            }
+            Found::Records(answers) => Self::Answer(Answer {
+                answers,
+                ..Answer::empty(ResponseCode::NoError)
+            }),
             Found::Alias(target) => Self::Alias(target),
         }
     }
@@ -48,9 +49,18 @@ impl From<Found> for Step {
 
 impl Server {
     /// Decides the first step for a client's query.
-    pub(super) fn first_step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
+    pub(super) fn first_step(
+        &self,
+        source: IpAddr,
+        request: &Request,
+        authority: &Authority,
+    ) -> Step {
         let is_replica = self.forwarder.forwarding.is_replica(source);
-        let search = if is_replica { Search::First } else { Search::AfterFailure };
+        let search = if is_replica {
+            Search::First
+        } else {
+            Search::AfterFailure
+        };
         if self.searches_zone(source) && authority.may_capture(&request.question.name, search) {
             return Step::Fail(ResponseCode::NXDomain);
         }
@@ -79,7 +89,9 @@ impl Server {
         if let Some(service) = authority.unknown(&question.name) {
             return Step::Members(service);
         }
-        if let Some(full) = authority.full_name(&question.name).filter(|full| self.may_exist(full, authority))
+        if let Some(full) = authority
+            .full_name(&question.name)
+            .filter(|full| self.may_exist(full, authority))
         {
             return Step::ShortName(full);
         }
@@ -90,9 +102,13 @@ impl Server {
         if answer.code == ResponseCode::NXDomain {
             let rules = self.forwarder.forwarding.rules();
             match rules.find(question) {
-                Some(Found::Records(records)) if records.is_empty() => answer.code = ResponseCode::NoError,
+                Some(Found::Records(records)) if records.is_empty() => {
+                    answer.code = ResponseCode::NoError
+                }
                 Some(found) => return found.into(),
-                None if rules.has_records_below(&question.name) => answer.code = ResponseCode::NoError,
+                None if rules.has_records_below(&question.name) => {
+                    answer.code = ResponseCode::NoError
+                }
                 None => {}
             }
         }
@@ -124,7 +140,9 @@ impl Server {
                 }
                 Step::Fail(code) => return self.count(request.respond_empty(code, into)),
                 Step::Members(service) => {
-                    let Some(zone) = self.look_up(service).await else { break };
+                    let Some(zone) = self.look_up(service).await else {
+                        break;
+                    };
                     let authority = Authority::new(self.domain.clone(), zone);
                     match redirected {
                         Some(_) => self.step(source, current, &authority),
@@ -136,14 +154,27 @@ impl Server {
                 }
                 Step::ShortName(target) | Step::Alias(target) => {
                     let data = RData::CNAME(CNAME(target.clone()));
-                    aliases.push(Record::from_rdata(current.question.name.clone(), ALIAS_TTL_S, data));
+                    aliases.push(Record::from_rdata(
+                        current.question.name.clone(),
+                        ALIAS_TTL_S,
+                        data,
+                    ));
                     let question = Query::query(target, request.question.query_type);
-                    let Some(next) = Request::new(&question, request.transport) else { break };
+                    let Some(next) = Request::new(&question, request.transport) else {
+                        break;
+                    };
                     self.step_after_alias(source, redirected.insert(next))
                 }
                 Step::Forward(forward) if redirected.is_some() => {
-                    let Some(message) = self.ask(source, &current.question, &forward).await else { break };
-                    let Message { metadata, answers, authorities, .. } = message;
+                    let Some(message) = self.ask(source, &current.question, &forward).await else {
+                        break;
+                    };
+                    let Message {
+                        metadata,
+                        answers,
+                        authorities,
+                        ..
+                    } = message;
                     Step::Answer(Answer {
                         code: metadata.response_code,
                         answers,
@@ -152,7 +183,9 @@ impl Server {
                     })
                 }
                 Step::Forward(forward) => match self.forward(source, current, &forward).await {
-                    Some(response) if !(forward.is_part_of_search && is_upstream_failure(&response)) => {
+                    Some(response)
+                        if !(forward.is_part_of_search && is_upstream_failure(&response)) =>
+                    {
                         *into = response;
                         return true;
                     }
@@ -189,13 +222,24 @@ impl Server {
         let _permit = self.waiting.acquire(())?;
         let (reply, answer) = oneshot::channel();
         self.lookups.try_send(LookupRequest { name, reply }).ok()?;
-        tokio::time::timeout(LOOKUP_TIMEOUT, answer).await.ok()?.ok()?.ok()
+        tokio::time::timeout(LOOKUP_TIMEOUT, answer)
+            .await
+            .ok()?
+            .ok()?
+            .ok()
     }
 
     /// Sends a query of our own on behalf of `source`, and parses the response.
-    pub(super) async fn ask(&self, source: IpAddr, question: &Query, forward: &Forward) -> Option<Message> {
+    pub(super) async fn ask(
+        &self,
+        source: IpAddr,
+        question: &Query,
+        forward: &Forward,
+    ) -> Option<Message> {
         for transport in [Transport::Udp, Transport::Tcp] {
-            let response = self.forward(source, &Request::new(question, transport)?, forward).await?;
+            let response = self
+                .forward(source, &Request::new(question, transport)?, forward)
+                .await?;
             let message = Message::from_vec(&response).ok()?;
             if !message.metadata.truncation {
                 return Some(message);
@@ -205,15 +249,26 @@ impl Server {
     }
 
     /// Forwards a query within the quota of its source, and counts it.
-    async fn forward(&self, source: IpAddr, request: &Request, forward: &Forward) -> Option<Vec<u8>> {
+    async fn forward(
+        &self,
+        source: IpAddr,
+        request: &Request,
+        forward: &Forward,
+    ) -> Option<Vec<u8>> {
         let Some(_permit) = self.forwards.acquire(source) else {
             lock(&self.counters).forward_refused += 1;
             return None;
         };
         lock(&self.counters).forwarded += 1;
-        let mut response = self.forwarder.forward(request, &forward.upstreams, &self.counters).await;
+        let mut response = self
+            .forwarder
+            .forward(request, &forward.upstreams, &self.counters)
+            .await;
         if let (None, Some(fallback)) = (&response, &forward.fallback) {
-            response = self.forwarder.forward(request, fallback, &self.counters).await;
+            response = self
+                .forwarder
+                .forward(request, fallback, &self.counters)
+                .await;
         }
         let mut counters = lock(&self.counters);
         counters.forward_answered += u64::from(response.is_some());

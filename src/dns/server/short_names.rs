@@ -30,8 +30,12 @@ impl Server {
         }
         let name = &question.name;
         let settings = self.forwarder.settings();
-        let Some(ours) = self.position_in(&settings.search) else { return false };
-        let Some(full) = with_parent(name, self.domain.apex()) else { return false };
+        let Some(ours) = self.position_in(&settings.search) else {
+            return false;
+        };
+        let Some(full) = with_parent(name, self.domain.apex()) else {
+            return false;
+        };
         let parent = name.base_name().to_ascii().to_ascii_lowercase();
         let is_parent = |domain: &String| {
             parent.trim_end_matches('.') == domain && zone_of_search_domain(domain).is_none()
@@ -64,7 +68,11 @@ impl Server {
         let search = &self.forwarder.settings().search;
         let is_own = |domain: &&String| zone_of_search_domain(domain).is_none();
         let own = |domains: &[String]| -> Vec<Name> {
-            domains.iter().filter(is_own).filter_map(|domain| parse(domain)).collect()
+            domains
+                .iter()
+                .filter(is_own)
+                .filter_map(|domain| parse(domain))
+                .collect()
         };
         // systemd-resolved searches all domains at once, and never sends a bare name to a DNS server.
         if !forwarding.is_served_host(source) {
@@ -84,8 +92,12 @@ impl Server {
         upstreams.timeout = SHORT_NAME_TIMEOUT;
         let forward = Forward::to(upstreams);
         for kind in [RecordType::A, RecordType::AAAA] {
-            let response = self.ask(source, &Query::query(name.clone(), kind), &forward).await;
-            match response.filter(|response| response.metadata.response_code == ResponseCode::NoError) {
+            let response = self
+                .ask(source, &Query::query(name.clone(), kind), &forward)
+                .await;
+            match response
+                .filter(|response| response.metadata.response_code == ResponseCode::NoError)
+            {
                 Some(response) if response.answers.is_empty() => {}
                 response => return response.is_some(),
             }
@@ -95,7 +107,9 @@ impl Server {
 
     /// The position of our search domain in a search list.
     fn position_in(&self, search: &[String]) -> Option<usize> {
-        search.iter().position(|domain| zone_of_search_domain(domain) == Some(self.zone_name.as_str()))
+        search
+            .iter()
+            .position(|domain| zone_of_search_domain(domain) == Some(self.zone_name.as_str()))
     }
 }
 

@@ -53,7 +53,9 @@ pub(super) async fn serve_connection(
         if !is_answered {
             return;
         }
-        let Ok(Ok(())) = timeout(TCP_IDLE, send(&mut stream, &answer)).await else { return };
+        let Ok(Ok(())) = timeout(TCP_IDLE, send(&mut stream, &answer)).await else {
+            return;
+        };
     }
 }
 
@@ -70,5 +72,7 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin), question: &mut Vec<u8>) 
 /// Sends the length and the response in one write, because some resolvers do not wait for a second packet.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), answer: &[u8]) -> io::Result<()> {
     let length = u16::try_from(answer.len()).expect("an answer is at most 64 KiB");
-    stream.write_all(&[&length.to_be_bytes(), answer].concat()).await
+    stream
+        .write_all(&[&length.to_be_bytes(), answer].concat())
+        .await
 }

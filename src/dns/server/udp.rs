@@ -24,7 +24,9 @@ pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
             readable = sockets.udp.readable() => readable,
             Some(_) = waiting.join_next() => continue,
         };
-        match readable.and_then(|()| drain(server, sockets, &mut question, &mut answer, &mut waiting)) {
+        match readable
+            .and_then(|()| drain(server, sockets, &mut question, &mut answer, &mut waiting))
+        {
             Ok(()) => tokio::task::yield_now().await,
             Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
         }
@@ -52,7 +54,10 @@ fn drain(
                 let sockets = sockets.clone();
                 waiting.spawn_local(async move {
                     let mut answer = Vec::new();
-                    if server.respond_later(source.ip(), *pending, &mut answer).await {
+                    if server
+                        .respond_later(source.ip(), *pending, &mut answer)
+                        .await
+                    {
                         send(&server, &sockets, &answer, source);
                     }
                 });

@@ -18,8 +18,17 @@ const NXDOMAIN: u8 = 3;
 /// A server that knows only the nodes in its zone, and the lookups that it requests from other nodes.
 fn served() -> (Served, mpsc::Receiver<LookupRequest>) {
     let (v4, v6) = world::RANGES;
-    let zone = Zone { known: wire::Shard::NOTHING, ..world::home() };
-    let domain = Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
+    let zone = Zone {
+        known: wire::Shard::NOTHING,
+        ..world::home()
+    };
+    let domain = Domain::new(
+        &zone.network,
+        "internal",
+        v4.parse().unwrap(),
+        v6.parse().unwrap(),
+    )
+    .unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (asks, asked) = mpsc::channel(256);
     let mut dns = Dns::start(zone.clone(), domain, asks, Forwarding::default()).unwrap();
@@ -37,7 +46,10 @@ fn found(service: &str) -> Result<Arc<Zone>, CallError> {
 }
 
 fn nothing() -> Result<Arc<Zone>, CallError> {
-    Ok(Arc::new(Zone { services: [].into(), ..world::home() }))
+    Ok(Arc::new(Zone {
+        services: [].into(),
+        ..world::home()
+    }))
 }
 
 fn service(id: u16, name: &[u8]) -> Vec<u8> {
@@ -52,7 +64,11 @@ fn a_pending_lookup_does_not_block_other_queries() {
     waiting.send(&service(1, b"far")).unwrap();
     let first = asked.blocking_recv().unwrap();
     assert_eq!(first.name.as_str(), "far");
-    assert_eq!(outcome(&ask(&other, &laptop(2))), (0, 1), "other queries must be answered meanwhile");
+    assert_eq!(
+        outcome(&ask(&other, &laptop(2))),
+        (0, 1),
+        "other queries must be answered meanwhile"
+    );
     assert_eq!(
         outcome(&ask(&other, &service(3, b"web"))),
         (0, 2),
@@ -69,7 +85,12 @@ fn a_tcp_query_also_waits_for_the_lookup() {
     let (served, mut asked) = served();
     let mut stream = served.tcp();
     say(&mut stream, &service(1, b"far"));
-    asked.blocking_recv().unwrap().reply.send(found("far")).unwrap();
+    asked
+        .blocking_recv()
+        .unwrap()
+        .reply
+        .send(found("far"))
+        .unwrap();
     assert_eq!(outcome(&hear(&mut stream)), (0, 1));
 }
 
@@ -78,7 +99,12 @@ fn a_negative_lookup_gives_nxdomain_and_a_failed_one_servfail() {
     let (served, mut asked) = served();
     let udp = served.udp();
     udp.send(&service(1, b"nowhere")).unwrap();
-    asked.blocking_recv().unwrap().reply.send(nothing()).unwrap();
+    asked
+        .blocking_recv()
+        .unwrap()
+        .reply
+        .send(nothing())
+        .unwrap();
     let mut answer = [0; 1232];
     let length = udp.recv(&mut answer).unwrap();
     assert_eq!(outcome(&answer[..length]), (NXDOMAIN, 0));
@@ -113,7 +139,11 @@ fn names_that_depend_on_a_service_look_up_that_service() {
         &[b"far on nas", b"_far", b"_tcp"],
     ];
     for (id, labels) in below.into_iter().enumerate() {
-        let labels: Vec<&[u8]> = labels.iter().copied().chain([&b"home"[..], b"internal"]).collect();
+        let labels: Vec<&[u8]> = labels
+            .iter()
+            .copied()
+            .chain([&b"home"[..], b"internal"])
+            .collect();
         udp.send(&question(id as u16, &labels)).unwrap();
         let ask = asked.blocking_recv().unwrap();
         assert_eq!(ask.name.as_str(), "far", "{labels:?}");
@@ -123,7 +153,10 @@ fn names_that_depend_on_a_service_look_up_that_service() {
     for known in [
         laptop(1),
         question(2, &[b"home", b"internal"]),
-        question(3, &[b"_services", b"_dns-sd", b"_udp", b"home", b"internal"]),
+        question(
+            3,
+            &[b"_services", b"_dns-sd", b"_udp", b"home", b"internal"],
+        ),
     ] {
         let answer = ask(&udp, &known);
         assert_ne!(outcome(&answer).0, SERVFAIL);
@@ -136,7 +169,8 @@ fn pending_queries_are_limited() {
     let (served, mut asked) = served();
     let udp = served.udp();
     for id in 0..300 {
-        udp.send(&service(id, format!("far-{id}").as_bytes())).unwrap();
+        udp.send(&service(id, format!("far-{id}").as_bytes()))
+            .unwrap();
     }
     let mut answer = [0; 1232];
     for _ in 0..300 - 256 {

@@ -7,15 +7,23 @@ use super::Served;
 #[ignore = "needs dig: `cargo xtask test` runs it"]
 fn a_browser_finds_every_instance_from_the_domain_alone() {
     let served = Served::new();
-    assert_eq!(served.found("b._dns-sd._udp.home.internal PTR"), ["home.internal."]);
-    assert_eq!(served.found("lb._dns-sd._udp.home.internal PTR"), ["home.internal."]);
+    assert_eq!(
+        served.found("b._dns-sd._udp.home.internal PTR"),
+        ["home.internal."]
+    );
+    assert_eq!(
+        served.found("lb._dns-sd._udp.home.internal PTR"),
+        ["home.internal."]
+    );
     let mut seen = Vec::new();
     for kind in served.found("_services._dns-sd._udp.home.internal PTR") {
         for instance in served.found(&format!("{kind} PTR")) {
             let [place] = &served.found_raw(&instance, "SRV")[..] else {
                 panic!("{instance} is at one place")
             };
-            let [text] = &served.found_raw(&instance, "TXT")[..] else { panic!("{instance} has one text") };
+            let [text] = &served.found_raw(&instance, "TXT")[..] else {
+                panic!("{instance} has one text")
+            };
             let target = place.rsplit(' ').next().unwrap();
             let address = served.found(&format!("{target} A")).join(",");
             seen.push(format!("{kind} {address} {place} {text}"));
@@ -41,7 +49,9 @@ fn a_ptr_answer_includes_srv_txt_and_address_records() {
     let printed = served.dig("+noall +additional _http._tcp.home.internal PTR");
     // Three instances on two nodes.
     for (kind, count) in [("SRV", 3), ("TXT", 3), ("A", 2), ("AAAA", 2)] {
-        let records = printed.lines().filter(|line| line.split_whitespace().nth(3) == Some(kind));
+        let records = printed
+            .lines()
+            .filter(|line| line.split_whitespace().nth(3) == Some(kind));
         assert_eq!(records.count(), count, "{printed}");
     }
 }
@@ -49,7 +59,10 @@ fn a_ptr_answer_includes_srv_txt_and_address_records() {
 impl Served {
     /// Like [`Served::found`], for names with spaces as `dig` prints them (`\032`).
     fn found_raw(&self, name: &str, kind: &str) -> Vec<String> {
-        assert!(!name.contains(' ') && name.contains("\\032on\\032"), "{name}");
+        assert!(
+            !name.contains(' ') && name.contains("\\032on\\032"),
+            "{name}"
+        );
         self.found(&format!("{name} {kind}"))
     }
 }

@@ -84,7 +84,15 @@ fn hostile_names_get_no_records() {
     assert_eq!(asked, 200);
     assert_eq!(outcome(&ask(&socket, &laptop(9))), (0, 1));
     let counters = served.dns.counters();
-    assert_eq!((counters.queries, counters.found, counters.not_found, counters.refused), (401, 1, 300, 100));
+    assert_eq!(
+        (
+            counters.queries,
+            counters.found,
+            counters.not_found,
+            counters.refused
+        ),
+        (401, 1, 300, 100)
+    );
 }
 
 #[test]
@@ -133,5 +141,8 @@ fn malformed_names_get_formerr() {
 
 /// Labels in readable form.
 fn shown(labels: &[&[u8]]) -> Vec<String> {
-    labels.iter().map(|label| label.escape_ascii().to_string()).collect()
+    labels
+        .iter()
+        .map(|label| label.escape_ascii().to_string())
+        .collect()
 }

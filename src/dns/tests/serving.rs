@@ -14,7 +14,10 @@ fn a_connection_carries_many_questions() {
     }
     for id in 0..50 {
         let answer = hear(&mut stream);
-        assert_eq!((u16::from_be_bytes([answer[0], answer[1]]), outcome(&answer)), (id, (0, 1)));
+        assert_eq!(
+            (u16::from_be_bytes([answer[0], answer[1]]), outcome(&answer)),
+            (id, (0, 1))
+        );
     }
 }
 
@@ -49,7 +52,8 @@ fn connections_per_source_are_limited() {
         let length = u16::try_from(laptop(3).len()).unwrap().to_be_bytes();
         let question = [&length[..], &laptop(3)].concat();
         // The server rejects the connection until it has noticed that the other one was closed.
-        std::io::Write::write_all(&mut stream, &question).is_ok() && stream.read_exact(&mut [0; 2]).is_ok()
+        std::io::Write::write_all(&mut stream, &question).is_ok()
+            && stream.read_exact(&mut [0; 2]).is_ok()
     });
     assert!(answered.into_iter().take(10_000).any(|answered| answered));
 }
@@ -61,7 +65,9 @@ fn a_port_in_use_is_reported_and_not_fatal() {
     let taken = other.local_addr().unwrap();
     served.dns.rebind([served.address, taken], false);
     assert_eq!(served.dns.addresses(), [served.address]);
-    let [problem] = served.dns.problems() else { panic!("one problem") };
+    let [problem] = served.dns.problems() else {
+        panic!("one problem")
+    };
     assert!(problem.to_string().contains(&format!(
         "another program uses the port. Find it with `ss -lnp sport = :{}`",
         taken.port()
@@ -80,8 +86,15 @@ fn addresses_change_without_interrupting_those_that_stay() {
     let mut served = Served::new();
     let mut stream = served.tcp();
     let first = served.address;
-    served.dns.rebind([first, "[::1]:0".parse().unwrap()], false);
-    let second = served.dns.addresses().into_iter().find(|address| *address != first).unwrap();
+    served
+        .dns
+        .rebind([first, "[::1]:0".parse().unwrap()], false);
+    let second = served
+        .dns
+        .addresses()
+        .into_iter()
+        .find(|address| *address != first)
+        .unwrap();
     let client = UdpSocket::bind("[::1]:0").unwrap();
     client.connect(second).unwrap();
     assert_eq!(outcome(&ask(&client, &laptop(1))), (0, 1));
@@ -90,7 +103,11 @@ fn addresses_change_without_interrupting_those_that_stay() {
     served.dns.rebind([second], false);
     // The connection to the removed address is closed. The port becomes free without a notification.
     assert_eq!(stream.read(&mut [0; 1]).unwrap_or(0), 0);
-    assert!(std::iter::repeat_with(|| UdpSocket::bind(first)).take(10_000).any(|bound| bound.is_ok()));
+    assert!(
+        std::iter::repeat_with(|| UdpSocket::bind(first))
+            .take(10_000)
+            .any(|bound| bound.is_ok())
+    );
     assert_eq!(outcome(&ask(&client, &laptop(3))), (0, 1));
     assert_eq!(served.dns.addresses(), [second]);
 }

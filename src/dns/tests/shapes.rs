@@ -6,13 +6,31 @@ use super::{Served, world};
 #[ignore = "needs dig: `cargo xtask test` runs it"]
 fn names_are_found_over_udp_and_tcp_with_and_without_edns() {
     let served = Served::new();
-    for how in ["+notcp", "+tcp", "+noedns", "+tcp +noedns", "+bufsize=512", "+bufsize=4096"] {
+    for how in [
+        "+notcp",
+        "+tcp",
+        "+noedns",
+        "+tcp +noedns",
+        "+bufsize=512",
+        "+bufsize=4096",
+    ] {
         let found = |what: &str| served.found(&format!("{how} {what}"));
         assert_eq!(found("laptop.home.internal A"), ["10.77.0.1"], "{how}");
-        assert_eq!(found("web.home.internal AAAA"), ["fd77::1", "fd77::2"], "{how}");
-        let services = ["0 0 80 laptop.home.internal.", "1 0 8080 server.home.internal."];
+        assert_eq!(
+            found("web.home.internal AAAA"),
+            ["fd77::1", "fd77::2"],
+            "{how}"
+        );
+        let services = [
+            "0 0 80 laptop.home.internal.",
+            "1 0 8080 server.home.internal.",
+        ];
         assert_eq!(found("_web._tcp.home.internal SRV"), services, "{how}");
-        assert_eq!(found("v1-4.web.home.internal TXT"), ["\"version=1.4\" \"type=http\""], "{how}");
+        assert_eq!(
+            found("v1-4.web.home.internal TXT"),
+            ["\"version=1.4\" \"type=http\""],
+            "{how}"
+        );
         assert_eq!(found("-x 10.77.0.3"), ["nas.home.internal."], "{how}");
         assert_eq!(found("-x fd77::2"), ["server.home.internal."], "{how}");
         let soa = "laptop.home.internal. hostmaster.home.internal. 7 86400 7200 3600000 1";
@@ -55,7 +73,11 @@ fn foreign_names_are_refused() {
         assert!(printed.contains("status: REFUSED"), "{printed}");
         assert!(printed.contains("ANSWER: 0, AUTHORITY: 0"), "{printed}");
     }
-    assert!(served.dig("home.internal AXFR").contains("Transfer failed."));
+    assert!(
+        served
+            .dig("home.internal AXFR")
+            .contains("Transfer failed.")
+    );
     let counters = served.dns.counters();
     assert_eq!((counters.queries, counters.refused), (7, 7));
 }
@@ -64,15 +86,33 @@ fn foreign_names_are_refused() {
 #[ignore = "needs dig: `cargo xtask test` runs it"]
 fn unusual_opcodes_and_edns_options_are_handled() {
     let served = Served::new();
-    assert!(served.dig("+opcode=NOTIFY laptop.home.internal A").contains("status: NOTIMP"));
-    assert!(served.dig("+opcode=UPDATE home.internal SOA").contains("status: NOTIMP"));
-    assert!(served.dig("+noednsneg +edns=1 laptop.home.internal A").contains("status: BADVERS"));
-    assert_eq!(served.found("+notcp web.home.internal ANY"), ["\"RFC8482\" \"\""]);
+    assert!(
+        served
+            .dig("+opcode=NOTIFY laptop.home.internal A")
+            .contains("status: NOTIMP")
+    );
+    assert!(
+        served
+            .dig("+opcode=UPDATE home.internal SOA")
+            .contains("status: NOTIMP")
+    );
+    assert!(
+        served
+            .dig("+noednsneg +edns=1 laptop.home.internal A")
+            .contains("status: BADVERS")
+    );
+    assert_eq!(
+        served.found("+notcp web.home.internal ANY"),
+        ["\"RFC8482\" \"\""]
+    );
     assert_eq!(
         served.found("+ednsopt=65001:c0ffee +subnet=192.0.2.0/24 laptop.home.internal A"),
         ["10.77.0.1"]
     );
-    assert_eq!(served.found("+dnssec +cookie laptop.home.internal A"), ["10.77.0.1"]);
+    assert_eq!(
+        served.found("+dnssec +cookie laptop.home.internal A"),
+        ["10.77.0.1"]
+    );
 }
 
 #[test]
@@ -80,7 +120,11 @@ fn unusual_opcodes_and_edns_options_are_handled() {
 fn the_case_of_the_question_is_kept() {
     let served = Served::new();
     let printed = served.dig("+noall +question +answer LaPtOp.HoMe.InTeRnAl A");
-    assert_eq!(printed.matches("LaPtOp.HoMe.InTeRnAl.").count(), 2, "{printed}");
+    assert_eq!(
+        printed.matches("LaPtOp.HoMe.InTeRnAl.").count(),
+        2,
+        "{printed}"
+    );
 }
 
 #[test]
@@ -88,16 +132,29 @@ fn the_case_of_the_question_is_kept() {
 fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
     let served = Served::new();
     let mut zone = world::home();
-    world::add_service(&mut zone, "many", (0..25).map(|port| world::instance("server", 1000 + port)));
+    world::add_service(
+        &mut zone,
+        "many",
+        (0..25).map(|port| world::instance("server", 1000 + port)),
+    );
     served.zone.store(zone.into());
     for how in ["+noedns", "+bufsize=512", "+bufsize=1232"] {
         let printed = served.dig(&format!("{how} +ignore many.home.internal SRV"));
         let is_cut = how != "+bufsize=1232";
         assert_eq!(printed.contains("flags: qr aa tc rd;"), is_cut, "{printed}");
-        let size = printed.split("MSG SIZE  rcvd: ").nth(1).unwrap().trim().parse::<usize>().unwrap();
+        let size = printed
+            .split("MSG SIZE  rcvd: ")
+            .nth(1)
+            .unwrap()
+            .trim()
+            .parse::<usize>()
+            .unwrap();
         assert!(size <= if is_cut { 512 } else { 1232 }, "{size}");
         // Without `+ignore`, dig repeats the query over TCP.
-        assert_eq!(served.found(&format!("{how} many.home.internal SRV")).len(), 25);
+        assert_eq!(
+            served.found(&format!("{how} many.home.internal SRV")).len(),
+            25
+        );
     }
     assert!(served.dns.counters().truncated >= 4);
 }

@@ -13,15 +13,23 @@ pub(super) type Lookups = JoinSet<Vec<Candidate>>;
 
 /// Starts a lookup for each name.
 pub(super) fn resolve(invite: &Invite) -> Lookups {
-    let lookups = invite.endpoints.iter().filter_map(|endpoint| match endpoint {
-        Endpoint::Name(name) => Some(addresses_of(name.clone())),
-        Endpoint::Url(_) => None,
-    });
+    let lookups = invite
+        .endpoints
+        .iter()
+        .filter_map(|endpoint| match endpoint {
+            Endpoint::Name(name) => Some(addresses_of(name.clone())),
+            Endpoint::Url(_) => None,
+        });
     lookups.collect()
 }
 
 async fn addresses_of(name: HostPort) -> Vec<Candidate> {
     let addresses = lookup(&name).await.unwrap_or_default();
-    let remote = addresses.into_iter().filter(|address| !address.ip().is_loopback());
-    remote.filter_map(Candidate::new).take(ADDRESSES_MAX).collect()
+    let remote = addresses
+        .into_iter()
+        .filter(|address| !address.ip().is_loopback());
+    remote
+        .filter_map(Candidate::new)
+        .take(ADDRESSES_MAX)
+        .collect()
 }

@@ -45,15 +45,26 @@ pub(super) struct Rendezvous {
 
 impl Rendezvous {
     pub(super) fn new(params: Option<DhtParams>, begin_at: Instant) -> Self {
-        Self { params, begin_at, dht: None, fresh: None }
+        Self {
+            params,
+            begin_at,
+            dht: None,
+            fresh: None,
+        }
     }
 
     /// Sends a UDP datagram from the new sockets if `remote` names them, otherwise from `udp`.
     pub(super) fn send(&self, udp: &Udp, remote: Remote, bytes: &[u8]) {
-        let Remote::Udp { socket, address } = remote else { return };
+        let Remote::Udp { socket, address } = remote else {
+            return;
+        };
         // An invite has several addresses, and some may be unreachable from here.
-        if let Err(error) =
-            self.fresh.as_ref().filter(|_| socket == FRESH).unwrap_or(udp).send(address, bytes)
+        if let Err(error) = self
+            .fresh
+            .as_ref()
+            .filter(|_| socket == FRESH)
+            .unwrap_or(udp)
+            .send(address, bytes)
         {
             tracing::debug!(%address, %error, "cannot reach a possible address of the issuer");
         }
@@ -73,15 +84,32 @@ impl Rendezvous {
 
     /// Begins if it is time. Returns whether it has begun with this call.
     pub(super) fn begin_if_due(&mut self, joiner: &mut Joiner, udp: &Udp, now: Instant) -> bool {
-        let Some(params) = self.params.take_if(|_| now >= self.begin_at) else { return false };
-        self.fresh = params.may_move.then(|| params.underlay.bind(0).ok()).flatten();
+        let Some(params) = self.params.take_if(|_| now >= self.begin_at) else {
+            return false;
+        };
+        self.fresh = params
+            .may_move
+            .then(|| params.underlay.bind(0).ok())
+            .flatten();
         let (socket, port) = match &self.fresh {
             Some(fresh) => (FRESH, fresh.port()),
             None => (SocketId::MAIN, udp.port()),
         };
-        let public = params.local.iter().filter(|ip| !wire::address::is_private(**ip));
-        let local = public.filter_map(|ip| Candidate::new((*ip, port).into())).collect();
-        joiner.handle_rendezvous(RendezvousParams { socket, local, unix_s: clock::unix_s() }, clock::now());
+        let public = params
+            .local
+            .iter()
+            .filter(|ip| !wire::address::is_private(**ip));
+        let local = public
+            .filter_map(|ip| Candidate::new((*ip, port).into()))
+            .collect();
+        joiner.handle_rendezvous(
+            RendezvousParams {
+                socket,
+                local,
+                unix_s: clock::unix_s(),
+            },
+            clock::now(),
+        );
         self.dht = Some(Dht::start(params.settings));
         true
     }

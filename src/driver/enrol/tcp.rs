@@ -65,7 +65,8 @@ impl Tcp {
             for url in &self.urls {
                 on_url(url);
                 let number = self.streams.dial(url.clone());
-                self.dialled_urls.extend(number.map(|number| (number, url.clone())));
+                self.dialled_urls
+                    .extend(number.map(|number| (number, url.clone())));
             }
         }
         if !self.has_dialled {
@@ -92,7 +93,9 @@ impl Tcp {
 
     pub(super) fn handle_event(event: StreamEvent, joiner: &mut Joiner) {
         match event {
-            StreamEvent::Opened { number, .. } => joiner.handle_stream(Remote::Stream(number), clock::now()),
+            StreamEvent::Opened { number, .. } => {
+                joiner.handle_stream(Remote::Stream(number), clock::now())
+            }
             StreamEvent::Datagram { number, bytes } => {
                 joiner.handle_datagram(&bytes, Remote::Stream(number), clock::now())
             }
@@ -113,7 +116,9 @@ impl Tcp {
 
     /// The URLs of the invite, starting with the one that has answered: the new member knows the keys of its owner.
     pub(super) fn into_urls(mut self) -> Vec<StreamUrl> {
-        let answered = self.answered.and_then(|number| self.dialled_urls.remove(&number));
+        let answered = self
+            .answered
+            .and_then(|number| self.dialled_urls.remove(&number));
         self.urls.sort_by_key(|url| Some(url) != answered.as_ref());
         self.urls
     }

@@ -31,7 +31,8 @@ impl Issuer {
         socket.set_read_timeout(Some(LOOK)).unwrap();
         let mut node = node(1);
         let candidate = Candidate::new(socket.local_addr().unwrap()).unwrap();
-        node.peering_mut().handle_candidates(vec![candidate], clock::now());
+        node.peering_mut()
+            .handle_candidates(vec![candidate], clock::now());
         let life = Duration::from_secs(3600);
         let request = InviteRequest {
             name: None,
@@ -54,7 +55,11 @@ impl Issuer {
                 }
             }
         });
-        Self { invite, stop, thread: Some(thread) }
+        Self {
+            invite,
+            stop,
+            thread: Some(thread),
+        }
     }
 }
 
@@ -72,7 +77,14 @@ impl Drop for Issuer {
 pub(crate) fn node(seed: u8) -> Node {
     let identity = Identity::generate([seed; 32]);
     let range = "10.7.0.0/24".parse().unwrap();
-    let network = found(name("home"), name("a"), range, &identity, clock::unix_s(), [2; 32]);
+    let network = found(
+        name("home"),
+        name("a"),
+        range,
+        &identity,
+        clock::unix_s(),
+        [2; 32],
+    );
     let params = Params {
         identity,
         network,
@@ -103,7 +115,11 @@ pub(crate) fn node(seed: u8) -> Node {
 fn answer(node: &mut Node, socket: &UdpSocket) {
     let mut bytes = [0; 2048];
     if let Ok((length, remote)) = socket.recv_from(&mut bytes) {
-        node.handle_slow(SlowInput::Datagram(bytes[..length].to_vec()), remote.into(), clock::now());
+        node.handle_slow(
+            SlowInput::Datagram(bytes[..length].to_vec()),
+            remote.into(),
+            clock::now(),
+        );
     }
     loop {
         match node.poll_output(clock::now()) {
@@ -137,7 +153,11 @@ fn answer(node: &mut Node, socket: &UdpSocket) {
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(future)
 }
 
 #[test]
@@ -147,23 +167,45 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
     // An address from the invite at which no node answers.
     let deaf = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut invite = issuer.invite.clone();
-    invite.addresses.insert(0, Candidate::new(deaf.local_addr().unwrap()).unwrap());
+    invite
+        .addresses
+        .insert(0, Candidate::new(deaf.local_addr().unwrap()).unwrap());
     let udp = Udp::bind(0).unwrap();
     let mut reported = vec![];
-    let transports =
-        Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, proxy: None, dht: None };
+    let transports = Transports {
+        udp: &udp,
+        lan: &MulticastClient::default(),
+        tcp: false,
+        proxy: None,
+        dht: None,
+    };
     let identity = Identity::generate([7; 32]);
-    let Joined { network, contacts, .. } =
-        block_on(enrol(transports, invite, identity, name("b"), true, |step| {
+    let Joined {
+        network, contacts, ..
+    } = block_on(enrol(
+        transports,
+        invite,
+        identity,
+        name("b"),
+        true,
+        |step| {
             reported.push(step.clone());
-        }))
-        .unwrap();
-    assert_eq!((network.name, contacts[0].node), (name("home"), issuer.invite.issuer));
+        },
+    ))
+    .unwrap();
+    assert_eq!(
+        (network.name, contacts[0].node),
+        (name("home"), issuer.invite.issuer)
+    );
     // A busy machine may be slow enough to report this.
     reported.retain(|step| !matches!(step, Progress::StillWaiting(..)));
     assert_eq!(
         reported,
-        [Progress::Asking(deaf.local_addr().unwrap()), Progress::Asking(there), Progress::Answered(there),]
+        [
+            Progress::Asking(deaf.local_addr().unwrap()),
+            Progress::Asking(there),
+            Progress::Answered(there),
+        ]
     );
 }
 
@@ -175,12 +217,22 @@ fn names_do_not_displace_the_addresses_of_an_invite_and_all_are_dialled() {
     block_on(async {
         let now = clock::now();
         let mut tcp = Tcp::new(&invite, None, Some(now));
-        let mut joiner = Joiner::new(invite, Identity::generate([7; 32]), name("b"), true, [1; 32], now);
+        let mut joiner = Joiner::new(
+            invite,
+            Identity::generate([7; 32]),
+            name("b"),
+            true,
+            [1; 32],
+            now,
+        );
         joiner.handle_resolved((10..25).map(closed).collect(), now);
         assert_eq!(joiner.addresses()[..4], [1, 10, 2, 11].map(closed));
 
         let last = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        joiner.handle_resolved(vec![Candidate::new(last.local_addr().unwrap()).unwrap()], now);
+        joiner.handle_resolved(
+            vec![Candidate::new(last.local_addr().unwrap()).unwrap()],
+            now,
+        );
         let dialling = async {
             loop {
                 tcp.dial_if_due(joiner.addresses(), |_| {}, now);
@@ -203,9 +255,16 @@ fn an_invite_without_addresses_fails_with_a_remedy() {
     let udp = Udp::bind(0).unwrap();
     let mut reported = 0;
     let identity = Identity::generate([7; 32]);
-    let transports =
-        Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, proxy: None, dht: None };
-    let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| reported += 1)) else {
+    let transports = Transports {
+        udp: &udp,
+        lan: &MulticastClient::default(),
+        tcp: false,
+        proxy: None,
+        dht: None,
+    };
+    let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| {
+        reported += 1
+    })) else {
         panic!("joined by nobody")
     };
     assert!(error.to_string().contains("contains no address"), "{error}");
@@ -228,10 +287,26 @@ fn a_joiner_does_not_block_other_tasks_of_its_runtime() {
                 proxy: None,
                 dht: None,
             };
-            enrol(transports, invite, Identity::generate([7; 32]), name("b"), true, |_| {}).await.is_ok()
+            enrol(
+                transports,
+                invite,
+                Identity::generate([7; 32]),
+                name("b"),
+                true,
+                |_| {},
+            )
+            .await
+            .is_ok()
         });
         silent.set_nonblocking(true).unwrap();
-        tokio::net::UdpSocket::from_std(silent).unwrap().readable().await.unwrap();
-        assert!(!joining.is_finished(), "the joiner must yield to other tasks");
+        tokio::net::UdpSocket::from_std(silent)
+            .unwrap()
+            .readable()
+            .await
+            .unwrap();
+        assert!(
+            !joining.is_finished(),
+            "the joiner must yield to other tasks"
+        );
     });
 }

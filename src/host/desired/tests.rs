@@ -11,7 +11,10 @@ use crate::host::exit::{Choice, may_be_chosen};
 use crate::host::{GuardedHost, HostManager, HostParams, NameSources};
 use crate::store::StateDirectory;
 
-const CHOICE: Choice = Choice { node: NodeId([7; 32]), allow_lan: true };
+const CHOICE: Choice = Choice {
+    node: NodeId([7; 32]),
+    allow_lan: true,
+};
 
 /// A host that accepts and records every state, and cannot open its kill switch.
 #[derive(Default)]
@@ -24,7 +27,10 @@ struct Stuck {
 #[async_trait]
 impl Host for Stuck {
     async fn apply(&mut self, state: &HostState, journal: &dyn Journal) -> Result<(), HostError> {
-        assert!(journal.read("exit").unwrap().is_some(), "the choice must be saved before the host changes");
+        assert!(
+            journal.read("exit").unwrap().is_some(),
+            "the choice must be saved before the host changes"
+        );
         if self.is_open {
             return Err(HostError::KillSwitch(anyhow::anyhow!("stuck")));
         }
@@ -57,8 +63,11 @@ fn running() -> (Desired, StateDirectory, tempfile::TempDir) {
     let parent = tempfile::tempdir().unwrap();
     let directory = StateDirectory::open(&parent.path().join("state")).unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(crate::dns::world::home()));
-    let sources =
-        NameSources { zone, lookups: tokio::sync::mpsc::channel(1).0, network: crate::net::Network::System };
+    let sources = NameSources {
+        zone,
+        lookups: tokio::sync::mpsc::channel(1).0,
+        network: crate::net::Network::System,
+    };
     let mut desired = Desired {
         stage: Stage::Running,
         interface: MeshInterface {
@@ -67,7 +76,10 @@ fn running() -> (Desired, StateDirectory, tempfile::TempDir) {
             is_public_member: false,
             configured_mtu: None,
             path_mtu: 1400,
-            addresses: HostAddresses { own: vec![net("10.77.0.1/16")], ceded: vec![] },
+            addresses: HostAddresses {
+                own: vec![net("10.77.0.1/16")],
+                ceded: vec![],
+            },
         },
         routes: Routes::new("home".to_owned(), &NetworkId([1; 16]), 41820),
         exit: Exit::load(&directory, "home"),
@@ -83,10 +95,16 @@ fn a_starting_node_keeps_the_routes_of_the_last_run() {
     desired.stage = Stage::Claiming;
     assert_eq!(desired.state().interface.unwrap().addresses, None);
     desired.stage = Stage::Addressed;
-    assert_eq!(desired.state().interface.unwrap().addresses, Some(vec![net("10.77.0.1/16")]));
+    assert_eq!(
+        desired.state().interface.unwrap().addresses,
+        Some(vec![net("10.77.0.1/16")])
+    );
     assert_eq!(desired.state().routing, None);
     desired.stage = Stage::Running;
-    assert_eq!(desired.state().routing.unwrap().confined, [net("10.77.0.0/16")]);
+    assert_eq!(
+        desired.state().routing.unwrap().confined,
+        [net("10.77.0.0/16")]
+    );
 }
 
 #[test]
@@ -109,21 +127,36 @@ async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
         gateways: vec![gateway],
         ..Reached::default()
     });
-    desired.exit.close(CHOICE, desired.state(), &mut Stuck::default(), &directory).await.unwrap();
+    desired
+        .exit
+        .close(CHOICE, desired.state(), &mut Stuck::default(), &directory)
+        .await
+        .unwrap();
     desired.routes.exit_bypass = desired.exit.bypass();
     assert_eq!(desired.state().kill_switch.unwrap().lan, Some(vec![lan]));
     let routing = desired.state().routing.unwrap();
     assert_eq!(routing.table.through, everything());
     assert_eq!(routing.table.beside, [lan, gateway]);
     assert_eq!(routing.underlay_port, Some(41820));
-    assert_eq!(desired.exit.kill_switch(None).unwrap().lan, None, "local networks must be blocked at boot");
+    assert_eq!(
+        desired.exit.kill_switch(None).unwrap().lan,
+        None,
+        "local networks must be blocked at boot"
+    );
 }
 
 #[tokio::test]
 async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
     let (mut desired, directory, _parent) = running();
-    let mut host = Stuck { is_open: true, ..Stuck::default() };
-    desired.exit.close(CHOICE, desired.state(), &mut host, &directory).await.unwrap_err();
+    let mut host = Stuck {
+        is_open: true,
+        ..Stuck::default()
+    };
+    desired
+        .exit
+        .close(CHOICE, desired.state(), &mut host, &directory)
+        .await
+        .unwrap_err();
     assert_eq!(desired.state().kill_switch, None);
     assert!(!may_be_chosen(directory.path()));
 }
@@ -131,8 +164,16 @@ async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
 #[tokio::test]
 async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
-    desired.exit.close(CHOICE, desired.state(), &mut Stuck::default(), &directory).await.unwrap();
-    desired.exit.open(&mut Stuck::default(), &directory).await.unwrap_err();
+    desired
+        .exit
+        .close(CHOICE, desired.state(), &mut Stuck::default(), &directory)
+        .await
+        .unwrap();
+    desired
+        .exit
+        .open(&mut Stuck::default(), &directory)
+        .await
+        .unwrap_err();
     assert!(desired.state().kill_switch.is_some());
     assert_eq!(Exit::load(&directory, "home").choice(), Some(CHOICE));
 }
@@ -140,10 +181,21 @@ async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
 #[tokio::test]
 async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
-    desired.exit.close(CHOICE, desired.state(), &mut Stuck::default(), &directory).await.unwrap();
+    desired
+        .exit
+        .close(CHOICE, desired.state(), &mut Stuck::default(), &directory)
+        .await
+        .unwrap();
     let applied = Arc::<Mutex<HostState>>::default();
-    let host = Box::new(Stuck { applied: applied.clone(), is_open: false });
-    let guarded = GuardedHost { host, exit: desired.exit, interface: "hm-home".to_owned() };
+    let host = Box::new(Stuck {
+        applied: applied.clone(),
+        is_open: false,
+    });
+    let guarded = GuardedHost {
+        host,
+        exit: desired.exit,
+        interface: "hm-home".to_owned(),
+    };
     let zone = Arc::new(ArcSwap::from_pointee(crate::dns::world::home()));
     let params = HostParams {
         network_name: "home".to_owned(),
@@ -165,7 +217,10 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     outcome.await.unwrap().unwrap_err();
     let applied = applied.lock().unwrap();
     assert!(applied.kill_switch.is_some());
-    assert_eq!(applied.routing.as_ref().unwrap().table.through, everything());
+    assert_eq!(
+        applied.routing.as_ref().unwrap().table.through,
+        everything()
+    );
     assert!(node.naming().exit().is_some());
 }
 

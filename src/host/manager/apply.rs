@@ -12,15 +12,25 @@ use platform::host::HostState;
 
 impl HostManager {
     /// Carries out the changes that the inputs have caused. Call it after every event, until it returns `None`.
-    pub(crate) async fn apply(&mut self, node: &mut Node, directory: &StateDirectory) -> Option<HostOutput> {
+    pub(crate) async fn apply(
+        &mut self,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Option<HostOutput> {
         self.desired.stage = Stage::Running;
         if let Some(change) = self.exit_change.take() {
             let outcome = match change.is_announced {
                 false => self.begin_exit_change(change.choice, node, directory).await,
-                true => self.finish_exit_change(change.choice, node, directory).await,
+                true => {
+                    self.finish_exit_change(change.choice, node, directory)
+                        .await
+                }
             };
             if outcome.is_ok() && !change.is_announced {
-                self.exit_change = Some(ExitChange { is_announced: true, ..change });
+                self.exit_change = Some(ExitChange {
+                    is_announced: true,
+                    ..change
+                });
                 return Some(HostOutput::ExitChanged);
             }
             let is_half_done = change.is_announced && outcome.is_err();
@@ -37,8 +47,10 @@ impl HostManager {
         if self.is_outdated {
             self.reconcile(node, directory).await;
         }
-        let addresses = std::mem::take(&mut self.has_new_addresses).then(|| node.naming().host_addresses());
-        let addresses = addresses.filter(|addresses| *addresses != self.desired.interface.addresses)?;
+        let addresses =
+            std::mem::take(&mut self.has_new_addresses).then(|| node.naming().host_addresses());
+        let addresses =
+            addresses.filter(|addresses| *addresses != self.desired.interface.addresses)?;
         self.readdress(addresses, node, directory).await;
         Some(HostOutput::Readdressed)
     }
@@ -55,8 +67,14 @@ impl HostManager {
         // Without the redirects, the DNS server must move to port 53.
         self.is_outdated |= self.redirects_ports && !status.redirects_ports;
         self.redirects_ports = status.redirects_ports;
-        self.desired.names.forwarding.serve_host(status.sends_all_queries);
-        self.desired.names.forwarding.set_confines_names(status.confines_names);
+        self.desired
+            .names
+            .forwarding
+            .serve_host(status.sends_all_queries);
+        self.desired
+            .names
+            .forwarding
+            .set_confines_names(status.confines_names);
         self.report_ipv6(node);
     }
 
@@ -68,7 +86,12 @@ impl HostManager {
             let _shown_in_status = self.host.apply(&self.desired.state(), directory).await;
             let status = self.host.status();
             self.redirects_ports = status.redirects_ports;
-            let Desired { names, interface, routes, .. } = &mut self.desired;
+            let Desired {
+                names,
+                interface,
+                routes,
+                ..
+            } = &mut self.desired;
             names.forwarding.serve_host(status.sends_all_queries);
             names.forwarding.set_confines_names(status.confines_names);
             // The server gives up its redirects only once, so there are at most two rounds.
@@ -88,13 +111,17 @@ impl HostManager {
     ) -> Result<(), RequestError> {
         if let Some(choice) = choice {
             let state = self.desired.state();
-            self.desired.exit.close(choice, state, &mut *self.host, directory).await?;
+            self.desired
+                .exit
+                .close(choice, state, &mut *self.host, directory)
+                .await?;
         } else {
             self.desired.names.forwarding.set_exit_servers(None);
             self.desired.names.resolves_all_names = false;
             self.reconcile(node, directory).await;
         }
-        node.naming_mut().handle_exit(choice.map(|choice| choice.node));
+        node.naming_mut()
+            .handle_exit(choice.map(|choice| choice.node));
         Ok(())
     }
 
@@ -120,14 +147,20 @@ impl HostManager {
     /// Makes the Node, the routes and DNS follow the saved choice of an exit.
     pub(super) fn resume_exit(&mut self, node: &mut Node) {
         let choice = self.desired.exit.choice();
-        node.naming_mut().handle_exit(choice.map(|choice| choice.node));
+        node.naming_mut()
+            .handle_exit(choice.map(|choice| choice.node));
         self.desired.routes.exit_bypass = self.desired.exit.bypass();
         self.desired.names.resolves_all_names = choice.is_some();
         self.refresh_exit_servers(node);
     }
 
     /// Follows a change of the mesh addresses, by an admin or because this machine's other networks have changed.
-    async fn readdress(&mut self, addresses: HostAddresses, node: &Node, directory: &StateDirectory) {
+    async fn readdress(
+        &mut self,
+        addresses: HostAddresses,
+        node: &Node,
+        directory: &StateDirectory,
+    ) {
         let has_other_zones = addresses.ceded != self.desired.interface.addresses.ceded;
         self.desired.interface.addresses = addresses;
         // The DNS server can bind only addresses that the interface has.
@@ -136,20 +169,27 @@ impl HostManager {
             self.stop_names(directory).await;
             self.start_names(node);
         } else {
-            self.desired.names.rebind(node.claims(), &self.desired.interface.addresses);
+            self.desired
+                .names
+                .rebind(node.claims(), &self.desired.interface.addresses);
             self.refresh_dns_clients(node);
         }
         self.reconcile(node, directory).await;
     }
 
     pub(super) fn start_names(&mut self, node: &Node) {
-        self.desired.names.start(node.claims(), &self.desired.interface.addresses);
+        self.desired
+            .names
+            .start(node.claims(), &self.desired.interface.addresses);
         self.refresh_dns_clients(node);
     }
 
     /// Restores the host's resolver while the server still answers, then stops the server.
     pub(super) async fn stop_names(&mut self, directory: &StateDirectory) {
-        let state = HostState { dns: None, ..self.desired.state() };
+        let state = HostState {
+            dns: None,
+            ..self.desired.state()
+        };
         let _shown_in_status = self.host.apply(&state, directory).await;
         self.desired.names.stop();
     }
@@ -158,7 +198,8 @@ impl HostManager {
     pub(super) fn report_ipv6(&mut self, node: &mut Node) {
         let is_ipv4_only = self.host.status().is_ipv4_only;
         if std::mem::replace(&mut self.is_ipv4_only, is_ipv4_only) != is_ipv4_only {
-            node.peering_mut().handle_ipv4_only(is_ipv4_only, clock::now());
+            node.peering_mut()
+                .handle_ipv4_only(is_ipv4_only, clock::now());
             let state = if is_ipv4_only { "off" } else { "on" };
             tracing::info!("IPv6 is switched {state} on this machine");
         }

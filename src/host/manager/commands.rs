@@ -39,12 +39,17 @@ impl HostManager {
             return Err(RequestError::UsesExit);
         }
         let expected = SocketAddr::new(node.claims().ipv4.addr().into(), name_service::PORT);
-        if is_offered && !self.name_service().is_some_and(|names| names.listen.contains(&expected)) {
+        if is_offered
+            && !self
+                .name_service()
+                .is_some_and(|names| names.listen.contains(&expected))
+        {
             return Err(RequestError::NoDnsServer);
         }
         let has_ipv6 = self.host.status().can_forward_ipv6;
-        let families =
-            everything().into_iter().filter(|any| is_offered && (any.addr().is_ipv4() || has_ipv6));
+        let families = everything()
+            .into_iter()
+            .filter(|any| is_offered && (any.addr().is_ipv4() || has_ipv6));
         self.offers.set_exit(families, node, directory)?;
         self.refresh_dns_clients(node);
         Ok(())
@@ -65,14 +70,25 @@ impl HostManager {
         if selector.is_some() && self.is_exit() {
             return Err(RequestError::IsExit);
         }
-        let selected = selector.map(|selector| node.naming().select_exit(selector)).transpose()?;
-        let choice = selected.as_ref().map(|selected| Choice { node: selected.node, allow_lan });
-        self.exit_change = Some(ExitChange { choice, is_announced: false, done });
+        let selected = selector
+            .map(|selector| node.naming().select_exit(selector))
+            .transpose()?;
+        let choice = selected.as_ref().map(|selected| Choice {
+            node: selected.node,
+            allow_lan,
+        });
+        self.exit_change = Some(ExitChange {
+            choice,
+            is_announced: false,
+            done,
+        });
         Ok(selected)
     }
 
     fn require(&self, feature: Feature) -> Result<(), RequestError> {
-        self.host.refusal(feature).map_or(Ok(()), |reason| Err(RequestError::Unsupported(reason)))
+        self.host
+            .refusal(feature)
+            .map_or(Ok(()), |reason| Err(RequestError::Unsupported(reason)))
     }
 
     /// Checks that an exit would cut no connection that has come in from outside the mesh, such as the owner's login.
@@ -86,16 +102,26 @@ impl HostManager {
         let own = &self.desired.interface.addresses.own;
         let exit = &self.desired.exit;
         let is_cut = |IncomingConnection { local, remote }: &IncomingConnection| {
-            let uses_mesh = own.iter().any(|own| own.addr() == local.ip() || own.contains(&remote.ip()));
+            let uses_mesh = own
+                .iter()
+                .any(|own| own.addr() == local.ip() || own.contains(&remote.ip()));
             let is_internal = local.ip().is_loopback() || remote.ip() == local.ip();
             !uses_mesh && !is_internal && exit.would_cut(remote.ip(), allow_lan)
         };
         // A system that cannot list its sockets can still use an exit.
         let incoming = listeners::incoming().unwrap_or_default();
-        let Some(cut) = incoming.into_iter().filter(is_cut).min_by_key(|it| it.local.port()) else {
+        let Some(cut) = incoming
+            .into_iter()
+            .filter(is_cut)
+            .min_by_key(|it| it.local.port())
+        else {
             return Ok(());
         };
         let is_on_lan = !exit.would_cut(cut.remote.ip(), true);
-        Err(RequestError::CutsConnection { from: cut.remote.ip(), port: cut.local.port(), is_on_lan })
+        Err(RequestError::CutsConnection {
+            from: cut.remote.ip(),
+            port: cut.local.port(),
+            is_on_lan,
+        })
     }
 }

@@ -49,7 +49,13 @@ impl HostManager {
 
     /// The mesh addresses that this machine uses, IPv4 first.
     pub(crate) fn own_ips(&self) -> Vec<IpAddr> {
-        self.desired.interface.addresses.own.iter().map(IpNet::addr).collect()
+        self.desired
+            .interface
+            .addresses
+            .own
+            .iter()
+            .map(IpNet::addr)
+            .collect()
     }
 
     /// `None` if the DNS server is not running.
@@ -64,24 +70,44 @@ impl HostManager {
 
     /// The traffic that the machine's firewall must accept, for a node with these ports.
     pub(crate) fn firewall_needs(&self, port: u16, stream_port: Option<u16>) -> Needs {
-        let ranges = self.desired.interface.addresses.own.iter().map(IpNet::trunc);
+        let ranges = self
+            .desired
+            .interface
+            .addresses
+            .own
+            .iter()
+            .map(IpNet::trunc);
         let served = self.desired.routes.wanted.served.iter();
         Needs {
             interface: self.name().to_owned(),
-            ranges: ranges.filter(|range| range.addr().is_ipv4() || !self.is_ipv4_only).collect(),
+            ranges: ranges
+                .filter(|range| range.addr().is_ipv4() || !self.is_ipv4_only)
+                .collect(),
             port,
             stream_port,
-            two_way: served.clone().filter(|route| !route.is_masqueraded).map(|route| route.prefix).collect(),
+            two_way: served
+                .clone()
+                .filter(|route| !route.is_masqueraded)
+                .map(|route| route.prefix)
+                .collect(),
             routes: served.map(|route| (route.prefix, route.subnet())).collect(),
         }
     }
 
     /// The prefixes that this machine should forward, but for which it has refused a setting.
     pub(crate) fn refused_routes(&self) -> Vec<IpNet> {
-        if self.desired.routes.wanted.served.is_empty() { vec![] } else { self.host.status().refused_routes }
+        if self.desired.routes.wanted.served.is_empty() {
+            vec![]
+        } else {
+            self.host.status().refused_routes
+        }
     }
 
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.desired.names.problems().chain(self.host.status().problems).chain(self.desired.exit.problem())
+        self.desired
+            .names
+            .problems()
+            .chain(self.host.status().problems)
+            .chain(self.desired.exit.problem())
     }
 }

@@ -21,11 +21,24 @@ impl Caller {
         let node = name.and_then(|name| zone.nodes.get(name));
         if let Some((name, node)) = name.zip(node) {
             let is_source = source == node.v4 || source == node.v6;
-            return is_source.then(|| Self { name: name.to_string(), id: Some(node.node) });
+            return is_source.then(|| Self {
+                name: name.to_string(),
+                id: Some(node.node),
+            });
         }
-        let guest = zone.guests.values().flatten().find(|guest| guest.addresses().contains(&source))?;
-        let has_name = zone.nodes.get(&guest.host_name).is_some_and(|host| host.node == guest.host);
-        has_name.then(|| Self { name: format!("{}.{}", guest.name, guest.host_name), id: None })
+        let guest = zone
+            .guests
+            .values()
+            .flatten()
+            .find(|guest| guest.addresses().contains(&source))?;
+        let has_name = zone
+            .nodes
+            .get(&guest.host_name)
+            .is_some_and(|host| host.node == guest.host);
+        has_name.then(|| Self {
+            name: format!("{}.{}", guest.name, guest.host_name),
+            id: None,
+        })
     }
 }
 
@@ -44,9 +57,16 @@ mod tests {
         let id = NodeId([1; 32]);
         let address = |last| IpAddr::from([10, 7, 0, last]);
         let mut zone = Zone::empty("home".parse().unwrap(), id);
-        zone.nodes
-            .insert(boss.clone(), ZoneNode { node: id, v4: [10, 7, 0, 1].into(), v6: Ipv6Addr::LOCALHOST });
-        zone.addresses.extend([(address(1), boss.clone()), (address(2), boss.clone())]);
+        zone.nodes.insert(
+            boss.clone(),
+            ZoneNode {
+                node: id,
+                v4: [10, 7, 0, 1].into(),
+                v6: Ipv6Addr::LOCALHOST,
+            },
+        );
+        zone.addresses
+            .extend([(address(1), boss.clone()), (address(2), boss.clone())]);
         let guest = ZoneGuest {
             name: boss.clone(),
             host: id,
@@ -56,9 +76,21 @@ mod tests {
             key: wire::GuestKey([5; 32]),
         };
         zone.guests.insert(boss, vec![guest]);
-        assert_eq!(Caller::at(address(1), &zone), Some(Caller { name: "boss".to_owned(), id: Some(id) }));
+        assert_eq!(
+            Caller::at(address(1), &zone),
+            Some(Caller {
+                name: "boss".to_owned(),
+                id: Some(id)
+            })
+        );
         assert_eq!(Caller::at(address(2), &zone), None);
-        assert_eq!(Caller::at(address(3), &zone), Some(Caller { name: "boss.boss".to_owned(), id: None }));
+        assert_eq!(
+            Caller::at(address(3), &zone),
+            Some(Caller {
+                name: "boss.boss".to_owned(),
+                id: None
+            })
+        );
         assert_eq!(Caller::at(address(4), &zone), None);
     }
 }

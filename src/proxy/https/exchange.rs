@@ -49,7 +49,13 @@ pub(super) struct Exchange {
 
 impl Exchange {
     pub(super) fn new(upstream: Arc<Upstream>, domain: String, client: Flow) -> Self {
-        Self { upstream, domain, client, application: Mutex::default(), upgrade: Mutex::default() }
+        Self {
+            upstream,
+            domain,
+            client,
+            application: Mutex::default(),
+            upgrade: Mutex::default(),
+        }
     }
 
     /// Answers requests, and then carries the WebSocket if there is one.
@@ -60,7 +66,10 @@ impl Exchange {
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_TIMEOUT)
             .max_buf_size(HEAD_LENGTH_MAX)
-            .serve_connection(TokioIo::new(stream), service_fn(move |request| shared.clone().answer(request)))
+            .serve_connection(
+                TokioIo::new(stream),
+                service_fn(move |request| shared.clone().answer(request)),
+            )
             .with_upgrades()
             .await?;
         let upgrade = lock(&exchange.upgrade).take();
@@ -75,10 +84,16 @@ impl Exchange {
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Reply, Infallible> {
         let host = reverse_proxy::host(request.headers()).map(|host| host.trim_end_matches('.'));
         if !host.is_some_and(|host| host.eq_ignore_ascii_case(&self.domain)) {
-            return Ok(page(StatusCode::MISDIRECTED_REQUEST, &format!("Use the name {}.", self.domain)));
+            return Ok(page(
+                StatusCode::MISDIRECTED_REQUEST,
+                &format!("Use the name {}.", self.domain),
+            ));
         }
         if request.method() == Method::CONNECT {
-            return Ok(page(StatusCode::NOT_IMPLEMENTED, "Hopmesh does not forward CONNECT requests."));
+            return Ok(page(
+                StatusCode::NOT_IMPLEMENTED,
+                "Hopmesh does not forward CONNECT requests.",
+            ));
         }
         Ok(match self.forward(request).await {
             Ok(reply) => {
@@ -112,11 +127,18 @@ impl Exchange {
         *lock(&self.application) = Some(Task(task));
         let client = upgrade::on(&mut request);
         let source = self.client.source.ip();
-        rewrite(&mut request, source, Caller::at(source, &self.upstream.common.dialer.zone()));
+        rewrite(
+            &mut request,
+            source,
+            Caller::at(source, &self.upstream.common.dialer.zone()),
+        );
         let may_upgrade = request.headers().contains_key(UPGRADE);
         let mut response = sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            anyhow::ensure!(may_upgrade, "the application switched protocols without a request");
+            anyhow::ensure!(
+                may_upgrade,
+                "the application switched protocols without a request"
+            );
             *lock(&self.upgrade) = Some(([client, upgrade::on(&mut response)], entry));
         }
         reverse_proxy::prepare_response(&mut response);
@@ -140,19 +162,29 @@ fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Calle
         Some(length) if had_length => _ = headers.insert(CONTENT_LENGTH, length.into()),
         Some(_) => {}
     }
-    headers.entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+    headers
+        .entry(CONNECTION)
+        .or_insert(HeaderValue::from_static("close"));
     if let Some(host) = headers.get(HOST).cloned() {
         headers.insert("x-forwarded-host", host);
     }
     if let Some(Caller { name, id }) = caller {
         append(headers, "hopmesh-caller", name);
-        append(headers, "hopmesh-caller-id", id.map(|id| id.to_string()).unwrap_or_default());
+        append(
+            headers,
+            "hopmesh-caller-id",
+            id.map(|id| id.to_string()).unwrap_or_default(),
+        );
     }
 }
 
 fn page(status: StatusCode, text: &str) -> Reply {
     let mut reply = Response::new(Either::Left(format!("{text}\n").into()));
     *reply.status_mut() = status;
-    append(reply.headers_mut(), "content-type", "text/plain; charset=utf-8");
+    append(
+        reply.headers_mut(),
+        "content-type",
+        "text/plain; charset=utf-8",
+    );
     reply
 }

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::router::Lease;
 use super::{Event, GatewayLink, MappingOutcome, Params, Protocol, Report, RouterResponse};
 use crate::reach::limits::{
-    CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_FAILURES_MAX, RENEW_RETRY_DELAY,
-    RETRY_FIRST, RETRY_MAX,
+    CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_FAILURES_MAX,
+    RENEW_RETRY_DELAY, RETRY_FIRST, RETRY_MAX,
 };
 use crate::sync::sleep_until;
 use platform::clock;
@@ -48,8 +48,16 @@ pub(super) async fn run(
 ) {
     let now = clock::now();
     let state = State::Unmapped { retry: RETRY_FIRST };
-    let mut actor =
-        Actor { params, networks, events, network: None, answers: vec![], asked_at: now, due: now, state };
+    let mut actor = Actor {
+        params,
+        networks,
+        events,
+        network: None,
+        answers: vec![],
+        asked_at: now,
+        due: now,
+        state,
+    };
     loop {
         tokio::select! {
             biased;
@@ -62,7 +70,9 @@ pub(super) async fn run(
         let external = lease.mapping.external;
         match timeout(CLOSE_WAIT, lease.release()).await {
             Ok(Ok(())) => tracing::info!("the router removed the mapping of {external}"),
-            Ok(Err(answer)) => tracing::debug!("cannot remove the mapping of {external}: {answer:?}"),
+            Ok(Err(answer)) => {
+                tracing::debug!("cannot remove the mapping of {external}: {answer:?}")
+            }
             Err(_) => tracing::debug!("removing the mapping of {external} took too long"),
         }
     }
@@ -108,7 +118,12 @@ impl Actor {
         }
         let (lease, answers) = {
             let mut attempt = pin!(attempt(&self.params, network, before));
-            let has_changed = async { self.networks.wait_for(|now| *now != Some(network)).await.is_ok() };
+            let has_changed = async {
+                self.networks
+                    .wait_for(|now| *now != Some(network))
+                    .await
+                    .is_ok()
+            };
             tokio::select! {
                 biased;
                 completed = &mut attempt => completed,
@@ -138,7 +153,10 @@ impl Actor {
         }
         let half = lease.life.map_or(RENEW_AFTER_MAX, |life| life / 2);
         self.due = clock::now() + half.clamp(RENEW_AFTER_MIN, RENEW_AFTER_MAX);
-        self.state = State::Mapped { lease: Box::new(lease), failures: 0 };
+        self.state = State::Mapped {
+            lease: Box::new(lease),
+            failures: 0,
+        };
         self.answers = answers;
         self.emit(Event::Mapped(mapping)).await;
         self.report(MappingOutcome::Mapped(mapping)).await;
@@ -149,9 +167,12 @@ impl Actor {
         match &mut self.state {
             State::Mapped { lease, failures } => {
                 *failures += 1;
-                if *failures >= RENEW_FAILURES_MAX || lease.mapping.expires.is_some_and(|end| end <= now) {
+                if *failures >= RENEW_FAILURES_MAX
+                    || lease.mapping.expires.is_some_and(|end| end <= now)
+                {
                     let (_, answer) = &answers[0];
-                    self.start_over(&format!("the router did not renew it ({answer:?})")).await;
+                    self.start_over(&format!("the router did not renew it ({answer:?})"))
+                        .await;
                 } else {
                     let share = lease.life.unwrap_or(RENEW_AFTER_MAX) / 8;
                     self.due = now + share.clamp(RENEW_AFTER_MIN, RENEW_RETRY_DELAY);
@@ -161,13 +182,18 @@ impl Actor {
                 self.due = now + *retry;
                 *retry = (*retry * 2).min(RETRY_MAX);
                 self.answers = answers;
-                self.report(MappingOutcome::Failed { next_try: self.due }).await;
+                self.report(MappingOutcome::Failed { next_try: self.due })
+                    .await;
             }
         }
     }
 
     async fn report(&self, outcome: MappingOutcome) {
-        let report = Report { network: self.network, answers: self.answers.clone(), outcome };
+        let report = Report {
+            network: self.network,
+            answers: self.answers.clone(),
+            outcome,
+        };
         tracing::debug!("port mapping: {report}");
         self.emit(Event::State(report)).await;
     }
@@ -179,9 +205,14 @@ impl Actor {
 }
 
 /// Renews the mapping in `before` with its protocol, or tries the protocols in order until one succeeds.
-async fn attempt(params: &Params, network: GatewayLink, before: Option<&Lease>) -> (Option<Lease>, Answers) {
-    let protocols =
-        before.map_or(&params.protocols[..], |lease| std::slice::from_ref(&lease.mapping.protocol));
+async fn attempt(
+    params: &Params,
+    network: GatewayLink,
+    before: Option<&Lease>,
+) -> (Option<Lease>, Answers) {
+    let protocols = before.map_or(&params.protocols[..], |lease| {
+        std::slice::from_ref(&lease.mapping.protocol)
+    });
     let mut answers = Vec::new();
     for protocol in protocols {
         match Lease::request(params, network, *protocol, before).await {

@@ -49,21 +49,38 @@ impl RouterResponse {
     /// A rejection. The message is shortened and stripped of control characters, because it may come from the router.
     pub(super) fn refused(text: impl fmt::Display) -> Self {
         let text = text.to_string();
-        Self::Refused(text.chars().filter(|c| !c.is_control()).take(ERROR_TEXT_LENGTH_MAX).collect())
+        Self::Refused(
+            text.chars()
+                .filter(|c| !c.is_control())
+                .take(ERROR_TEXT_LENGTH_MAX)
+                .collect(),
+        )
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const NO_ROUTER: &str = "there is no IPv4 router that could map a port";
-        let Some(GatewayLink { gateway, .. }) = self.network else { return f.write_str(NO_ROUTER) };
+        let Some(GatewayLink { gateway, .. }) = self.network else {
+            return f.write_str(NO_ROUTER);
+        };
         match &self.outcome {
             MappingOutcome::NoGateway => f.write_str(NO_ROUTER),
             MappingOutcome::Asking => write!(f, "requesting a port from {gateway}"),
-            MappingOutcome::Mapped(mapping @ Mapping { external, protocol, .. }) => {
-                write!(f, "{gateway} forwards {external} to this machine ({})", protocol.as_str())?;
+            MappingOutcome::Mapped(
+                mapping @ Mapping {
+                    external, protocol, ..
+                },
+            ) => {
+                write!(
+                    f,
+                    "{gateway} forwards {external} to this machine ({})",
+                    protocol.as_str()
+                )?;
                 if mapping.is_behind_another_nat() {
-                    f.write_str("; this is not a public address: another NAT is in front of the router")?;
+                    f.write_str(
+                        "; this is not a public address: another NAT is in front of the router",
+                    )?;
                 }
                 Ok(())
             }
@@ -73,8 +90,12 @@ impl fmt::Display for Report {
                     f.write_str(if n == 0 { ": " } else { "; " })?;
                     match answer {
                         RouterResponse::Silent => write!(f, "{}: no answer", protocol.as_str())?,
-                        RouterResponse::Refused(text) => write!(f, "{}: {text}", protocol.as_str())?,
-                        RouterResponse::Granted => write!(f, "{}: the mapping was lost", protocol.as_str())?,
+                        RouterResponse::Refused(text) => {
+                            write!(f, "{}: {text}", protocol.as_str())?
+                        }
+                        RouterResponse::Granted => {
+                            write!(f, "{}: the mapping was lost", protocol.as_str())?
+                        }
                     }
                 }
                 Ok(())
@@ -94,8 +115,16 @@ mod tests {
     use super::*;
 
     fn report(outcome: MappingOutcome, answers: &[(Protocol, RouterResponse)]) -> String {
-        let network = GatewayLink { gateway: [192, 168, 1, 1].into(), local: [192, 168, 1, 7].into() };
-        Report { network: Some(network), answers: answers.to_vec(), outcome }.to_string()
+        let network = GatewayLink {
+            gateway: [192, 168, 1, 1].into(),
+            local: [192, 168, 1, 7].into(),
+        };
+        Report {
+            network: Some(network),
+            answers: answers.to_vec(),
+            outcome,
+        }
+        .to_string()
     }
 
     #[test]
@@ -103,7 +132,10 @@ mod tests {
         let next_try = Instant::now();
         let answers = [
             (Protocol::Pcp, RouterResponse::Silent),
-            (Protocol::Upnp, RouterResponse::refused("not\u{1b}[2J authorized")),
+            (
+                Protocol::Upnp,
+                RouterResponse::refused("not\u{1b}[2J authorized"),
+            ),
         ];
         assert_eq!(
             report(MappingOutcome::Failed { next_try }, &answers),
@@ -111,14 +143,24 @@ mod tests {
         );
         let mapping = |external: &str| {
             let external = external.parse().unwrap();
-            MappingOutcome::Mapped(Mapping { external, protocol: Protocol::NatPmp, expires: None })
+            MappingOutcome::Mapped(Mapping {
+                external,
+                protocol: Protocol::NatPmp,
+                expires: None,
+            })
         };
         assert_eq!(
             report(mapping("203.0.113.9:41"), &[]),
             "192.168.1.1 forwards 203.0.113.9:41 to this machine (NAT-PMP)"
         );
-        assert!(report(mapping("100.64.0.9:41"), &[]).ends_with("another NAT is in front of the router"));
-        assert_eq!(report(MappingOutcome::NoGateway, &[]), "there is no IPv4 router that could map a port");
+        assert!(
+            report(mapping("100.64.0.9:41"), &[])
+                .ends_with("another NAT is in front of the router")
+        );
+        assert_eq!(
+            report(MappingOutcome::NoGateway, &[]),
+            "there is no IPv4 router that could map a port"
+        );
     }
 
     #[test]

@@ -60,7 +60,9 @@ impl Lease {
             network,
             port: params.port,
             external_port: assigned_port.unwrap_or(params.port),
-            lease_s: u32::try_from(params.lease.as_secs()).unwrap_or(u32::MAX).max(1),
+            lease_s: u32::try_from(params.lease.as_secs())
+                .unwrap_or(u32::MAX)
+                .max(1),
         };
         match (protocol, before.map(|lease| &lease.handle)) {
             (Protocol::Pcp, Some(Handle::PcpOrNatPmp(mapping))) => {
@@ -68,38 +70,67 @@ impl Lease {
             }
             (Protocol::Pcp, _) => by_pcp(request, None).await,
             (Protocol::NatPmp, _) => by_nat_pmp(request).await,
-            (Protocol::Upnp, Some(Handle::Upnp(gateway))) => upnp::map(gateway.clone(), request).await,
+            (Protocol::Upnp, Some(Handle::Upnp(gateway))) => {
+                upnp::map(gateway.clone(), request).await
+            }
             (Protocol::Upnp, _) => upnp::map(upnp::find(network).await?, request).await,
         }
     }
 
     /// A lease that starts now. With a lifetime of 0 s, it does not expire.
-    pub(super) fn new(protocol: Protocol, external: SocketAddr, life_s: u32, handle: Handle) -> Self {
+    pub(super) fn new(
+        protocol: Protocol,
+        external: SocketAddr,
+        life_s: u32,
+        handle: Handle,
+    ) -> Self {
         let life = (life_s != 0).then(|| Duration::from_secs(life_s.into()));
         let expires = life.map(|life| clock::now() + life.min(LEASE_MAX));
-        Self { mapping: Mapping { external, protocol, expires }, life, handle }
+        Self {
+            mapping: Mapping {
+                external,
+                protocol,
+                expires,
+            },
+            life,
+            handle,
+        }
     }
 
     /// Releases the mapping. If this fails, the mapping expires.
     pub(super) async fn release(self) -> Result<(), RouterResponse> {
         match self.handle {
-            Handle::PcpOrNatPmp(mapping) => {
-                mapping.try_drop().await.map_err(|(failure, _)| RouterResponse::refused(failure))
-            }
+            Handle::PcpOrNatPmp(mapping) => mapping
+                .try_drop()
+                .await
+                .map_err(|(failure, _)| RouterResponse::refused(failure)),
             Handle::Upnp(gateway) => {
                 let port = self.mapping.external.port();
-                gateway.remove_port(PortMappingProtocol::UDP, port).await.map_err(RouterResponse::refused)
+                gateway
+                    .remove_port(PortMappingProtocol::UDP, port)
+                    .await
+                    .map_err(RouterResponse::refused)
             }
         }
     }
 }
 
-async fn by_pcp(request: Request, before: Option<PortMappingType>) -> Result<Lease, RouterResponse> {
+async fn by_pcp(
+    request: Request,
+    before: Option<PortMappingType>,
+) -> Result<Lease, RouterResponse> {
     let GatewayLink { gateway, local } = request.network;
-    let base = pcp::BaseMapRequest::new(gateway.into(), local.into(), InternetProtocol::Udp, request.port);
+    let base = pcp::BaseMapRequest::new(
+        gateway.into(),
+        local.into(),
+        InternetProtocol::Udp,
+        request.port,
+    );
     // The nonce authenticates the renewal. The address asks the router to keep the external address.
     let (nonce, address) = match before {
-        Some(PortMappingType::Pcp { nonce, external_ip, .. }) => (Some(nonce), Some(external_ip)),
+        Some(PortMappingType::Pcp {
+            nonce, external_ip, ..
+        }) => (Some(nonce), Some(external_ip)),
         Some(PortMappingType::NatPmp) | None => (None, None),
     };
     let mapping = match pcp::port_mapping(base, nonce, address, options(request)).await {
@@ -109,7 +140,9 @@ async fn by_pcp(request: Request, before: Option<PortMappingType>) -> Result<Lea
         Err(failure) => return Err(RouterResponse::refused(failure)),
     };
     let PortMappingType::Pcp { external_ip, .. } = mapping.mapping_type() else {
-        return Err(RouterResponse::refused("the router's external address is not IPv4"));
+        return Err(RouterResponse::refused(
+            "the router's external address is not IPv4",
+        ));
     };
     granted(Protocol::Pcp, usable(external_ip)?, mapping)
 }
@@ -117,8 +150,19 @@ async fn by_pcp(request: Request, before: Option<PortMappingType>) -> Result<Lea
 /// Queries the external address first: routers without one still create mappings, which do not work.
 async fn by_nat_pmp(request: Request) -> Result<Lease, RouterResponse> {
     let gateway = request.network.gateway.into();
-    let ip = usable(natpmp::external_address(gateway, Some(TIMEOUTS)).await.map_err(from_nat_pmp)?.into())?;
-    let mapping = natpmp::port_mapping(gateway, InternetProtocol::Udp, request.port, options(request)).await;
+    let ip = usable(
+        natpmp::external_address(gateway, Some(TIMEOUTS))
+            .await
+            .map_err(from_nat_pmp)?
+            .into(),
+    )?;
+    let mapping = natpmp::port_mapping(
+        gateway,
+        InternetProtocol::Udp,
+        request.port,
+        options(request),
+    )
+    .await;
     granted(Protocol::NatPmp, ip, mapping.map_err(from_nat_pmp)?)
 }
 
@@ -137,19 +181,30 @@ fn granted(
     mapping: crab_nat::PortMapping,
 ) -> Result<Lease, RouterResponse> {
     if mapping.lifetime() == 0 {
-        return Err(RouterResponse::refused("the router created a mapping for 0 s"));
+        return Err(RouterResponse::refused(
+            "the router created a mapping for 0 s",
+        ));
     }
     let external = SocketAddr::from((ip, mapping.external_port().get()));
-    Ok(Lease::new(protocol, external, mapping.lifetime(), Handle::PcpOrNatPmp(mapping)))
+    Ok(Lease::new(
+        protocol,
+        external,
+        mapping.lifetime(),
+        Handle::PcpOrNatPmp(mapping),
+    ))
 }
 
 /// Checks that an address can be the router's external address at all.
 pub(super) fn usable(ip: IpAddr) -> Result<Ipv4Addr, RouterResponse> {
     let IpAddr::V4(ip) = ip else {
-        return Err(RouterResponse::refused("the router's external address is not IPv4"));
+        return Err(RouterResponse::refused(
+            "the router's external address is not IPv4",
+        ));
     };
     if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast() {
-        return Err(RouterResponse::refused("the router has no external address"));
+        return Err(RouterResponse::refused(
+            "the router has no external address",
+        ));
     }
     Ok(ip)
 }

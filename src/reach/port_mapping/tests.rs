@@ -32,15 +32,30 @@ impl Router {
     async fn new() -> Self {
         // Tests may run in separate processes.
         let [.., high, low] = std::process::id().to_be_bytes();
-        let ip = Ipv4Addr::new(127, high | 0x80, low, ROUTERS.fetch_add(1, Ordering::Relaxed));
+        let ip = Ipv4Addr::new(
+            127,
+            high | 0x80,
+            low,
+            ROUTERS.fetch_add(1, Ordering::Relaxed),
+        );
         let socket = UdpSocket::bind((ip, crab_nat::GATEWAY_PORT)).await.unwrap();
-        Self { socket, network: GatewayLink { gateway: ip, local: Ipv4Addr::LOCALHOST } }
+        Self {
+            socket,
+            network: GatewayLink {
+                gateway: ip,
+                local: Ipv4Addr::LOCALHOST,
+            },
+        }
     }
 
     fn actor(&self, lease_s: u64, protocols: &[Protocol]) -> PortMapping {
         let port = PORT.try_into().unwrap();
         let lease = Duration::from_secs(lease_s);
-        let actor = PortMapping::start(Params { port, lease, protocols: protocols.to_vec() });
+        let actor = PortMapping::start(Params {
+            port,
+            lease,
+            protocols: protocols.to_vec(),
+        });
         actor.set_network(Some(self.network));
         actor
     }
@@ -54,7 +69,10 @@ impl Router {
             let (length, from) = received.expect("the router is asked").unwrap();
             match (&bytes[..length], outside) {
                 ([0, 0], [a, b, c, d]) => {
-                    self.socket.send_to(&[0, 128, 0, 0, 0, 0, 0, 9, a, b, c, d], from).await.unwrap();
+                    self.socket
+                        .send_to(&[0, 128, 0, 0, 0, 0, 0, 9, a, b, c, d], from)
+                        .await
+                        .unwrap();
                 }
                 ([0, 1, 0, 0, i, n, e, x, l1, l2, l3, l4], _) => {
                     let asked = Asked {
@@ -66,7 +84,10 @@ impl Router {
                 }
                 // PCP: unsupported version.
                 ([2, ..], _) => {
-                    self.socket.send_to(&[0, 129, 0, 1, 0, 0, 0, 9], from).await.unwrap();
+                    self.socket
+                        .send_to(&[0, 129, 0, 1, 0, 0, 0, 9], from)
+                        .await
+                        .unwrap();
                 }
                 other => panic!("{other:?}"),
             }
@@ -83,12 +104,17 @@ impl Router {
 
     async fn refuse(&self, to: SocketAddr) {
         // 2: not authorized.
-        self.socket.send_to(&[0, 129, 0, 2, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0], to).await.unwrap();
+        self.socket
+            .send_to(&[0, 129, 0, 2, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0], to)
+            .await
+            .unwrap();
     }
 }
 
 async fn event(actor: &mut PortMapping) -> Event {
-    timeout(PATIENCE, actor.next_event()).await.expect("an event must arrive in time")
+    timeout(PATIENCE, actor.next_event())
+        .await
+        .expect("an event must arrive in time")
 }
 
 /// The next event that is not a report.
@@ -103,7 +129,9 @@ async fn change(actor: &mut PortMapping) -> Event {
 
 async fn mapped(actor: &mut PortMapping) -> Mapping {
     let event = change(actor).await;
-    let Event::Mapped(mapping) = event else { panic!("{event:?}") };
+    let Event::Mapped(mapping) = event else {
+        panic!("{event:?}")
+    };
     mapping
 }
 
@@ -122,7 +150,12 @@ async fn result(actor: &mut PortMapping) -> Report {
 async fn closed(actor: PortMapping, router: &Router) -> Asked {
     let ((), asked) = tokio::join!(actor.close(), async {
         let (asked, from) = router.asked([203, 0, 113, 9]).await;
-        let deleted = [&[0, 129, 0, 0, 0, 0, 0, 9][..], &PORT.to_be_bytes(), &[0; 6]].concat();
+        let deleted = [
+            &[0, 129, 0, 0, 0, 0, 0, 9][..],
+            &PORT.to_be_bytes(),
+            &[0; 6],
+        ]
+        .concat();
         router.socket.send_to(&deleted, from).await.unwrap();
         asked
     });
@@ -134,7 +167,14 @@ async fn a_mapping_is_requested_renewed_and_released() {
     let router = Router::new().await;
     let mut actor = router.actor(4, &[Protocol::NatPmp]);
     let (asked, from) = router.asked([203, 0, 113, 9]).await;
-    assert_eq!(asked, Asked { internal: PORT, external: PORT, lease_s: 4 });
+    assert_eq!(
+        asked,
+        Asked {
+            internal: PORT,
+            external: PORT,
+            lease_s: 4
+        }
+    );
     let before = Instant::now();
     router.give(from, 5000, 4).await;
     let first = mapped(&mut actor).await;
@@ -155,7 +195,14 @@ async fn a_mapping_is_requested_renewed_and_released() {
     assert_eq!(second.external.port(), 5001);
     assert!(second.expires > first.expires);
 
-    assert_eq!(closed(actor, &router).await, Asked { internal: PORT, external: 0, lease_s: 0 });
+    assert_eq!(
+        closed(actor, &router).await,
+        Asked {
+            internal: PORT,
+            external: 0,
+            lease_s: 0
+        }
+    );
 }
 
 #[tokio::test]
@@ -165,11 +212,22 @@ async fn the_protocols_are_tried_in_order() {
     let (_, from) = router.asked([100, 64, 0, 9]).await;
     router.give(from, 5000, 7200).await;
     let report = result(&mut actor).await;
-    let MappingOutcome::Mapped(mapping) = report.outcome else { panic!("{report}") };
+    let MappingOutcome::Mapped(mapping) = report.outcome else {
+        panic!("{report}")
+    };
     assert!(mapping.is_behind_another_nat());
     assert_eq!(report.answers.len(), 2);
-    assert!(matches!(&report.answers[0], (Protocol::Pcp, RouterResponse::Refused(_))), "{report:?}");
-    assert_eq!(report.answers[1], (Protocol::NatPmp, RouterResponse::Granted));
+    assert!(
+        matches!(
+            &report.answers[0],
+            (Protocol::Pcp, RouterResponse::Refused(_))
+        ),
+        "{report:?}"
+    );
+    assert_eq!(
+        report.answers[1],
+        (Protocol::NatPmp, RouterResponse::Granted)
+    );
 }
 
 #[tokio::test]
@@ -180,7 +238,9 @@ async fn a_refusal_includes_the_routers_reason() {
     let before = Instant::now();
     router.refuse(from).await;
     let report = result(&mut actor).await;
-    let MappingOutcome::Failed { next_try } = report.outcome else { panic!("{report}") };
+    let MappingOutcome::Failed { next_try } = report.outcome else {
+        panic!("{report}")
+    };
     assert!(next_try >= before + crate::reach::limits::RETRY_FIRST);
     assert!(
         report.to_string().contains("NAT-PMP: ") && report.to_string().contains("authorized"),
@@ -196,18 +256,30 @@ async fn mapping_fails_without_an_external_address_or_with_a_zero_lifetime() {
     let (_, from) = router.asked([203, 0, 113, 9]).await;
     router.give(from, 5000, 0).await;
     let report = result(&mut actor).await;
-    assert!(matches!(report.outcome, MappingOutcome::Failed { .. }), "{report:?}");
+    assert!(
+        matches!(report.outcome, MappingOutcome::Failed { .. }),
+        "{report:?}"
+    );
     drop(actor);
 
     let mut actor = router.actor(7200, &[Protocol::NatPmp]);
     let ask = async {
         let mut bytes = [0; 2];
         let (_, from) = router.socket.recv_from(&mut bytes).await.unwrap();
-        router.socket.send_to(&[0, 128, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0], from).await.unwrap();
+        router
+            .socket
+            .send_to(&[0, 128, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0], from)
+            .await
+            .unwrap();
         result(&mut actor).await
     };
     let report = timeout(PATIENCE, ask).await.unwrap();
-    assert!(report.to_string().ends_with("the router has no external address"), "{report}");
+    assert!(
+        report
+            .to_string()
+            .ends_with("the router has no external address"),
+        "{report}"
+    );
 }
 
 #[tokio::test]
@@ -216,12 +288,18 @@ async fn a_missing_router_is_reported_as_silent() {
     let network = router.network;
     drop(router);
     let params = Params::new(PORT.try_into().unwrap());
-    let mut actor = PortMapping::start(Params { protocols: vec![Protocol::Pcp, Protocol::NatPmp], ..params });
+    let mut actor = PortMapping::start(Params {
+        protocols: vec![Protocol::Pcp, Protocol::NatPmp],
+        ..params
+    });
     actor.set_network(Some(network));
     let report = result(&mut actor).await;
     assert_eq!(
         report.answers,
-        [(Protocol::Pcp, RouterResponse::Silent), (Protocol::NatPmp, RouterResponse::Silent)]
+        [
+            (Protocol::Pcp, RouterResponse::Silent),
+            (Protocol::NatPmp, RouterResponse::Silent)
+        ]
     );
     actor.set_network(None);
     assert_eq!(result(&mut actor).await.outcome, MappingOutcome::NoGateway);
@@ -243,7 +321,10 @@ async fn a_mapping_that_is_not_renewed_is_lost_and_requested_again() {
     });
     assert_eq!(lost.0, Event::Lost);
     let (asked, from) = router.asked([203, 0, 113, 9]).await;
-    assert_eq!(asked.external, PORT, "a new request must ask for the original port");
+    assert_eq!(
+        asked.external, PORT,
+        "a new request must ask for the original port"
+    );
     router.give(from, 5002, 7200).await;
     assert_eq!(mapped(&mut actor).await.external.port(), 5002);
 }
@@ -280,11 +361,23 @@ async fn a_mapping_granted_during_shutdown_is_released() {
             let (asked, from) = router.asked([203, 0, 113, 9]).await;
             // The request may have been retransmitted in the meantime.
             if asked.lease_s == 0 {
-                let deleted = [&[0, 129, 0, 0, 0, 0, 0, 9][..], &PORT.to_be_bytes(), &[0; 6]].concat();
+                let deleted = [
+                    &[0, 129, 0, 0, 0, 0, 0, 9][..],
+                    &PORT.to_be_bytes(),
+                    &[0; 6],
+                ]
+                .concat();
                 router.socket.send_to(&deleted, from).await.unwrap();
                 return asked;
             }
         }
     });
-    assert_eq!(asked, Asked { internal: PORT, external: 0, lease_s: 0 });
+    assert_eq!(
+        asked,
+        Asked {
+            internal: PORT,
+            external: 0,
+            lease_s: 0
+        }
+    );
 }

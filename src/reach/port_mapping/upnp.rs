@@ -40,7 +40,8 @@ pub(super) async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterR
             Ok(gateway) if gateway.addr.ip() == IpAddr::V4(network.gateway) => return Ok(gateway),
             Ok(gateway) => {
                 let other = gateway.addr.ip();
-                answer = RouterResponse::refused(format!("{other} responded, which is not our router"));
+                answer =
+                    RouterResponse::refused(format!("{other} responded, which is not our router"));
             }
             Err(SearchError::NoResponseWithinTimeout) => {}
             Err(error) => answer = RouterResponse::refused(error),
@@ -50,17 +51,34 @@ pub(super) async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterR
 }
 
 /// Requests or renews a mapping. A timeout counts as no response.
-pub(super) async fn map(gateway: Gateway<Tokio>, request: Request) -> Result<Lease, RouterResponse> {
+pub(super) async fn map(
+    gateway: Gateway<Tokio>,
+    request: Request,
+) -> Result<Lease, RouterResponse> {
     let mapping = async {
-        let ip = usable(gateway.get_external_ip().await.map_err(RouterResponse::refused)?)?;
+        let ip = usable(
+            gateway
+                .get_external_ip()
+                .await
+                .map_err(RouterResponse::refused)?,
+        )?;
         for lease_s in [request.lease_s, PERMANENT_LEASE] {
             if let Some(port) = map_port(&gateway, request, lease_s).await? {
-                return Ok(Lease::new(Protocol::Upnp, (ip, port).into(), lease_s, Handle::Upnp(gateway)));
+                return Ok(Lease::new(
+                    Protocol::Upnp,
+                    (ip, port).into(),
+                    lease_s,
+                    Handle::Upnp(gateway),
+                ));
             }
         }
-        Err(RouterResponse::refused("the router offers neither temporary nor permanent mappings"))
+        Err(RouterResponse::refused(
+            "the router offers neither temporary nor permanent mappings",
+        ))
     };
-    timeout(UPNP_WAIT, mapping).await.unwrap_or(Err(RouterResponse::Silent))
+    timeout(UPNP_WAIT, mapping)
+        .await
+        .unwrap_or(Err(RouterResponse::Silent))
 }
 
 /// Maps the requested port, or any other if it is in use. Returns `None` if the router supports only permanent mappings.
@@ -72,7 +90,10 @@ async fn map_port(
     let udp = PortMappingProtocol::UDP;
     let local = SocketAddr::from((request.network.local, request.port.get()));
     let port = request.external_port.get();
-    match gateway.add_port(udp, port, local, lease_s, DESCRIPTION).await {
+    match gateway
+        .add_port(udp, port, local, lease_s, DESCRIPTION)
+        .await
+    {
         Ok(()) => return Ok(Some(port)),
         Err(AddPortError::PortInUse | AddPortError::SamePortValuesRequired) => {}
         Err(AddPortError::OnlyPermanentLeasesSupported) => return Ok(None),

@@ -35,7 +35,10 @@ fn asked(datagram: &[u8], from: &str) -> Option<Vec<u8>> {
 fn a_request_contains_only_the_software_name() {
     assert_eq!(request(*b"transaction!"), padded(&header(0)));
     assert!(looks_like_stun(&request([0; 12])));
-    assert_eq!(request([0; 12])[HEADER_LENGTH + 4..], b"hopmesh ".repeat(14));
+    assert_eq!(
+        request([0; 12])[HEADER_LENGTH + 4..],
+        b"hopmesh ".repeat(14)
+    );
 }
 
 #[test]
@@ -43,10 +46,19 @@ fn no_answer_exceeds_half_of_its_request() {
     for (from, headers, least) in [("192.0.2.1:9", 28, 92), ("[2001:db8::7]:9", 48, 136)] {
         for more in 0..=130_u8 {
             let length = more.next_multiple_of(4);
-            let software = [&[0x80, 0x22, 0, length][..], &vec![b'x'; usize::from(length)]].concat();
+            let software = [
+                &[0x80, 0x22, 0, length][..],
+                &vec![b'x'; usize::from(length)],
+            ]
+            .concat();
             for request in [header(0), with_attributes(&software)] {
                 let told = asked(&request, from);
-                assert_eq!(told.is_some(), request.len() >= least, "{} bytes from {from}", request.len());
+                assert_eq!(
+                    told.is_some(),
+                    request.len() >= least,
+                    "{} bytes from {from}",
+                    request.len()
+                );
                 let told = told.map_or(0, |told| told.len() + headers);
                 assert!(told * 2 <= request.len() + headers);
             }
@@ -63,9 +75,15 @@ fn a_response_contains_only_the_address() {
         &[0, 0x20, 0, 8, 0, 1, 0xa1, 0x47, 0xe1, 0x12, 0xa6, 0x43],
     ]
     .concat();
-    assert_eq!(asked(&padded(&header(0)), "192.0.2.1:32853").unwrap(), expected);
+    assert_eq!(
+        asked(&padded(&header(0)), "192.0.2.1:32853").unwrap(),
+        expected
+    );
     // A dual-stack socket reports IPv4 addresses in this form.
-    assert_eq!(asked(&padded(&header(0)), "[::ffff:192.0.2.1]:32853").unwrap(), expected);
+    assert_eq!(
+        asked(&padded(&header(0)), "[::ffff:192.0.2.1]:32853").unwrap(),
+        expected
+    );
 }
 
 #[test]
@@ -86,8 +104,16 @@ fn the_client_parses_the_servers_response() {
 #[test]
 fn unknown_optional_attributes_are_skipped() {
     // SOFTWARE "abc", and an unknown optional attribute.
-    let optional = with_attributes(&[0x80, 0x22, 0, 3, b'a', b'b', b'c', 0, 0xfe, 0xdc, 0, 4, 1, 2, 3, 4]);
-    assert!(parse_response(&asked(&padded(&optional), "192.0.2.1:9").unwrap(), *b"transaction!").is_some());
+    let optional = with_attributes(&[
+        0x80, 0x22, 0, 3, b'a', b'b', b'c', 0, 0xfe, 0xdc, 0, 4, 1, 2, 3, 4,
+    ]);
+    assert!(
+        parse_response(
+            &asked(&padded(&optional), "192.0.2.1:9").unwrap(),
+            *b"transaction!"
+        )
+        .is_some()
+    );
 }
 
 #[test]
@@ -103,17 +129,26 @@ fn unknown_required_attributes_get_error_420() {
     .concat();
     let told = asked(&padded(&change), "192.0.2.1:9").unwrap();
     assert_eq!(told, expected);
-    assert_eq!(parse_response(&told, *b"transaction!"), None, "an error response must not yield an address");
+    assert_eq!(
+        parse_response(&told, *b"transaction!"),
+        None,
+        "an error response must not yield an address"
+    );
 }
 
 #[test]
 fn no_error_response_exceeds_half_of_its_request() {
     for number in 1..=132_u16 {
-        let attributes: Vec<u8> =
-            (0..number).flat_map(|n| [0x70 + n.to_be_bytes()[0], n.to_be_bytes()[1], 0, 0]).collect();
+        let attributes: Vec<u8> = (0..number)
+            .flat_map(|n| [0x70 + n.to_be_bytes()[0], n.to_be_bytes()[1], 0, 0])
+            .collect();
         let request = with_attributes(&attributes);
         let told = asked(&request, "192.0.2.1:9").map_or(0, |told| told.len() + 28);
-        assert!(told * 2 <= request.len() + 28, "{number}: {told} to {}", request.len());
+        assert!(
+            told * 2 <= request.len() + 28,
+            "{number}: {told} to {}",
+            request.len()
+        );
     }
 }
 
@@ -134,19 +169,35 @@ fn invalid_requests_get_no_response() {
         ("another method", change(1, 3)),
         ("bits of another protocol", change(0, 0x40)),
         ("a length too long", change(3, 4)),
-        ("a length that is no multiple of four", with_attributes(&[0x80, 0x22, 0])),
+        (
+            "a length that is no multiple of four",
+            with_attributes(&[0x80, 0x22, 0]),
+        ),
         ("bytes behind its end", [&plain[..], &[0; 4]].concat()),
-        ("an attribute cut short", with_attributes(&[0x80, 0x22, 0, 8])),
+        (
+            "an attribute cut short",
+            with_attributes(&[0x80, 0x22, 0, 8]),
+        ),
         (
             "more than a request needs",
-            with_attributes(&[0x80, 0x22, 2, 16].into_iter().chain([0; 528]).collect::<Vec<_>>()),
+            with_attributes(
+                &[0x80, 0x22, 2, 16]
+                    .into_iter()
+                    .chain([0; 528])
+                    .collect::<Vec<_>>(),
+            ),
         ),
     ] {
         assert_eq!(asked(&bytes, "192.0.2.1:9"), None, "{what}");
     }
-    for from in
-        ["192.0.2.1:0", "0.0.0.0:9", "255.255.255.255:9", "224.0.0.1:9", "[ff02::1]:9", "[::ffff:0.0.0.0]:9"]
-    {
+    for from in [
+        "192.0.2.1:0",
+        "0.0.0.0:9",
+        "255.255.255.255:9",
+        "224.0.0.1:9",
+        "[ff02::1]:9",
+        "[::ffff:0.0.0.0]:9",
+    ] {
         assert_eq!(asked(&plain, from), None, "from {from}");
     }
 }
@@ -156,7 +207,9 @@ fn no_response_is_sent_when_the_budget_is_spent() {
     let now = Instant::now();
     let mut budget = budget();
     let from = "192.0.2.1:9".parse().unwrap();
-    let answers = (0..100).filter(|_| answer(&request([0; 12]), from, &mut budget, now).is_some()).count();
+    let answers = (0..100)
+        .filter(|_| answer(&request([0; 12]), from, &mut budget, now).is_some())
+        .count();
     assert_eq!(answers, RESPONSE_LIMITS.per_block as usize);
     // Requests without a response do not use the budget.
     let mut budget = super::budget();
@@ -191,7 +244,11 @@ fn arbitrary_bytes_cause_no_panic() {
         while at + 4 <= bytes.len() {
             let known = [0x80 * (bytes[at] & 1), bytes[at + 1] % 0x32];
             bytes[at..at + 2].copy_from_slice(&known);
-            let value = if round % 8 == 0 { u16::from(bytes[at + 3]) } else { u16::from(bytes[at + 3]) % 24 };
+            let value = if round % 8 == 0 {
+                u16::from(bytes[at + 3])
+            } else {
+                u16::from(bytes[at + 3]) % 24
+            };
             bytes[at + 2..at + 4].copy_from_slice(&value.to_be_bytes());
             at += 4 + usize::from(value).next_multiple_of(4);
         }

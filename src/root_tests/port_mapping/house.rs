@@ -67,7 +67,8 @@ upnp_nat_postrouting_chain=postrouting
 ";
 pub(crate) const ADDRESS: &str = "ext_ip=45.83.7.1\n";
 pub(crate) const ALL_PROTOCOLS: &str = "enable_upnp=yes\nenable_natpmp=yes\n";
-pub(crate) const ALLOW: &str = "allow 1024-65535 192.168.1.0/24 1024-65535\ndeny 0-65535 0.0.0.0/0 0-65535\n";
+pub(crate) const ALLOW: &str =
+    "allow 1024-65535 192.168.1.0/24 1024-65535\ndeny 0-65535 0.0.0.0/0 0-65535\n";
 pub(crate) const DENY: &str = "deny 0-65535 0.0.0.0/0 0-65535\n";
 
 /// A home. The thread of the test runs in its namespace.
@@ -94,46 +95,86 @@ impl House {
             "link add lan type veth peer name eth0 netns {}\naddr add {GATEWAY}/24 dev lan\nlink set lan up",
             home.namespace()
         ));
-        home.ip(&format!("addr add {HOME}/24 dev eth0\nlink set eth0 up\nroute add default via {GATEWAY}"));
-        let _set = router.run(&["sysctl", "-q", "-w", "net.ipv4.ip_forward=1"]).ok();
+        home.ip(&format!(
+            "addr add {HOME}/24 dev eth0\nlink set eth0 up\nroute add default via {GATEWAY}"
+        ));
+        let _set = router
+            .run(&["sysctl", "-q", "-w", "net.ipv4.ip_forward=1"])
+            .ok();
         let rules = file(&router, "rules.nft", RULES);
-        let _set = router.run(&["nft", "-f", rules.to_str().expect("the path must be UTF-8")]).ok();
+        let _set = router
+            .run(&["nft", "-f", rules.to_str().expect("the path must be UTF-8")])
+            .ok();
         let namespace = File::open(format!("/run/netns/{}", home.namespace())).unwrap();
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         let socket = UdpSocket::bind(("0.0.0.0", PORT)).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        Self { runtime, socket, daemon: None, router, outside, home, _lab: lab }
+        Self {
+            runtime,
+            socket,
+            daemon: None,
+            router,
+            outside,
+            home,
+            _lab: lab,
+        }
     }
 
     /// Starts miniupnpd on the router and waits until it listens.
     pub(crate) fn serve(&mut self, parts: &[&str]) {
-        let configuration =
-            file(&self.router, "miniupnpd.conf", &(CONFIGURATION.to_owned() + &parts.concat()));
+        let configuration = file(
+            &self.router,
+            "miniupnpd.conf",
+            &(CONFIGURATION.to_owned() + &parts.concat()),
+        );
         let pid = self.router.folder().join("miniupnpd.pid");
         let [configuration, pid] =
             [&configuration, &pid].map(|path| path.to_str().expect("the path must be UTF-8"));
-        let daemon = self.router.start(&["miniupnpd", "-d", "-f", configuration, "-P", pid]);
-        for line in ["HTTP listening on port", "Listening for NAT-PMP/PCP traffic"] {
+        let daemon = self
+            .router
+            .start(&["miniupnpd", "-d", "-f", configuration, "-P", pid]);
+        for line in [
+            "HTTP listening on port",
+            "Listening for NAT-PMP/PCP traffic",
+        ] {
             let speaks = line.starts_with("HTTP") || parts.contains(&ALL_PROTOCOLS);
             let said = |text: &str| text.contains(line).then_some(());
-            assert!(!speaks || daemon.wait_stderr(PATIENCE, said).is_some(), "{}", daemon.stderr());
+            assert!(
+                !speaks || daemon.wait_stderr(PATIENCE, said).is_some(),
+                "{}",
+                daemon.stderr()
+            );
         }
         self.daemon = Some(daemon);
     }
 
-    pub(crate) fn actor(&self, lease_s: u64, protocols: &[Protocol], local: Ipv4Addr) -> PortMapping {
+    pub(crate) fn actor(
+        &self,
+        lease_s: u64,
+        protocols: &[Protocol],
+        local: Ipv4Addr,
+    ) -> PortMapping {
         let port = PORT.try_into().expect("PORT is not zero");
         let lease = Duration::from_secs(lease_s);
         let _runtime = self.runtime.enter();
-        let actor = PortMapping::start(Params { port, lease, protocols: protocols.to_vec() });
-        actor.set_network(Some(GatewayLink { gateway: GATEWAY, local }));
+        let actor = PortMapping::start(Params {
+            port,
+            lease,
+            protocols: protocols.to_vec(),
+        });
+        actor.set_network(Some(GatewayLink {
+            gateway: GATEWAY,
+            local,
+        }));
         actor
     }
 
     pub(crate) fn event(&self, actor: &mut PortMapping) -> Event {
         let next = async { timeout(PATIENCE, actor.next_event()).await };
-        self.runtime.block_on(next).expect("the actor tells what happens")
+        self.runtime
+            .block_on(next)
+            .expect("the actor tells what happens")
     }
 
     /// The next mapping. Only status reports may precede it.
@@ -142,7 +183,10 @@ impl House {
             match self.event(actor) {
                 Event::Mapped(mapping) => return mapping,
                 Event::State(report) => {
-                    assert!(!matches!(report.outcome, MappingOutcome::Failed { .. }), "{report}");
+                    assert!(
+                        !matches!(report.outcome, MappingOutcome::Failed { .. }),
+                        "{report}"
+                    );
                 }
                 Event::Lost => panic!("the mapping was lost"),
             }
@@ -177,7 +221,10 @@ impl House {
     /// The next datagram that the data socket receives, and its source address.
     pub(crate) fn heard(&self) -> (String, SocketAddr) {
         let mut bytes = [0; 100];
-        let (length, from) = self.socket.recv_from(&mut bytes).expect("a datagram must arrive");
+        let (length, from) = self
+            .socket
+            .recv_from(&mut bytes)
+            .expect("a datagram must arrive");
         (String::from_utf8_lossy(&bytes[..length]).into_owned(), from)
     }
 
@@ -188,22 +235,35 @@ impl House {
 
     /// Checks that a datagram to `to` does not arrive: the reply to a later request arrives first.
     pub(crate) fn expect_closed(&self, to: SocketAddr) {
-        let friend =
-            SocketAddr::from((self.outside.underlay4().expect("the machine must have an IPv4 address"), 7));
+        let friend = SocketAddr::from((
+            self.outside
+                .underlay4()
+                .expect("the machine must have an IPv4 address"),
+            7,
+        ));
         let echo = self.outside.enter(|| UdpSocket::bind(friend).unwrap());
         echo.set_read_timeout(Some(PATIENCE)).unwrap();
         self.knock(to, "closed?");
         self.socket.send_to(b"echo", friend).unwrap();
         let mut bytes = [0; 100];
-        let (length, from) = echo.recv_from(&mut bytes).expect("the outbound datagram must arrive");
-        assert_ne!(from.port(), PORT, "the NAT must change the port, or the test proves nothing");
+        let (length, from) = echo
+            .recv_from(&mut bytes)
+            .expect("the outbound datagram must arrive");
+        assert_ne!(
+            from.port(),
+            PORT,
+            "the NAT must change the port, or the test proves nothing"
+        );
         echo.send_to(&bytes[..length], from).unwrap();
         assert_eq!(self.heard(), ("echo".to_owned(), friend));
     }
 
     /// Number of ports that the router maps.
     pub(crate) fn mapped_ports(&self) -> usize {
-        let table = self.router.run(&["nft", "list", "chain", "inet", "mini", "prerouting"]).ok();
+        let table = self
+            .router
+            .run(&["nft", "list", "chain", "inet", "mini", "prerouting"])
+            .ok();
         table.lines().filter(|line| line.contains("dnat")).count()
     }
 }

@@ -1,7 +1,8 @@
 //! Chooses the size of a connection's buffers, and estimates the memory that they use.
 
 use crate::stack::limits::{
-    BUFFER_LENGTH_MAX, BUFFER_LENGTH_MIN, BUFFER_SHARE_DIVISOR, BUFFERS_BUDGET, UNUSED_BUFFER_DIVISOR,
+    BUFFER_LENGTH_MAX, BUFFER_LENGTH_MIN, BUFFER_SHARE_DIVISOR, BUFFERS_BUDGET,
+    UNUSED_BUFFER_DIVISOR,
 };
 
 /// The two ring buffers of a connection. The system provides each of their pages when it is first written.
@@ -18,13 +19,19 @@ impl Usage {
     /// The buffers for a new connection, if the others have this [`Usage::cost`] together.
     pub(super) fn for_new(others: usize) -> Self {
         let share = BUFFERS_BUDGET.saturating_sub(others) / BUFFER_SHARE_DIVISOR;
-        Self { length: 1 << share.clamp(BUFFER_LENGTH_MIN, BUFFER_LENGTH_MAX).ilog2(), received: 0, sent: 0 }
+        Self {
+            length: 1 << share.clamp(BUFFER_LENGTH_MIN, BUFFER_LENGTH_MAX).ilog2(),
+            received: 0,
+            sent: 0,
+        }
     }
 
     /// The bytes that count against the budget.
     pub(super) fn cost(&self) -> usize {
         let used = [self.received, self.sent].map(|passed| passed.min(self.length as u64) as usize);
-        used.iter().map(|used| used + (self.length - used) / UNUSED_BUFFER_DIVISOR).sum()
+        used.iter()
+            .map(|used| used + (self.length - used) / UNUSED_BUFFER_DIVISOR)
+            .sum()
     }
 }
 
@@ -37,7 +44,11 @@ mod tests {
     fn lengths(count: usize, passed: u64) -> Vec<usize> {
         let mut cost = 0;
         let open = |_| {
-            let usage = Usage { received: passed, sent: passed, ..Usage::for_new(cost) };
+            let usage = Usage {
+                received: passed,
+                sent: passed,
+                ..Usage::for_new(cost)
+            };
             cost += usage.cost();
             usage.length
         };

@@ -90,11 +90,15 @@ impl Connection {
 
     pub(super) fn connect(&mut self, ends: Ends) -> io::Result<()> {
         let context = self.interface.context();
-        let started =
-            with_socket(&mut self.sockets, |socket| socket.connect(context, ends.remote, ends.local));
+        let started = with_socket(&mut self.sockets, |socket| {
+            socket.connect(context, ends.remote, ends.local)
+        });
         self.is_orphan = started.is_err();
         started.map_err(|_| {
-            io::Error::new(ErrorKind::InvalidInput, format!("cannot connect to {}", ends.remote))
+            io::Error::new(
+                ErrorKind::InvalidInput,
+                format!("cannot connect to {}", ends.remote),
+            )
         })
     }
 
@@ -110,9 +114,13 @@ impl Connection {
             return self.segments.challenge();
         }
         let queued = self.socket(|socket| socket.send_queue());
-        self.segments.incoming(packet, queued, self.is_established, now);
-        let failure =
-            if self.is_established { ErrorKind::ConnectionReset } else { ErrorKind::ConnectionRefused };
+        self.segments
+            .incoming(packet, queued, self.is_established, now);
+        let failure = if self.is_established {
+            ErrorKind::ConnectionReset
+        } else {
+            ErrorKind::ConnectionRefused
+        };
         let fin = segments::split_fin(packet);
         let mut answer = None;
         for packet in [&*packet].into_iter().chain(fin.as_deref()) {
@@ -137,10 +145,12 @@ impl Connection {
         let length = self.run(ErrorKind::TimedOut, now, |interface, sockets, time| {
             link::transmit(interface, sockets, buffer, time)
         })?;
-        self.segments.outgoing(&mut buffer[..length], now).or_else(|| {
-            self.fail(ErrorKind::ConnectionAborted);
-            self.transmit(buffer, now)
-        })
+        self.segments
+            .outgoing(&mut buffer[..length], now)
+            .or_else(|| {
+                self.fail(ErrorKind::ConnectionAborted);
+                self.transmit(buffer, now)
+            })
     }
 
     /// Runs smoltcp. If that ends the connection without a handshake of FINs, the reason is `failure`.
@@ -156,11 +166,14 @@ impl Connection {
         let before = self.state();
         // At the end of TIME-WAIT, smoltcp would discard the data that has not been read.
         if before != State::TimeWait {
-            self.time = smoltcp::time::Instant::ZERO + now.saturating_duration_since(self.created).into();
+            self.time =
+                smoltcp::time::Instant::ZERO + now.saturating_duration_since(self.created).into();
         }
         // smoltcp panics on sequence numbers that it does not expect. A peer must not be able to end the node.
-        let step =
-            || self.sockets.with_dependent_mut(|_, sockets| step(&mut self.interface, sockets, self.time));
+        let step = || {
+            self.sockets
+                .with_dependent_mut(|_, sockets| step(&mut self.interface, sockets, self.time))
+        };
         let result = catch_unwind(AssertUnwindSafe(step));
         self.is_broken = result.is_err();
         let after = self.state();
@@ -183,7 +196,8 @@ impl Connection {
         }
         let is_sent = self.socket(|socket| socket.send_queue()) == 0;
         // In LAST-ACK, smoltcp ignores window updates. So it must not get there with data.
-        if self.is_established && self.is_shut_down && (is_sent || self.state() != State::CloseWait) {
+        if self.is_established && self.is_shut_down && (is_sent || self.state() != State::CloseWait)
+        {
             self.socket(|socket| socket.close());
         }
         if self.is_established && self.is_orphan && is_sent {
@@ -210,8 +224,11 @@ impl Connection {
         if !self.socket(|socket| socket.is_open()) {
             return None;
         }
-        let time = self.sockets.with_dependent(|_, sockets| self.interface.poll_at(self.time, sockets));
-        let own = time.map(|time| self.created + Duration::from(time - smoltcp::time::Instant::ZERO));
+        let time = self
+            .sockets
+            .with_dependent(|_, sockets| self.interface.poll_at(self.time, sockets));
+        let own =
+            time.map(|time| self.created + Duration::from(time - smoltcp::time::Instant::ZERO));
         own.into_iter().chain(self.segments.sender.deadline()).min()
     }
 
@@ -229,7 +246,10 @@ impl Connection {
 
     /// Whether the peer has acknowledged all data, and the FIN if there is one.
     pub(super) fn is_delivered(&mut self) -> bool {
-        let awaits_fin = matches!(self.state(), State::FinWait1 | State::Closing | State::LastAck);
+        let awaits_fin = matches!(
+            self.state(),
+            State::FinWait1 | State::Closing | State::LastAck
+        );
         self.error.is_some() || (self.socket(|socket| socket.send_queue()) == 0 && !awaits_fin)
     }
 
@@ -237,7 +257,11 @@ impl Connection {
     pub(super) fn unacknowledged(&mut self, written: u64) -> u64 {
         let queued = self.socket(|socket| socket.send_queue()) as u64;
         let later = self.usage.sent.saturating_sub(written);
-        if self.error.is_some() { 0 } else { queued.saturating_sub(later) }
+        if self.error.is_some() {
+            0
+        } else {
+            queued.saturating_sub(later)
+        }
     }
 
     /// Whether this end is closed, and the peer knows it.
@@ -309,7 +333,11 @@ impl Connection {
     }
 
     /// Queues data, and returns the number of bytes for which there was room.
-    pub(super) fn poll_write(&mut self, context: &Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_write(
+        &mut self,
+        context: &Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.require_intact()?;
         if self.is_shut_down {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
@@ -350,7 +378,9 @@ impl Connection {
 
 fn with_socket<T>(sockets: &mut Sockets, access: impl for<'a> FnOnce(&mut Socket<'a>) -> T) -> T {
     sockets.with_dependent_mut(|_, set| {
-        let socket = set.iter_mut().find_map(|(_, socket)| Socket::downcast_mut(socket));
+        let socket = set
+            .iter_mut()
+            .find_map(|(_, socket)| Socket::downcast_mut(socket));
         access(socket.expect("the set is created with a TCP socket"))
     })
 }

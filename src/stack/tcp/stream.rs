@@ -29,7 +29,11 @@ impl TcpListener {
         let mut state = stack.lock();
         state.require_running()?;
         let binding = state.tcp.listeners.bind(binding, sender)?;
-        Ok(Self { stack: stack.clone(), binding, backlog: Mutex::new(backlog) })
+        Ok(Self {
+            stack: stack.clone(),
+            binding,
+            backlog: Mutex::new(backlog),
+        })
     }
 
     /// The port that it listens on.
@@ -44,7 +48,10 @@ impl TcpListener {
     /// `NotConnected` if the node has stopped.
     pub async fn next(&self) -> io::Result<Incoming> {
         let ends = self.backlog.lock().await.recv().await.ok_or_else(stopped)?;
-        Ok(Incoming { stack: self.stack.clone(), ends })
+        Ok(Incoming {
+            stack: self.stack.clone(),
+            ends,
+        })
     }
 }
 
@@ -52,7 +59,10 @@ impl Drop for TcpListener {
     fn drop(&mut self) {
         self.stack.lock().tcp.listeners.0.remove(&self.binding);
         while let Ok(ends) = self.backlog.get_mut().try_recv() {
-            drop(Incoming { stack: self.stack.clone(), ends });
+            drop(Incoming {
+                stack: self.stack.clone(),
+                ends,
+            });
         }
     }
 }
@@ -84,9 +94,14 @@ impl Incoming {
     pub fn accept(self) -> io::Result<TcpStream> {
         self.stack.change(|state| {
             state.require_running()?;
-            state.tcp.accept(self.ends, state.settings.mtu, clock::now())
+            state
+                .tcp
+                .accept(self.ends, state.settings.mtu, clock::now())
         })?;
-        Ok(TcpStream { stack: self.stack.clone(), ends: self.ends })
+        Ok(TcpStream {
+            stack: self.stack.clone(),
+            ends: self.ends,
+        })
     }
 }
 
@@ -116,9 +131,14 @@ impl TcpStream {
         let ends = stack.change(|state| {
             state.require_running()?;
             let source = state.settings.source(remote.ip())?;
-            state.tcp.connect(source, remote, state.settings.mtu, clock::now())
+            state
+                .tcp
+                .connect(source, remote, state.settings.mtu, clock::now())
         })?;
-        let stream = Self { stack: stack.clone(), ends };
+        let stream = Self {
+            stack: stack.clone(),
+            ends,
+        };
         poll_fn(|context| stream.poll(context, Connection::poll_established)).await?;
         Ok(stream)
     }
@@ -162,7 +182,8 @@ impl TcpStream {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Connection) -> T) -> T {
-        self.stack.change(|state| change(state.tcp.touch(self.ends).expect(STAYS)))
+        self.stack
+            .change(|state| change(state.tcp.touch(self.ends).expect(STAYS)))
     }
 }
 
@@ -174,13 +195,21 @@ impl AsyncRead for TcpStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll(context, |connection, context| connection.poll_read(context, buffer))
+        self.poll(context, |connection, context| {
+            connection.poll_read(context, buffer)
+        })
     }
 }
 
 impl AsyncWrite for TcpStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll(context, |connection, context| connection.poll_write(context, data))
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(context, |connection, context| {
+            connection.poll_write(context, data)
+        })
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -39,28 +39,50 @@ impl Caller {
         let ports = [999_u16, 80].map(u16::to_be_bytes);
         let numbers = [number, self.first].map(u32::to_be_bytes);
         let rest = [0x6000 | flags, window, 0, 0, 0x0103, 0x0300].map(u16::to_be_bytes);
-        let segment = [ports.as_flattened(), numbers.as_flattened(), rest.as_flattened(), data].concat();
+        let segment = [
+            ports.as_flattened(),
+            numbers.as_flattened(),
+            rest.as_flattened(),
+            data,
+        ]
+        .concat();
         let header = Header::new("10.7.0.1".parse().unwrap(), "10.7.0.2".parse().unwrap(), 6);
-        let checksum = Some(wire::offload::PartialChecksum { start: 20, offset: 16 });
+        let checksum = Some(wire::offload::PartialChecksum {
+            start: 20,
+            offset: 16,
+        });
         let packet = header.write(Place::WHOLE, &segment);
-        self.device.send(Offload { checksum, segments: None }, once(&packet[..])).unwrap();
+        self.device
+            .send(
+                Offload {
+                    checksum,
+                    segments: None,
+                },
+                once(&packet[..]),
+            )
+            .unwrap();
     }
 
     fn answers(&self) -> Vec<Answer> {
-        let packets = std::iter::repeat_with(|| take(&self.device)).take_while(|packets| !packets.is_empty());
+        let packets =
+            std::iter::repeat_with(|| take(&self.device)).take_while(|packets| !packets.is_empty());
         let parse = |packet: Vec<u8>| {
             let tcp = smoltcp::wire::TcpPacket::new_checked(&packet[20..]).unwrap();
             Answer {
                 flags: packet[33].into(),
                 end: (tcp.seq_number() + tcp.payload().len()).0.cast_unsigned(),
-                window_end: (tcp.ack_number() + (usize::from(tcp.window_len()) << 4)).0.cast_unsigned(),
+                window_end: (tcp.ack_number() + (usize::from(tcp.window_len()) << 4))
+                    .0
+                    .cast_unsigned(),
             }
         };
         packets.flatten().map(parse).collect()
     }
 
     fn has_received(&self, length: u32) -> bool {
-        self.answers().iter().any(|answer| answer.end == self.first.wrapping_add(length))
+        self.answers()
+            .iter()
+            .any(|answer| answer.end == self.first.wrapping_add(length))
     }
 
     /// Sends odd amounts until the stack's window is closed. Returns the next sequence number.
@@ -102,7 +124,10 @@ async fn a_fin_does_not_count_if_data_before_it_found_no_room() {
     let (caller, mut stream) = Caller::connect().await;
     let number = caller.fill();
     caller.send(ACK | FIN, number, 0, &[7; 100]);
-    stream.read_exact(&mut vec![0; number as usize - 2]).await.unwrap();
+    stream
+        .read_exact(&mut vec![0; number as usize - 2])
+        .await
+        .unwrap();
     caller.answers();
     caller.send(ACK | FIN, number, 0, &[7; 100]);
     assert_eq!(stream.read_to_end(&mut vec![]).await.unwrap(), 100);

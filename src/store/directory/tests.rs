@@ -31,7 +31,10 @@ fn the_next_process_reads_the_written_state() {
         directory.write(PEERS, b"").unwrap();
     }
     let directory = StateDirectory::open(&path).unwrap();
-    assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"new");
+    assert_eq!(
+        directory.read(IDENTITY).unwrap().unwrap().as_slice(),
+        b"new"
+    );
     assert_eq!(directory.read(PEERS).unwrap().unwrap().as_slice(), b"");
     directory.remove(IDENTITY).unwrap();
     directory.remove(IDENTITY).unwrap();
@@ -57,17 +60,29 @@ fn directories_are_0700_and_files_0600() {
 fn a_file_truncated_at_any_byte_is_corrupt_and_left_unchanged() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
-    directory.write(IDENTITY, b"thirty-two bytes of a secret key").unwrap();
+    directory
+        .write(IDENTITY, b"thirty-two bytes of a secret key")
+        .unwrap();
     let file = path.join("identity.state");
     let whole = fs::read(&file).unwrap();
     for length in 0..whole.len() {
         fs::write(&file, &whole[..length]).unwrap();
         let error = directory.read(IDENTITY).unwrap_err();
         assert!(
-            matches!(error, StoreError::Corrupt { damage: Damage::Truncated, .. }),
+            matches!(
+                error,
+                StoreError::Corrupt {
+                    damage: Damage::Truncated,
+                    ..
+                }
+            ),
             "at {length}: {error}"
         );
-        assert_eq!(fs::read(&file).unwrap(), whole[..length], "reading must not change the file");
+        assert_eq!(
+            fs::read(&file).unwrap(),
+            whole[..length],
+            "reading must not change the file"
+        );
     }
     fs::write(&file, &whole).unwrap();
     assert!(directory.read(IDENTITY).unwrap().is_some());
@@ -77,7 +92,9 @@ fn a_file_truncated_at_any_byte_is_corrupt_and_left_unchanged() {
 fn a_flip_of_any_byte_is_corrupt() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
-    directory.write(IDENTITY, b"thirty-two bytes of a secret key").unwrap();
+    directory
+        .write(IDENTITY, b"thirty-two bytes of a secret key")
+        .unwrap();
     let file = path.join("identity.state");
     let whole = fs::read(&file).unwrap();
     for i in 0..whole.len() {
@@ -85,7 +102,10 @@ fn a_flip_of_any_byte_is_corrupt() {
         flipped[i] ^= 0x40;
         fs::write(&file, &flipped).unwrap();
         let error = directory.read(IDENTITY).unwrap_err();
-        assert!(matches!(error, StoreError::Corrupt { .. }), "byte {i}: {error}");
+        assert!(
+            matches!(error, StoreError::Corrupt { .. }),
+            "byte {i}: {error}"
+        );
     }
 }
 
@@ -96,22 +116,46 @@ fn files_swapped_or_grown_are_corrupt() {
     directory.write(IDENTITY, b"key").unwrap();
     fs::copy(path.join("identity.state"), path.join("peers.state")).unwrap();
     let error = directory.read(PEERS).unwrap_err();
-    assert!(matches!(error, StoreError::Corrupt { damage: Damage::Name, .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            StoreError::Corrupt {
+                damage: Damage::Name,
+                ..
+            }
+        ),
+        "{error}"
+    );
     let grown = [fs::read(path.join("identity.state")).unwrap(), vec![0]].concat();
     fs::write(path.join("identity.state"), grown).unwrap();
     let error = directory.read(IDENTITY).unwrap_err();
-    assert!(matches!(error, StoreError::Corrupt { damage: Damage::Trailing, .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            StoreError::Corrupt {
+                damage: Damage::Trailing,
+                ..
+            }
+        ),
+        "{error}"
+    );
 }
 
 #[test]
 fn the_error_for_a_corrupt_file_has_a_remedy() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
-    for (file, advice) in [(IDENTITY, "restore it from a backup"), (PEERS, "move it away")] {
+    for (file, advice) in [
+        (IDENTITY, "restore it from a backup"),
+        (PEERS, "move it away"),
+    ] {
         directory.write(file, b"content").unwrap();
         fs::write(directory.path_of(file), b"HOPMESH1").unwrap();
         let text = directory.read(file).unwrap_err().to_string();
-        assert!(text.contains(file.name()) && text.contains("truncated") && text.contains(advice), "{text}");
+        assert!(
+            text.contains(file.name()) && text.contains("truncated") && text.contains(advice),
+            "{text}"
+        );
     }
 }
 
@@ -120,12 +164,18 @@ fn only_what_can_be_rebuilt_is_set_aside() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
-    assert!(matches!(directory.set_aside(IDENTITY), Err(StoreError::Precious(..))));
+    assert!(matches!(
+        directory.set_aside(IDENTITY),
+        Err(StoreError::Precious(..))
+    ));
     assert!(directory.read(IDENTITY).unwrap().is_some());
     for n in 1..=12 {
         fs::write(path.join("peers.state"), b"damage").unwrap();
         let aside = directory.set_aside(PEERS).unwrap();
-        assert_eq!(aside, path.join(format!("peers.state.corrupt-{}", n.min(9))));
+        assert_eq!(
+            aside,
+            path.join(format!("peers.state.corrupt-{}", n.min(9)))
+        );
         assert_eq!(fs::read(aside).unwrap(), b"damage");
         assert_eq!(directory.read(PEERS).unwrap(), None);
     }
@@ -134,14 +184,20 @@ fn only_what_can_be_rebuilt_is_set_aside() {
 #[test]
 fn leftovers_of_an_interrupted_write_are_removed_and_foreign_files_kept() {
     let (_parent, path) = temporary();
-    StateDirectory::open(&path).unwrap().write(IDENTITY, b"key").unwrap();
+    StateDirectory::open(&path)
+        .unwrap()
+        .write(IDENTITY, b"key")
+        .unwrap();
     let leftover = path.join(".identity.state.tmp-4711-0");
     fs::write(&leftover, b"half a k").unwrap();
     fs::write(path.join(".bashrc"), b"theirs").unwrap();
     let directory = StateDirectory::open(&path).unwrap();
     assert!(!leftover.exists());
     assert!(path.join(".bashrc").exists());
-    assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"key");
+    assert_eq!(
+        directory.read(IDENTITY).unwrap().unwrap().as_slice(),
+        b"key"
+    );
 }
 
 #[test]
@@ -150,7 +206,10 @@ fn a_second_open_fails_and_names_the_first_process() {
     let _first = StateDirectory::open(&path).unwrap();
     let error = StateDirectory::open(&path).unwrap_err();
     assert!(matches!(error, StoreError::AlreadyRunning(_)), "{error}");
-    assert!(error.to_string().contains(&std::process::id().to_string()), "{error}");
+    assert!(
+        error.to_string().contains(&std::process::id().to_string()),
+        "{error}"
+    );
 }
 
 #[test]
@@ -160,7 +219,11 @@ fn a_path_that_is_or_lies_below_a_file_is_rejected() {
     fs::write(&file, b"").unwrap();
     for path in [file.clone(), file.join("below")] {
         let error = StateDirectory::open(&path).unwrap_err();
-        assert!(matches!(error, StoreError::NotADirectory(..)), "{}: {error}", path.display());
+        assert!(
+            matches!(error, StoreError::NotADirectory(..)),
+            "{}: {error}",
+            path.display()
+        );
     }
 }
 
@@ -175,9 +238,21 @@ fn loose_permissions_are_tightened_only_on_an_empty_directory() {
     assert_eq!(mode(&path), 0o700);
     open_up();
     let error = StateDirectory::open(&path).unwrap_err();
-    assert!(matches!(error, StoreError::TooOpen { mode: 0o755, .. }), "{error}");
-    assert!(error.to_string().contains(&format!("chmod 700 {}", path.display())), "{error}");
-    assert_eq!(mode(&path), 0o755, "the mode of a directory in use must not change");
+    assert!(
+        matches!(error, StoreError::TooOpen { mode: 0o755, .. }),
+        "{error}"
+    );
+    assert!(
+        error
+            .to_string()
+            .contains(&format!("chmod 700 {}", path.display())),
+        "{error}"
+    );
+    assert_eq!(
+        mode(&path),
+        0o755,
+        "the mode of a directory in use must not change"
+    );
 }
 
 #[test]
@@ -185,9 +260,16 @@ fn a_key_that_others_may_read_is_not_used() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
-    fs::set_permissions(path.join("identity.state"), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(
+        path.join("identity.state"),
+        fs::Permissions::from_mode(0o644),
+    )
+    .unwrap();
     let error = directory.read(IDENTITY).unwrap_err();
-    assert!(matches!(error, StoreError::TooOpen { mode: 0o644, .. }), "{error}");
+    assert!(
+        matches!(error, StoreError::TooOpen { mode: 0o644, .. }),
+        "{error}"
+    );
     assert!(error.to_string().contains("chmod 600"), "{error}");
 }
 
@@ -197,12 +279,21 @@ fn a_write_that_fails_keeps_the_old_content_and_leaves_nothing() {
     let directory = StateDirectory::open(&path).unwrap();
     // A directory in place of the file makes the final rename fail, even for root.
     fs::create_dir(path.join("peers.state")).unwrap();
-    assert!(matches!(directory.write(PEERS, b"new"), Err(StoreError::Os(..))));
+    assert!(matches!(
+        directory.write(PEERS, b"new"),
+        Err(StoreError::Os(..))
+    ));
     assert_eq!(directory.names().unwrap(), ["lock", "peers.state"]);
     let too_large = vec![0; CONTENT_SIZE_MAX + 1];
     directory.write(IDENTITY, b"old").unwrap();
-    assert!(matches!(directory.write(IDENTITY, &too_large), Err(StoreError::TooLarge(..))));
-    assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"old");
+    assert!(matches!(
+        directory.write(IDENTITY, &too_large),
+        Err(StoreError::TooLarge(..))
+    ));
+    assert_eq!(
+        directory.read(IDENTITY).unwrap().unwrap().as_slice(),
+        b"old"
+    );
 }
 
 #[test]
@@ -217,10 +308,19 @@ fn a_directory_of_a_later_version_is_refused_and_left_unchanged() {
     bytes[7] = b'2';
     fs::write(&peers, &bytes).unwrap();
     let refused = directory.refuse_later().unwrap_err();
-    assert!(matches!(&refused, StoreError::Later(path) if *path == peers), "{refused}");
+    assert!(
+        matches!(&refused, StoreError::Later(path) if *path == peers),
+        "{refused}"
+    );
     assert!(refused.to_string().contains("later version"), "{refused}");
     assert_eq!(fs::read(&peers).unwrap(), bytes);
-    assert!(matches!(directory.read(PEERS), Err(StoreError::Corrupt { damage: Damage::Later, .. })));
+    assert!(matches!(
+        directory.read(PEERS),
+        Err(StoreError::Corrupt {
+            damage: Damage::Later,
+            ..
+        })
+    ));
 }
 
 #[test]
@@ -229,9 +329,18 @@ fn an_oversized_file_is_not_read_into_memory() {
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(PEERS, b"content").unwrap();
     // A sparse file takes no space on the disk.
-    let file = fs::OpenOptions::new().write(true).open(path.join("peers.state")).unwrap();
+    let file = fs::OpenOptions::new()
+        .write(true)
+        .open(path.join("peers.state"))
+        .unwrap();
     file.set_len(1 << 40).unwrap();
-    assert!(matches!(directory.read(PEERS), Err(StoreError::Corrupt { damage: Damage::Trailing, .. })));
+    assert!(matches!(
+        directory.read(PEERS),
+        Err(StoreError::Corrupt {
+            damage: Damage::Trailing,
+            ..
+        })
+    ));
 }
 
 #[test]
@@ -242,9 +351,21 @@ fn wiping_removes_only_our_files() {
     fs::write(path.join("peers.state"), b"damage").unwrap();
     directory.set_aside(PEERS).unwrap();
     fs::write(path.join("notes.txt"), b"theirs").unwrap();
-    assert_eq!(directory.names().unwrap(), ["identity.state", "lock", "notes.txt", "peers.state.corrupt-1"]);
+    assert_eq!(
+        directory.names().unwrap(),
+        [
+            "identity.state",
+            "lock",
+            "notes.txt",
+            "peers.state.corrupt-1"
+        ]
+    );
     assert_eq!(directory.wipe().unwrap(), ["notes.txt"]);
-    assert_eq!(fs::read_dir(&path).unwrap().count(), 1, "all our files must be removed");
+    assert_eq!(
+        fs::read_dir(&path).unwrap().count(),
+        1,
+        "all our files must be removed"
+    );
     fs::remove_file(path.join("notes.txt")).unwrap();
 
     let directory = StateDirectory::open(&path).unwrap();
@@ -271,7 +392,10 @@ fn the_directory_may_be_a_link_to_one() {
     fs::create_dir_all(&path).unwrap();
     let link = parent.path().join("link");
     symlink(&path, &link).unwrap();
-    StateDirectory::open(&link).unwrap().write(IDENTITY, b"key").unwrap();
+    StateDirectory::open(&link)
+        .unwrap()
+        .write(IDENTITY, b"key")
+        .unwrap();
     assert!(path.join("identity.state").exists());
 }
 
@@ -294,17 +418,35 @@ fn root_takes_over_the_directory_of_a_service_user_unless_it_is_in_use() {
     let target = path.parent().unwrap().join("target");
     fs::write(&target, "").unwrap();
     symlink(&target, path.join("link")).unwrap();
-    for place in [&target, &path, &path.join("identity.state"), &path.join(LOCK_FILE)] {
+    for place in [
+        &target,
+        &path,
+        &path.join("identity.state"),
+        &path.join(LOCK_FILE),
+    ] {
         lchown(place, Some(NOBODY), Some(NOBODY)).unwrap();
     }
-    assert!(matches!(StateDirectory::take_over(&path), Err(StoreError::AlreadyRunning(_))));
+    assert!(matches!(
+        StateDirectory::take_over(&path),
+        Err(StoreError::AlreadyRunning(_))
+    ));
     assert_eq!(fs::metadata(&path).unwrap().uid(), NOBODY);
     drop(directory);
 
     StateDirectory::take_over(&path).unwrap();
     let directory = StateDirectory::open(&path).unwrap();
-    assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"key");
-    assert_eq!(fs::metadata(path.join("identity.state")).unwrap().uid(), ROOT);
-    assert_eq!(fs::metadata(&target).unwrap().uid(), NOBODY, "symlinks must not be followed");
+    assert_eq!(
+        directory.read(IDENTITY).unwrap().unwrap().as_slice(),
+        b"key"
+    );
+    assert_eq!(
+        fs::metadata(path.join("identity.state")).unwrap().uid(),
+        ROOT
+    );
+    assert_eq!(
+        fs::metadata(&target).unwrap().uid(),
+        NOBODY,
+        "symlinks must not be followed"
+    );
     StateDirectory::take_over(&path.join("missing")).unwrap();
 }

@@ -13,7 +13,10 @@ fn remote() -> StreamAddress {
 #[test]
 fn our_request_is_accepted_with_the_standard_accept_key() {
     let request = request(&remote(), KEY);
-    assert!(request.contains("\r\nHost: [2001:db8::1]:443\r\n"), "{request}");
+    assert!(
+        request.contains("\r\nHost: [2001:db8::1]:443\r\n"),
+        "{request}"
+    );
     let verdict = judge(request.as_bytes());
     assert_eq!(verdict, Verdict::Switch(PROOF.to_owned()));
     assert!(is_our_answer(response(&verdict).as_bytes(), KEY));
@@ -31,8 +34,14 @@ fn a_request_rewritten_by_a_proxy_is_accepted() {
 
 #[test]
 fn a_url_gives_the_host_and_any_path() {
-    let request = request(&StreamAddress::Url("wss://mesh.example/a/b".parse().unwrap()), KEY);
-    assert!(request.starts_with("GET /a/b HTTP/1.1\r\nHost: mesh.example\r\n"), "{request}");
+    let request = request(
+        &StreamAddress::Url("wss://mesh.example/a/b".parse().unwrap()),
+        KEY,
+    );
+    assert!(
+        request.starts_with("GET /a/b HTTP/1.1\r\nHost: mesh.example\r\n"),
+        "{request}"
+    );
     assert_eq!(judge(request.as_bytes()), Verdict::Switch(PROOF.to_owned()));
 }
 
@@ -49,10 +58,21 @@ fn only_the_last_forwarded_address_counts() {
 fn another_page_or_a_non_http_request_gets_404() {
     let right = request(&remote(), KEY);
     assert_eq!(judge(b"GET /hopmesh/ HTTP/1.1\r\n\r\n"), Verdict::NotFound);
-    assert_eq!(judge(right.replacen("HTTP/1.1", "HTTP", 1).as_bytes()), Verdict::NotFound);
+    assert_eq!(
+        judge(right.replacen("HTTP/1.1", "HTTP", 1).as_bytes()),
+        Verdict::NotFound
+    );
     let many = "X: y\r\n".repeat(HEADERS_MAX);
-    assert_eq!(judge(right.replacen("Host", &format!("{many}Host"), 1).as_bytes()), Verdict::NotFound);
-    for garbage in [&b""[..], b"\r\n\r\n", b"\x16\x03\x01\x02\x00\x01\r\n\r\n", &[0xff; 4096]] {
+    assert_eq!(
+        judge(right.replacen("Host", &format!("{many}Host"), 1).as_bytes()),
+        Verdict::NotFound
+    );
+    for garbage in [
+        &b""[..],
+        b"\r\n\r\n",
+        b"\x16\x03\x01\x02\x00\x01\r\n\r\n",
+        &[0xff; 4096],
+    ] {
         assert_eq!(judge(garbage), Verdict::NotFound);
     }
 }
@@ -71,7 +91,10 @@ fn a_request_for_our_path_must_be_a_valid_upgrade() {
         (KEY, "AAAA"),
         (KEY, "no Base64"),
         ("Sec-WebSocket-Key", "X"),
-        ("Host:", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nHost:"),
+        (
+            "Host:",
+            "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nHost:",
+        ),
     ] {
         let head = right.replacen(from, to, 1);
         assert_ne!(head, right, "{from}");
@@ -135,7 +158,10 @@ async fn a_head_may_come_in_pieces_and_with_the_first_datagram() {
 async fn refusals_are_immediate_and_short() {
     let wrong_path = "GET / HTTP/1.1\r\n\r\n";
     let wrong_protocol = request(&remote(), KEY).replacen("Protocol: hopmesh", "Protocol: x", 1);
-    let long = format!("GET /hopmesh HTTP/1.1\r\nX: {}", "x".repeat(HEAD_LENGTH_MAX));
+    let long = format!(
+        "GET /hopmesh HTTP/1.1\r\nX: {}",
+        "x".repeat(HEAD_LENGTH_MAX)
+    );
     for (bytes, status) in [
         (wrong_path.as_bytes(), "404"),
         (wrong_protocol.as_bytes(), "426"),
@@ -146,7 +172,10 @@ async fn refusals_are_immediate_and_short() {
     ] {
         let (result, said) = answered(bytes, 1000).await;
         assert!(matches!(result, Err(UpgradeError::Refused)));
-        assert!(said.starts_with(&format!("HTTP/1.1 {status} ")) && said.len() < 200, "{said}");
+        assert!(
+            said.starts_with(&format!("HTTP/1.1 {status} ")) && said.len() < 200,
+            "{said}"
+        );
         assert!(said.ends_with("\r\n\r\n"));
     }
 }

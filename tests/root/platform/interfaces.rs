@@ -8,7 +8,10 @@ use crate::namespace::{alone, ip};
 /// Like [`alone`], for asynchronous code. The loopback interface is up.
 pub(crate) fn alone_with_netlink<F: Future>(body: impl FnOnce(Netlink) -> F + Send) {
     alone(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let netlink = Netlink::open().unwrap();
             netlink.configure("lo", &[], 65_536).await.unwrap();

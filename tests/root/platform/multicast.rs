@@ -46,9 +46,17 @@ async fn ends(netlink: &Netlink) -> Vec<Interface> {
 
 /// Receives beacons until one has arrived from each `wanted` pair of interface and source address.
 async fn hear_all(multicast: &mut Multicast, ends: &[Interface], wanted: &[(&str, &str)]) {
-    let name = |index| ends.iter().find(|end| end.index == index).unwrap().name.clone();
-    let mut missing: BTreeSet<(String, IpAddr)> =
-        wanted.iter().map(|(end, from)| ((*end).to_owned(), from.parse().unwrap())).collect();
+    let name = |index| {
+        ends.iter()
+            .find(|end| end.index == index)
+            .unwrap()
+            .name
+            .clone()
+    };
+    let mut missing: BTreeSet<(String, IpAddr)> = wanted
+        .iter()
+        .map(|(end, from)| ((*end).to_owned(), from.parse().unwrap()))
+        .collect();
     while !missing.is_empty() {
         let (heard, bytes) = hear(multicast).await;
         assert_eq!(bytes, b"beacon");
@@ -64,7 +72,11 @@ fn every_program_receives_a_beacon_in_both_families() {
         let [mut a, mut b] = [Multicast::default(), Multicast::default()];
         assert!(a.join(&ends).is_empty() && b.join(&ends).is_empty());
         assert_eq!(a.interfaces().count(), 2);
-        assert_eq!(a.send(b"beacon"), 4, "expected one datagram per interface and family");
+        assert_eq!(
+            a.send(b"beacon"),
+            4,
+            "expected one datagram per interface and family"
+        );
         let across = [
             ("eth7", "192.168.5.8"),
             ("eth7", "fe80::8"),
@@ -73,7 +85,12 @@ fn every_program_receives_a_beacon_in_both_families() {
         ];
         hear_all(&mut b, &ends, &across).await;
         // The sender also receives its own datagrams.
-        hear_all(&mut a, &ends, &[&across[..], &[("eth7", "192.168.5.7")]].concat()).await;
+        hear_all(
+            &mut a,
+            &ends,
+            &[&across[..], &[("eth7", "192.168.5.7")]].concat(),
+        )
+        .await;
     });
 }
 
@@ -83,7 +100,11 @@ fn a_datagram_stays_on_its_interface() {
         cable();
         let ends = ends(&netlink).await;
         let [mut all, mut one] = [Multicast::default(), Multicast::default()];
-        let only = ends.iter().filter(|end| end.name == "eth7").cloned().collect::<Vec<_>>();
+        let only = ends
+            .iter()
+            .filter(|end| end.name == "eth7")
+            .cloned()
+            .collect::<Vec<_>>();
         assert!(all.join(&ends).is_empty() && one.join(&only).is_empty());
         assert_eq!(one.send(b"beacon"), 2);
         for _ in 0..4 {
@@ -105,7 +126,11 @@ fn interfaces_come_go_and_get_addresses_late() {
     alone_with_netlink(async |netlink| {
         add_interface("eth7");
         let mut multicast = Multicast::default();
-        assert_eq!(netlink.lan_interfaces().await.unwrap().len(), 1, "eth7 is down and must not be listed");
+        assert_eq!(
+            netlink.lan_interfaces().await.unwrap().len(),
+            1,
+            "eth7 is down and must not be listed"
+        );
         ip("link set eth7 up");
         let before = ends(&netlink).await;
         let _no_address_yet = multicast.join(&before);
@@ -118,7 +143,12 @@ fn interfaces_come_go_and_get_addresses_late() {
         let after = ends(&netlink).await;
         assert!(multicast.join(&after).is_empty());
         assert_eq!(multicast.send(b"beacon"), 4);
-        hear_all(&mut multicast, &after, &[("eth7", "fe80::8"), ("eth7-peer", "192.168.5.7")]).await;
+        hear_all(
+            &mut multicast,
+            &after,
+            &[("eth7", "fe80::8"), ("eth7-peer", "192.168.5.7")],
+        )
+        .await;
     });
 }
 

@@ -24,10 +24,17 @@ fn buffers_get_the_requested_size_despite_the_system_limit() {
 fn a_missing_route_is_an_ordinary_send_error() {
     alone(|| {
         let udp = Udp::bind(0).unwrap();
-        let error = udp.send("198.51.100.1:9".parse().unwrap(), b"x").unwrap_err();
-        assert_eq!(error.kind(), std::io::ErrorKind::NetworkUnreachable, "{error}");
+        let error = udp
+            .send("198.51.100.1:9".parse().unwrap(), b"x")
+            .unwrap_err();
+        assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::NetworkUnreachable,
+            "{error}"
+        );
         // Without a source address, the kernel reports a different error.
-        udp.send("[2001:db8::1]:9".parse().unwrap(), b"x").unwrap_err();
+        udp.send("[2001:db8::1]:9".parse().unwrap(), b"x")
+            .unwrap_err();
     });
 }
 
@@ -42,7 +49,10 @@ fn a_datagram_larger_than_the_interface_goes_in_fragments() {
         udp.send(remote, &[0; 1472]).unwrap();
         udp.send(remote, &[0; 1473]).unwrap();
         udp.send(remote, &[0; 65_507]).unwrap();
-        assert_eq!(udp.send(remote, &[0; 65_508]).unwrap_err().raw_os_error(), Some(90));
+        assert_eq!(
+            udp.send(remote, &[0; 65_508]).unwrap_err().raw_os_error(),
+            Some(90)
+        );
     });
 }
 
@@ -52,7 +62,10 @@ fn a_privileged_port_needs_the_capability() {
         Udp::bind(500).unwrap();
         drop_capability(CapabilitySet::NET_BIND_SERVICE);
         let error = Udp::bind(500).unwrap_err();
-        assert!(matches!(error, BindError::NotPermitted { port: 500 }), "{error}");
+        assert!(
+            matches!(error, BindError::NotPermitted { port: 500 }),
+            "{error}"
+        );
     });
 }
 
@@ -62,7 +75,9 @@ fn a_machine_with_ipv6_switched_off_keeps_ipv4() {
         std::fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1").unwrap();
         ip("link set lo up");
         let udp = Udp::bind(0).unwrap();
-        udp.send(format!("127.0.0.1:{}", udp.port()).parse().unwrap(), b"x").unwrap();
-        udp.send(format!("[::1]:{}", udp.port()).parse().unwrap(), b"x").unwrap_err();
+        udp.send(format!("127.0.0.1:{}", udp.port()).parse().unwrap(), b"x")
+            .unwrap();
+        udp.send(format!("[::1]:{}", udp.port()).parse().unwrap(), b"x")
+            .unwrap_err();
     });
 }

@@ -2,7 +2,10 @@
 //!
 //! `cargo run --release -p hopmesh-sim --example propagation [COUNT…]`
 
-#![expect(clippy::disallowed_methods, reason = "sizes come from the command line, memory from the kernel")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "sizes come from the command line, memory from the kernel"
+)]
 
 use sim::large_network::{LargeNetwork, LinkConditions};
 use std::time::Duration;
@@ -20,8 +23,15 @@ const KILLED_MAX: u32 = 10_000;
 const NEWS: u64 = 10;
 
 fn main() {
-    let counts: Vec<u32> = std::env::args().skip(1).filter_map(|count| count.parse().ok()).collect();
-    let counts = if counts.is_empty() { vec![1000, 10_000, 100_000] } else { counts };
+    let counts: Vec<u32> = std::env::args()
+        .skip(1)
+        .filter_map(|count| count.parse().ok())
+        .collect();
+    let counts = if counts.is_empty() {
+        vec![1000, 10_000, 100_000]
+    } else {
+        counts
+    };
     println!(
         "| nodes | view entries, max | known by, min / median / max | neighbours, mean | memory per node, KiB \
          | idle, B/s per node | handshakes per node and hour | messages per node and record | bytes per node and record \
@@ -34,13 +44,18 @@ fn main() {
     );
     println!("|---|---|---|---|---|---|");
     for count in counts.into_iter().filter(|count| *count <= KILLED_MAX) {
-        [500, 800].into_iter().for_each(|per_mille| kill(count, per_mille));
+        [500, 800]
+            .into_iter()
+            .for_each(|per_mille| kill(count, per_mille));
     }
 }
 
 fn network(count: u32) -> LargeNetwork {
     let mut network = LargeNetwork::new(LinkConditions::default(), 1);
-    network.join(count, Duration::from_secs(count.div_ceil(JOINS_PER_S).into()));
+    network.join(
+        count,
+        Duration::from_secs(count.div_ceil(JOINS_PER_S).into()),
+    );
     network.run(SETTLING);
     network
 }
@@ -53,7 +68,11 @@ fn rest(count: u32) {
     let before = resident_kib();
     let mut network = network(count);
     let memory = resident_kib().saturating_sub(before) as f64 / f64::from(count);
-    assert!(is_whole(&network), "{} of {count}", network.largest_component());
+    assert!(
+        is_whole(&network),
+        "{} of {count}",
+        network.largest_component()
+    );
     network.take_traffic();
     network.run(IDLING);
     let idle = network.take_traffic();
@@ -73,7 +92,11 @@ fn rest(count: u32) {
     let mut known_by = network.known_by();
     known_by.sort_unstable();
     let degrees = network.degrees();
-    let links: usize = degrees.iter().enumerate().map(|(degree, nodes)| degree * nodes).sum();
+    let links: usize = degrees
+        .iter()
+        .enumerate()
+        .map(|(degree, nodes)| degree * nodes)
+        .sum();
     println!(
         "| {count} | {} | {} / {} / {} | {:.2} | {memory:.1} | {:.1} | {:.1} | {:.2} | {:.0} | {:.1} |",
         network.largest_views(),
@@ -107,5 +130,10 @@ fn kill(count: u32, per_mille: u32) {
 /// Memory of this process, the simulator's own share included.
 fn resident_kib() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    pages.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4
+    pages
+        .split_whitespace()
+        .nth(1)
+        .and_then(|pages| pages.parse::<u64>().ok())
+        .unwrap_or(0)
+        * 4
 }

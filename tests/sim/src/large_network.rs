@@ -25,7 +25,8 @@ use wire::{NodeId, cbor, datagram};
 /// Bytes of a datagram with one record: a member record with two candidates, and some reserve.
 const RECORD_LENGTH: u64 = 500;
 /// Total bytes of the initiation and the response.
-const HANDSHAKE_LENGTH: u64 = (datagram::INITIATION_LENGTH + datagram::UNPROVED_REPLY_LENGTH_MAX) as u64;
+const HANDSHAKE_LENGTH: u64 =
+    (datagram::INITIATION_LENGTH + datagram::UNPROVED_REPLY_LENGTH_MAX) as u64;
 /// Number of known members that a node suggests to its HyParView at a time.
 const REMINDERS: u32 = 3;
 /// Interval at which idle sessions are removed.
@@ -64,7 +65,11 @@ pub struct LargeNetwork {
 /// The node ID of a member: its number, after bytes that shuffle the order of IDs.
 fn id(number: u32) -> NodeId {
     let mut bytes = [0x5a; 32];
-    bytes[..8].copy_from_slice(&u64::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
+    bytes[..8].copy_from_slice(
+        &u64::from(number + 1)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .to_be_bytes(),
+    );
     bytes[28..].copy_from_slice(&number.to_be_bytes());
     NodeId(bytes)
 }
@@ -101,7 +106,8 @@ impl LargeNetwork {
         let first = self.members.len() as u32;
         for at in 0..count {
             self.members.push(None);
-            self.events.push(self.now + within * at / count, EventKind::Join(first + at));
+            self.events
+                .push(self.now + within * at / count, EventKind::Join(first + at));
         }
         self.run(within);
     }
@@ -132,7 +138,11 @@ impl LargeNetwork {
 
     /// Advances virtual time in steps of one second until `condition` returns true. Returns the time that this took, or
     /// `None` if it took longer than `longest`.
-    pub fn run_until(&mut self, longest: Duration, condition: impl Fn(&Self) -> bool) -> Option<Duration> {
+    pub fn run_until(
+        &mut self,
+        longest: Duration,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Option<Duration> {
         let start = self.now;
         while self.now - start <= longest {
             if condition(self) {
@@ -145,11 +155,20 @@ impl LargeNetwork {
 
     /// Publishes a record on a random member and returns the key of the record.
     pub fn publish(&mut self) -> u64 {
-        let alive: Vec<u32> = (0..self.members.len() as u32).filter(|at| self.is_alive(*at)).collect();
+        let alive: Vec<u32> = (0..self.members.len() as u32)
+            .filter(|at| self.is_alive(*at))
+            .collect();
         let by = *self.random.one_of(&alive);
         self.news_count += 1;
         self.spread = (self.now, self.now);
-        self.take_record(HaveEntry { key: self.news_count, sequence: 1 }, None, by);
+        self.take_record(
+            HaveEntry {
+                key: self.news_count,
+                sequence: 1,
+            },
+            None,
+            by,
+        );
         self.drain_outputs(by);
         self.news_count
     }
@@ -157,7 +176,11 @@ impl LargeNetwork {
     /// Number of members that hold the record with the key `update`.
     #[must_use]
     pub fn reached(&self, update: u64) -> usize {
-        self.members.iter().flatten().filter(|member| member.held.contains(&update)).count()
+        self.members
+            .iter()
+            .flatten()
+            .filter(|member| member.held.contains(&update))
+            .count()
     }
 
     /// Time from the publication of the latest record until the last member received it.
@@ -184,7 +207,9 @@ impl LargeNetwork {
     fn can_reach(&self, a: u32, b: u32) -> bool {
         let low = u64::from(a.min(b));
         let high = u64::from(a.max(b));
-        let mixed = ((low << 32) | high).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31);
+        let mixed = ((low << 32) | high)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(31);
         let drawn = mixed.wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32;
         let is_blocked = drawn % 1000 < self.surroundings.blocked_per_mille;
         let is_cut_off = self.is_cut && a % 2 != b % 2;
@@ -196,7 +221,9 @@ impl LargeNetwork {
         match what {
             EventKind::Join(at) => self.begin(at),
             EventKind::Timer(at) => {
-                let Some(member) = &mut self.members[at as usize] else { return };
+                let Some(member) = &mut self.members[at as usize] else {
+                    return;
+                };
                 if member.timer.is_none_or(|timer| timer > now) {
                     return;
                 }
@@ -227,7 +254,8 @@ impl LargeNetwork {
             }
             EventKind::EndIdleSessions => {
                 self.sessions.end_idle(now);
-                self.events.push(now + SESSIONS_INTERVAL, EventKind::EndIdleSessions);
+                self.events
+                    .push(now + SESSIONS_INTERVAL, EventKind::EndIdleSessions);
             }
         }
     }
@@ -235,7 +263,12 @@ impl LargeNetwork {
     fn begin(&mut self, at: u32) {
         self.joined = at + 1;
         let views = HyParView::new(id(at), self.random.u64(), self.now);
-        let member = Member { views, broadcast: Plumtree::default(), held: BTreeSet::new(), timer: None };
+        let member = Member {
+            views,
+            broadcast: Plumtree::default(),
+            held: BTreeSet::new(),
+            timer: None,
+        };
         self.members[at as usize] = Some(Box::new(member));
         self.drain_outputs(at);
     }
@@ -252,7 +285,9 @@ impl LargeNetwork {
     }
 
     fn arrive(&mut self, from: u32, to: u32, payload: Payload) {
-        let Some(member) = &mut self.members[to as usize] else { return };
+        let Some(member) = &mut self.members[to as usize] else {
+            return;
+        };
         match payload {
             Payload::View(message) => member.views.handle_message(id(from), &message, self.now),
             Payload::Gossip(message) => {
@@ -270,7 +305,9 @@ impl LargeNetwork {
     }
 
     fn take_record(&mut self, update: HaveEntry, from: Option<NodeId>, at: u32) {
-        let Some(member) = &mut self.members[at as usize] else { return };
+        let Some(member) = &mut self.members[at as usize] else {
+            return;
+        };
         if member.held.insert(update.key) {
             self.spread.1 = self.now;
             member.broadcast.handle_new_record(update, from, self.now);
@@ -283,18 +320,26 @@ impl LargeNetwork {
     fn drain_outputs(&mut self, at: u32) {
         let now = self.now;
         loop {
-            let Some(member) = &mut self.members[at as usize] else { return };
+            let Some(member) = &mut self.members[at as usize] else {
+                return;
+            };
             match (member.views.poll_output(now), &mut member.broadcast) {
                 (HyParViewOutput::Connect(to), _) => self.connect(at, number(&to)),
-                (HyParViewOutput::Send(to, message), _) => self.send(at, number(&to), Payload::View(message)),
+                (HyParViewOutput::Send(to, message), _) => {
+                    self.send(at, number(&to), Payload::View(message))
+                }
                 (HyParViewOutput::NeedPeers, _) => self.remind(at),
-                (HyParViewOutput::Joined(node), broadcast) => broadcast.handle_neighbour_joined(node),
+                (HyParViewOutput::Joined(node), broadcast) => {
+                    broadcast.handle_neighbour_joined(node)
+                }
                 (HyParViewOutput::Left(node), broadcast) => broadcast.handle_neighbour_left(&node),
                 (HyParViewOutput::Wait(next), broadcast) => match broadcast.poll_output(now) {
                     PlumtreeOutput::SendRecord(to, update) => {
                         self.send(at, number(&to), Payload::Record(update))
                     }
-                    PlumtreeOutput::Send(to, message) => self.send(at, number(&to), Payload::Gossip(message)),
+                    PlumtreeOutput::Send(to, message) => {
+                        self.send(at, number(&to), Payload::Gossip(message))
+                    }
                     PlumtreeOutput::Wait(also) => {
                         let next = also.map_or(next, |also| also.min(next));
                         if member.timer.is_none_or(|timer| next < timer) {
@@ -318,7 +363,8 @@ impl LargeNetwork {
         } else {
             self.random.duration(least, most)
         };
-        self.events.push(self.now + takes, EventKind::Connected { by, to });
+        self.events
+            .push(self.now + takes, EventKind::Connected { by, to });
     }
 
     /// Reports the other member as unreachable after a delay.
@@ -340,7 +386,8 @@ impl LargeNetwork {
         if !self.random.per_mille(self.surroundings.loss_per_mille) {
             let (least, most) = self.surroundings.delay;
             let at = self.now + self.random.duration(least, most);
-            self.events.push(at, EventKind::Arrival { from, to, payload });
+            self.events
+                .push(at, EventKind::Arrival { from, to, payload });
         }
     }
 
@@ -348,7 +395,9 @@ impl LargeNetwork {
         let length = |message: Message| (cbor::encode(&message).len() + datagram::OVERHEAD) as u64;
         match payload {
             Payload::View(message) => self.traffic.views += length(Message::View(message.clone())),
-            Payload::Gossip(message) => self.traffic.gossip += length(Message::Gossip(message.clone())),
+            Payload::Gossip(message) => {
+                self.traffic.gossip += length(Message::Gossip(message.clone()))
+            }
             Payload::Record(_) => {
                 self.traffic.records += RECORD_LENGTH;
                 self.traffic.record_count += 1;

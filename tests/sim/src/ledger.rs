@@ -9,7 +9,9 @@ pub(crate) const CANARY_LENGTH: usize = 8;
 const PROTOCOL: u8 = 253;
 /// The same for TCP, and the header of a segment from port 7 to port 9.
 const TCP: u8 = 6;
-const TCP_HEADER: [u8; 20] = [0, 7, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x10, 0, 0, 0, 0, 0, 0];
+const TCP_HEADER: [u8; 20] = [
+    0, 7, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x10, 0, 0, 0, 0, 0, 0,
+];
 
 /// One inner packet.
 #[derive(Debug, Clone)]
@@ -41,7 +43,10 @@ pub struct Ledger {
 
 impl Ledger {
     pub(crate) fn new(canary: [u8; CANARY_LENGTH]) -> Self {
-        Self { canary, sent: vec![] }
+        Self {
+            canary,
+            sent: vec![],
+        }
     }
 
     pub(crate) fn canary(&self) -> [u8; CANARY_LENGTH] {
@@ -70,8 +75,18 @@ impl Ledger {
     /// Creates a packet, which may be a TCP segment, and returns its number.
     pub(crate) fn enter(&mut self, mut sent: Sent, is_tcp: bool, filling: &[u8]) -> usize {
         let number = self.sent.len();
-        let (protocol, header) = if is_tcp { (TCP, &TCP_HEADER[..]) } else { (PROTOCOL, &[][..]) };
-        let payload = [header, &self.canary[..], &(number as u64).to_be_bytes(), filling].concat();
+        let (protocol, header) = if is_tcp {
+            (TCP, &TCP_HEADER[..])
+        } else {
+            (PROTOCOL, &[][..])
+        };
+        let payload = [
+            header,
+            &self.canary[..],
+            &(number as u64).to_be_bytes(),
+            filling,
+        ]
+        .concat();
         sent.bytes = packet(sent.source, sent.destination, protocol, &payload);
         self.sent.push(sent);
         number
@@ -79,7 +94,10 @@ impl Ledger {
 
     /// Returns the number in the mark of a packet.
     pub(crate) fn number(&self, packet: &[u8]) -> Option<usize> {
-        let at = packet.windows(CANARY_LENGTH).position(|window| window == self.canary)? + CANARY_LENGTH;
+        let at = packet
+            .windows(CANARY_LENGTH)
+            .position(|window| window == self.canary)?
+            + CANARY_LENGTH;
         let number = u64::from_be_bytes(packet.get(at..at + 8)?.try_into().ok()?) as usize;
         (number < self.sent.len()).then_some(number)
     }
@@ -89,7 +107,9 @@ fn packet(source: IpAddr, destination: IpAddr, protocol: u8, payload: &[u8]) -> 
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let length = (20 + payload.len() as u16).to_be_bytes();
-            let head = [0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, protocol, 0, 0];
+            let head = [
+                0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, protocol, 0, 0,
+            ];
             [&head[..], &source.octets(), &destination.octets(), payload].concat()
         }
         (IpAddr::V6(source), IpAddr::V6(destination)) => {

@@ -77,7 +77,8 @@ impl Disk {
     /// Whether the last write of a file failed or has not finished.
     #[must_use]
     pub fn has_failed(&self, file: StateFile) -> bool {
-        self.went_well.get(&file) == Some(&false) || self.pending.iter().any(|write| write.file == file)
+        self.went_well.get(&file) == Some(&false)
+            || self.pending.iter().any(|write| write.file == file)
     }
 }
 
@@ -138,7 +139,12 @@ pub struct Activity {
 }
 
 impl Machine {
-    pub(crate) fn new(name: Name, identity: Identity, realm: Realm, addresses: Vec<SocketAddr>) -> Self {
+    pub(crate) fn new(
+        name: Name,
+        identity: Identity,
+        realm: Realm,
+        addresses: Vec<SocketAddr>,
+    ) -> Self {
         Self {
             name,
             identity,
@@ -200,17 +206,28 @@ impl Machine {
     /// The admin that signed its credentials; `None` if it has none, or if the root key signed them.
     #[must_use]
     pub fn signer(&self) -> Option<NodeId> {
-        let network = Network::decode(self.disk.files.get(&StateFile::Network)?, &self.identity).ok()?;
+        let network =
+            Network::decode(self.disk.files.get(&StateFile::Network)?, &self.identity).ok()?;
         network.chain.admin().map(|admin| admin.node)
     }
 
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
-        self.believed.iter().filter_map(|address| Candidate::new(*address)).collect()
+        self.believed
+            .iter()
+            .filter_map(|address| Candidate::new(*address))
+            .collect()
     }
 
     /// The local address of a socket, in the same family as `remote`.
-    pub(crate) fn address_towards(&self, remote: SocketAddr, socket: SocketId) -> Option<SocketAddr> {
-        let mut own = *self.addresses.iter().find(|own| own.is_ipv4() == remote.is_ipv4())?;
+    pub(crate) fn address_towards(
+        &self,
+        remote: SocketAddr,
+        socket: SocketId,
+    ) -> Option<SocketAddr> {
+        let mut own = *self
+            .addresses
+            .iter()
+            .find(|own| own.is_ipv4() == remote.is_ipv4())?;
         match socket {
             SocketId::MAIN => {}
             SocketId::TEST => own.set_port(test_port(own)),
@@ -229,7 +246,11 @@ impl Machine {
         if self.addresses.contains(&to) {
             return Some(SocketId::MAIN);
         }
-        if self.addresses.iter().any(|own| own.ip() == to.ip() && test_port(*own) == to.port()) {
+        if self
+            .addresses
+            .iter()
+            .any(|own| own.ip() == to.ip() && test_port(*own) == to.port())
+        {
             return Some(SocketId::TEST);
         }
         let spare = self.sockets.iter().find(|(_, port)| **port == to.port())?;
@@ -238,22 +259,36 @@ impl Machine {
 
     /// Writes the result of an enrolment or of creating a network.
     pub(crate) fn write_membership(&mut self, network: &Network, contacts: &Vec<Contact>) {
-        self.disk.files.insert(StateFile::Network, network.encode().to_vec());
-        self.disk.files.insert(StateFile::Contacts, state::encode(contacts).to_vec());
+        self.disk
+            .files
+            .insert(StateFile::Network, network.encode().to_vec());
+        self.disk
+            .files
+            .insert(StateFile::Contacts, state::encode(contacts).to_vec());
     }
 
     /// The parameters with which the daemon starts its Node, read from the disk. The new start count is written first.
     pub(crate) fn params(&mut self, seed: [u8; 32], unix_s: u64) -> Params {
         self.identity.starts += 1;
-        self.disk.files.insert(StateFile::Identity, self.identity.encode().to_vec());
-        let file = |file: StateFile| self.disk.files.get(&file).map_or(&b"\x80"[..], Vec::as_slice);
-        let identity = Identity::decode(file(StateFile::Identity)).expect("the file was just written");
+        self.disk
+            .files
+            .insert(StateFile::Identity, self.identity.encode().to_vec());
+        let file = |file: StateFile| {
+            self.disk
+                .files
+                .get(&file)
+                .map_or(&b"\x80"[..], Vec::as_slice)
+        };
+        let identity =
+            Identity::decode(file(StateFile::Identity)).expect("the file was just written");
         Params {
-            network: Network::decode(file(StateFile::Network), &identity).expect("a Node wrote the file"),
+            network: Network::decode(file(StateFile::Network), &identity)
+                .expect("a Node wrote the file"),
             invites: state::decode(file(StateFile::Invites)).expect("a Node wrote the file"),
             records: decode_records(file(StateFile::Records)).expect("a Node wrote the file"),
             contacts: state::decode(file(StateFile::Contacts)).expect("a Node wrote the file"),
-            published_services: state::decode(file(StateFile::Services)).expect("a Node wrote the file"),
+            published_services: state::decode(file(StateFile::Services))
+                .expect("a Node wrote the file"),
             guests: state::decode(file(StateFile::Guests)).expect("a Node wrote the file"),
             app_records: state::decode(file(StateFile::AppRecords)).expect("a Node wrote the file"),
             last_seen: state::decode(file(StateFile::LastSeen)).expect("a Node wrote the file"),
@@ -261,7 +296,9 @@ impl Machine {
                 .disk
                 .files
                 .get(&StateFile::Leases)
-                .map_or_else(Leases::default, |bytes| decode_leases(bytes).expect("a Node wrote the file")),
+                .map_or_else(Leases::default, |bytes| {
+                    decode_leases(bytes).expect("a Node wrote the file")
+                }),
             identity,
             rekey_after: self.rekey_after,
             suites: self.suites.clone(),

@@ -39,8 +39,9 @@ const EVIL: usize = 1;
 /// Names that the machines compete for.
 const NAMES: [&str; 3] = ["web", "db", "mail"];
 /// Names in histories with shards.
-const SHARDED_NAMES: [&str; 10] =
-    ["web", "db", "mail", "wiki", "chat", "git", "music", "photos", "print", "backup"];
+const SHARDED_NAMES: [&str; 10] = [
+    "web", "db", "mail", "wiki", "chat", "git", "music", "photos", "print", "backup",
+];
 /// The label that contains the number of a publication.
 const NUMBER: &str = "number";
 /// All machines must see the same within this time after they are connected.
@@ -66,7 +67,9 @@ pub struct Picture {
 pub fn picture(world: &World, machine: usize) -> Option<Picture> {
     let zone = world.zone(machine)?;
     let mut picture = Picture::default();
-    zone.services.keys().for_each(|name| picture.take(name, &zone));
+    zone.services
+        .keys()
+        .for_each(|name| picture.take(name, &zone));
     Some(picture)
 }
 
@@ -75,10 +78,15 @@ impl Picture {
     fn take(&mut self, name: &Name, zone: &Zone) {
         self.owners.remove(name);
         self.instances.retain(|(other, _), _| other != name);
-        let Some(service) = zone.services.get(name) else { return };
+        let Some(service) = zone.services.get(name) else {
+            return;
+        };
         self.owners.insert(name.clone(), service.owner);
         for instance in &service.instances {
-            let number = instance.labels.get(NUMBER).and_then(|number| number.parse().ok());
+            let number = instance
+                .labels
+                .get(NUMBER)
+                .and_then(|number| number.parse().ok());
             let seen = (number.unwrap_or_default(), instance.is_healthy);
             self.instances.insert((name.clone(), instance.node), seen);
         }
@@ -97,9 +105,13 @@ fn whole_picture(world: &World, machine: usize) -> Option<Picture> {
 
 /// The names that a machine has to look up; empty if it does not run.
 fn unknown(world: &World, machine: usize) -> Vec<Name> {
-    let Some(zone) = world.zone(machine) else { return vec![] };
+    let Some(zone) = world.zone(machine) else {
+        return vec![];
+    };
     let names = SHARDED_NAMES.iter().filter_map(|name| name.parse().ok());
-    names.filter(|name: &Name| !zone.known.covers(ShardKey::of_name(name.as_str()))).collect()
+    names
+        .filter(|name: &Name| !zone.known.covers(ShardKey::of_name(name.as_str())))
+        .collect()
 }
 
 /// Whether all running machines see the same.
@@ -138,19 +150,29 @@ pub fn network(machines: usize, random: &mut Random) -> Result<World, Violation>
 }
 
 /// Like [`network`], but machines hold at most `full_replication_max` service records and claims.
-fn network_of(machines: usize, full_replication_max: usize, random: &mut Random) -> Result<World, Violation> {
+fn network_of(
+    machines: usize,
+    full_replication_max: usize,
+    random: &mut Random,
+) -> Result<World, Violation> {
     let mut world = World::new(random.u64());
     for number in 0..machines {
         let address = SocketAddr::from(([198, 18, 0, number as u8 + 1], 7000));
-        let machine = world
-            .add_machine(format!("m{number}").parse().expect("the name is a valid label"), vec![address]);
+        let machine = world.add_machine(
+            format!("m{number}")
+                .parse()
+                .expect("the name is a valid label"),
+            vec![address],
+        );
         world.machine_mut(machine).full_replication_max = full_replication_max;
         world.machine_mut(machine).clock_ahead_s = random.below(3000) as i64;
         if number == 0 {
             world.found(machine, "10.77.0.0/24");
             continue;
         }
-        let Some(invite) = world.invite(0, &any_member()) else { continue };
+        let Some(invite) = world.invite(0, &any_member()) else {
+            continue;
+        };
         world.join(machine, &invite);
         world.run_until(Duration::from_secs(10), |world| world.is_up(machine))?;
     }
@@ -185,10 +207,15 @@ struct History {
 pub fn run(seed: u64, keep_lines: bool) -> Result<(), Failure> {
     let mut random = Random::new(seed);
     let is_sharded = seed.is_multiple_of(SHARDED_EVERY);
-    let (machines, max) =
-        if is_sharded { (SHARDED_MACHINES, SHARD_RECORDS_MAX) } else { (MACHINES, FULL_REPLICATION_MAX) };
-    let world =
-        network_of(machines, max, &mut random).map_err(|violation| Failure { violation, lines: vec![] })?;
+    let (machines, max) = if is_sharded {
+        (SHARDED_MACHINES, SHARD_RECORDS_MAX)
+    } else {
+        (MACHINES, FULL_REPLICATION_MAX)
+    };
+    let world = network_of(machines, max, &mut random).map_err(|violation| Failure {
+        violation,
+        lines: vec![],
+    })?;
     let mut history = History {
         world,
         random,
@@ -211,7 +238,9 @@ impl History {
     fn play(&mut self) -> Result<(), Violation> {
         let chance = |random: &mut Random| (random.below(2) * random.below(100)) as u32;
         self.world.network.conditions = Conditions {
-            delay: self.random.duration(Duration::from_millis(1), Duration::from_millis(100)),
+            delay: self
+                .random
+                .duration(Duration::from_millis(1), Duration::from_millis(100)),
             jitter: Duration::from_millis([0, 20, 200][self.random.below(3)]),
             loss: chance(&mut self.random),
             duplication: chance(&mut self.random),
@@ -220,7 +249,9 @@ impl History {
         let acts = (self.random.below(30) + 10) * self.published.len() / MACHINES;
         for _ in 0..acts {
             self.act();
-            let pause = self.random.duration(Duration::ZERO, Duration::from_millis(1500));
+            let pause = self
+                .random
+                .duration(Duration::ZERO, Duration::from_millis(1500));
             self.pass(pause)?;
         }
         self.heal()?;
@@ -235,7 +266,11 @@ impl History {
     fn act(&mut self) {
         let machines = self.published.len();
         let machine = self.random.below(machines);
-        let names: &[&str] = if machines == MACHINES { &NAMES } else { &SHARDED_NAMES };
+        let names: &[&str] = if machines == MACHINES {
+            &NAMES
+        } else {
+            &SHARDED_NAMES
+        };
         let name = *self.random.one_of(names);
         match self.random.below(20) {
             0..=6 => self.register(machine, name),
@@ -251,7 +286,9 @@ impl History {
             16 => {
                 self.world.stop(machine);
                 self.forget(machine);
-                self.floors[machine].values_mut().for_each(|(_, is_there)| *is_there = false);
+                self.floors[machine]
+                    .values_mut()
+                    .for_each(|(_, is_there)| *is_there = false);
             }
             17 if machines == MACHINES => self.squat(name),
             _ => (0..machines).for_each(|machine| self.world.start(machine)),
@@ -298,7 +335,9 @@ impl History {
             // With shards, not every machine knows the owner of every name.
             return;
         }
-        let zones: Option<Vec<_>> = (0..MACHINES).map(|machine| self.world.zone(machine)).collect();
+        let zones: Option<Vec<_>> = (0..MACHINES)
+            .map(|machine| self.world.zone(machine))
+            .collect();
         let Some(zones) = zones else { return };
         for (name, service) in &zones[0].services {
             let is_same = |zone: &Zone| {
@@ -308,19 +347,29 @@ impl History {
                 })
             };
             // A name may remain visible for a moment after its owner has withdrawn it.
-            let owner = self.world.machine_of(&service.owner).expect("nodes are machines");
+            let owner = self
+                .world
+                .machine_of(&service.owner)
+                .expect("nodes are machines");
             let is_wanted = self.published[owner].contains_key(name);
             if is_wanted && zones.iter().all(|zone| is_same(zone)) {
-                self.attested.insert(name.clone(), (service.owner, (0..MACHINES).collect()));
+                self.attested
+                    .insert(name.clone(), (service.owner, (0..MACHINES).collect()));
             }
         }
     }
 
     fn check_attested(&self) -> Result<(), Violation> {
         let owners = picture(&self.world, 0).unwrap_or_default().owners;
-        let lost = self.attested.iter().find(|(name, (owner, _))| owners.get(*name) != Some(owner));
+        let lost = self
+            .attested
+            .iter()
+            .find(|(name, (owner, _))| owners.get(*name) != Some(owner));
         lost.map_or(Ok(()), |(name, (owner, _))| {
-            Err(Violation(format!("{name} was attested to be {owner:?}'s, and is {:?}'s", owners.get(name))))
+            Err(Violation(format!(
+                "{name} was attested to be {owner:?}'s, and is {:?}'s",
+                owners.get(name)
+            )))
         })
     }
 
@@ -329,7 +378,8 @@ impl History {
         if let Some(Ok(())) = self.world.unpublish(machine, &name, None) {
             self.published[machine].remove(&name);
             let node = self.world.machines()[machine].id();
-            self.attested.retain(|other, (owner, _)| *other != name || *owner != node);
+            self.attested
+                .retain(|other, (owner, _)| *other != name || *owner != node);
         }
     }
 
@@ -361,21 +411,27 @@ impl History {
 
     /// Checks that a machine sees nothing older than before.
     fn read(&mut self, machine: usize) -> Result<(), Violation> {
-        let (Some(picture), Some(zone)) = (picture(&self.world, machine), self.world.zone(machine)) else {
+        let (Some(picture), Some(zone)) = (picture(&self.world, machine), self.world.zone(machine))
+        else {
             return Ok(());
         };
         let floors = &mut self.floors[machine];
         for (key, (number, _)) in &picture.instances {
             let (floor, is_there) = floors.entry(key.clone()).or_default();
             if number < floor {
-                let text = format!("machine {machine} sees {} {number} of {:?} after {floor}", key.0, key.1);
+                let text = format!(
+                    "machine {machine} sees {} {number} of {:?} after {floor}",
+                    key.0, key.1
+                );
                 return Err(Violation(text));
             }
             (*floor, *is_there) = (*number, true);
         }
         for ((name, node), (floor, was_there)) in floors.iter_mut() {
             let publisher = self.world.machine_of(node).expect("nodes are machines");
-            let is_current = self.published[publisher].get(name).is_some_and(|(number, _)| number >= floor);
+            let is_current = self.published[publisher]
+                .get(name)
+                .is_some_and(|(number, _)| number >= floor);
             // Instances of a name's owner always count. If one is missing, the machine has seen its withdrawal, unless
             // the machine no longer holds the shard of the name.
             let is_known = zone.known.covers(ShardKey::of_name(name.as_str()));
@@ -403,7 +459,9 @@ impl History {
         if self.world.run_until(TOGETHER, is_together)? {
             return Ok(());
         }
-        Err(Violation(format!("not together {TOGETHER:?} after healing")))
+        Err(Violation(format!(
+            "not together {TOGETHER:?} after healing"
+        )))
     }
 
     fn converge(&mut self) -> Result<(), Violation> {
@@ -411,13 +469,19 @@ impl History {
         while !self.overflows {
             self.ask()?;
             let machines = 0..self.published.len();
-            let pictures: Vec<_> = machines.map(|machine| whole_picture(&self.world, machine)).collect();
-            let truth = pictures[0].as_ref().and_then(|picture| self.expected_picture(&picture.owners));
+            let pictures: Vec<_> = machines
+                .map(|machine| whole_picture(&self.world, machine))
+                .collect();
+            let truth = pictures[0]
+                .as_ref()
+                .and_then(|picture| self.expected_picture(&picture.owners));
             if truth.is_some() && pictures.iter().all(|picture| *picture == truth) {
                 return Ok(());
             }
             if self.world.at() >= end {
-                return Err(Violation(format!("{truth:#?} is published, {pictures:#?} is seen")));
+                return Err(Violation(format!(
+                    "{truth:#?} is published, {pictures:#?} is seen"
+                )));
             }
             self.pass(Duration::from_millis(100))?;
         }
@@ -427,8 +491,13 @@ impl History {
     /// Every machine looks up the names that it does not know, and waits for the answers.
     fn ask(&mut self) -> Result<(), Violation> {
         let machines = 0..self.published.len();
-        let asks: Vec<(usize, Name)> =
-            machines.flat_map(|m| unknown(&self.world, m).into_iter().map(move |name| (m, name))).collect();
+        let asks: Vec<(usize, Name)> = machines
+            .flat_map(|m| {
+                unknown(&self.world, m)
+                    .into_iter()
+                    .map(move |name| (m, name))
+            })
+            .collect();
         for (machine, name) in &asks {
             self.world.find(*machine, name);
         }
@@ -445,13 +514,17 @@ impl History {
     /// The expected picture: every published instance that is valid according to its publisher, and one owner for each
     /// name. `None` while the publishers disagree with `owners`.
     fn expected_picture(&self, owners: &BTreeMap<Name, NodeId>) -> Option<Picture> {
-        let mut truth = Picture { owners: owners.clone(), ..Picture::default() };
+        let mut truth = Picture {
+            owners: owners.clone(),
+            ..Picture::default()
+        };
         let mut owned = BTreeSet::new();
         for (machine, published) in self.published.iter().enumerate() {
             let node = self.world.machines()[machine].id();
             for (name, seen) in published {
                 match self.world.name_status(machine, name)? {
-                    NameStatus::Held if truth.owners.get(name) == Some(&node) && owned.insert(name) => {}
+                    NameStatus::Held
+                        if truth.owners.get(name) == Some(&node) && owned.insert(name) => {}
                     NameStatus::Shared(owner) if truth.owners.get(name) == Some(&owner) => {}
                     NameStatus::Taken(owner) if truth.owners.get(name) == Some(&owner) => continue,
                     NameStatus::Held

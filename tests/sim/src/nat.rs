@@ -100,18 +100,30 @@ impl Nat {
 
     /// Returns the outer source of a datagram from the socket `inner`; `None` if there is no room for a flow or no free
     /// port.
-    pub fn outbound(&mut self, inner: SocketAddr, to: SocketAddr, now: Instant) -> Option<SocketAddr> {
+    pub fn outbound(
+        &mut self,
+        inner: SocketAddr,
+        to: SocketAddr,
+        now: Instant,
+    ) -> Option<SocketAddr> {
         if let Some(flow) = self.flows.between(inner, to, now) {
             self.flows.refresh(inner, to, Way::Out, now);
             return Some(flow.outer);
         }
         let (outer, is_displaced) = self.map(inner, to, now)?;
-        self.flows.begin(inner, to, outer, is_displaced, Way::Out, now).then_some(outer)
+        self.flows
+            .begin(inner, to, outer, is_displaced, Way::Out, now)
+            .then_some(outer)
     }
 
     /// Returns the inner socket that receives a datagram, or `None` if the datagram is dropped. `to` is an outer
     /// address or, without translation, the address of a machine behind this router.
-    pub fn inbound(&mut self, to: SocketAddr, from: SocketAddr, now: Instant) -> Option<SocketAddr> {
+    pub fn inbound(
+        &mut self,
+        to: SocketAddr,
+        from: SocketAddr,
+        now: Instant,
+    ) -> Option<SocketAddr> {
         let owner = self.flows.owners(to, Remotes::One(from), now).next();
         if let Some(inner) = owner {
             self.flows.refresh(inner, from, Way::In, now);
@@ -143,12 +155,18 @@ impl Nat {
             self.unsolicited.retain(|_, until| *until > now);
         }
         if self.unsolicited.len() < UNSOLICITED_MAX {
-            self.unsolicited.insert((to, from), now + self.behaviour.unreplied_lifetime);
+            self.unsolicited
+                .insert((to, from), now + self.behaviour.unreplied_lifetime);
         }
     }
 
     /// Returns the outer address of a new flow, and whether it differs from that of the mapping.
-    fn map(&mut self, inner: SocketAddr, to: SocketAddr, now: Instant) -> Option<(SocketAddr, bool)> {
+    fn map(
+        &mut self,
+        inner: SocketAddr,
+        to: SocketAddr,
+        now: Instant,
+    ) -> Option<(SocketAddr, bool)> {
         if self.wan().is_none() {
             return Some((inner, false));
         }
@@ -165,7 +183,11 @@ impl Nat {
                 self.outer(port)
             }
         };
-        if self.unsolicited.get(&(outer, to)).is_some_and(|until| *until > now) {
+        if self
+            .unsolicited
+            .get(&(outer, to))
+            .is_some_and(|until| *until > now)
+        {
             let port = self.random_port(PORT_MIN..=u16::MAX, inner, to, now)?;
             return Some((self.outer(port), true));
         }
@@ -186,7 +208,11 @@ impl Nat {
             Ports::Block { first, last } => return self.random_port(first..=last, inner, to, now),
             Ports::Random | Ports::Unknown => return self.random_port(all, inner, to, now),
         };
-        if self.is_free(wish, inner, to, now) { Some(wish) } else { self.random_port(all, inner, to, now) }
+        if self.is_free(wish, inner, to, now) {
+            Some(wish)
+        } else {
+            self.random_port(all, inner, to, now)
+        }
     }
 
     fn fixed_port(&self, inner: SocketAddr, to: SocketAddr) -> u16 {
@@ -195,7 +221,13 @@ impl Nat {
         FIXED_FIRST + (scatter(self.key, &format!("{inner} {remote:?}")) % FIXED_COUNT) as u16
     }
 
-    fn next_port(&mut self, step: i16, inner: SocketAddr, to: SocketAddr, now: Instant) -> Option<u16> {
+    fn next_port(
+        &mut self,
+        step: i16,
+        inner: SocketAddr,
+        to: SocketAddr,
+        now: Instant,
+    ) -> Option<u16> {
         for _ in 0..=u16::MAX {
             let port = self.next;
             let next = port.wrapping_add_signed(step);
@@ -222,7 +254,9 @@ impl Nat {
                 return Some(port);
             }
         }
-        ports.into_iter().find(|port| self.is_free(*port, inner, to, now))
+        ports
+            .into_iter()
+            .find(|port| self.is_free(*port, inner, to, now))
     }
 
     /// Whether an inner socket may use this outer port. If both mapping and filtering depend on the remote socket,
@@ -231,8 +265,14 @@ impl Nat {
         let profile = &self.behaviour.profile;
         let is_shared = profile.mapping == Dependence::AddressAndPortDependent
             && profile.filtering == Dependence::AddressAndPortDependent;
-        let others = if is_shared { Remotes::One(to) } else { Remotes::All };
-        self.flows.owners(self.outer(port), others, now).all(|owner| owner == inner)
+        let others = if is_shared {
+            Remotes::One(to)
+        } else {
+            Remotes::All
+        };
+        self.flows
+            .owners(self.outer(port), others, now)
+            .all(|owner| owner == inner)
     }
 }
 

@@ -23,10 +23,18 @@ pub struct Conditions {
 
 impl Conditions {
     /// A good network: each datagram arrives once, in order, after 5 ms.
-    pub const GOOD: Self =
-        Self { delay: Duration::from_millis(5), jitter: Duration::ZERO, loss: 0, duplication: 0, damage: 0 };
+    pub const GOOD: Self = Self {
+        delay: Duration::from_millis(5),
+        jitter: Duration::ZERO,
+        loss: 0,
+        duplication: 0,
+        damage: 0,
+    };
     /// The local network of a home: no faults, and 0.3 ms delay.
-    pub const LAN: Self = Self { delay: Duration::from_micros(300), ..Self::GOOD };
+    pub const LAN: Self = Self {
+        delay: Duration::from_micros(300),
+        ..Self::GOOD
+    };
 }
 
 /// A copy of a datagram that will arrive.
@@ -66,7 +74,8 @@ impl Network {
 
     /// Sets the conditions between two machines, in both directions.
     pub fn set_link(&mut self, one: usize, other: usize, conditions: Conditions) {
-        self.links.extend([((one, other), conditions), ((other, one), conditions)]);
+        self.links
+            .extend([((one, other), conditions), ((other, one), conditions)]);
     }
 
     /// Removes every partition.
@@ -84,16 +93,29 @@ impl Network {
     /// Returns the copies of a datagram that will arrive.
     pub(crate) fn carry(&mut self, conditions: Conditions, bytes: &[u8]) -> Vec<Copy> {
         let mut copies = vec![];
-        let Conditions { loss, duplication, damage, .. } = conditions;
+        let Conditions {
+            loss,
+            duplication,
+            damage,
+            ..
+        } = conditions;
         let times = if self.random.per_mille(loss) { 0 } else { 1 };
         let again = usize::from(self.random.per_mille(duplication));
         for _ in 0..times + again {
             let after = self.delay(conditions);
-            copies.push(Copy { after, bytes: bytes.to_vec(), is_damaged: false });
+            copies.push(Copy {
+                after,
+                bytes: bytes.to_vec(),
+                is_damaged: false,
+            });
         }
         if self.random.per_mille(damage) {
             let after = self.delay(conditions);
-            copies.push(Copy { after, bytes: self.spoil(bytes), is_damaged: true });
+            copies.push(Copy {
+                after,
+                bytes: self.spoil(bytes),
+                is_damaged: true,
+            });
         }
         copies
     }

@@ -80,7 +80,13 @@ pub fn run(seed: u64, keep_lines: bool) -> Result<Outcome, Failure> {
     if keep_lines {
         world.trace.keep_lines();
     }
-    let mut scenario = Scenario { world, random, families, addresses: 0, left: vec![] };
+    let mut scenario = Scenario {
+        world,
+        random,
+        families,
+        addresses: 0,
+        left: vec![],
+    };
     match scenario.play() {
         Ok(()) => Ok(scenario.outcome()),
         Err(violation) => {
@@ -94,7 +100,9 @@ impl Scenario {
     fn play(&mut self) -> Result<(), Violation> {
         self.set_up()?;
         for _ in 0..self.random.below(30) + 5 {
-            let pause = self.random.duration(Duration::ZERO, Duration::from_millis(1200));
+            let pause = self
+                .random
+                .duration(Duration::ZERO, Duration::from_millis(1200));
             self.world.run_for(pause)?;
             self.act();
         }
@@ -108,7 +116,10 @@ impl Scenario {
         Outcome {
             trace: self.world.trace.hash(),
             sent: packets.len(),
-            arrived: packets.iter().filter(|packet| packet.arrived.is_some()).count(),
+            arrived: packets
+                .iter()
+                .filter(|packet| packet.arrived.is_some())
+                .count(),
             took: self.world.at(),
         }
     }
@@ -122,18 +133,32 @@ impl Scenario {
             let joiner = self.add_machine();
             let is_admin = self.random.per_mille(250);
             let issuer = if is_admin { founder } else { self.any_admin() };
-            let role = if is_admin { InviteRole::Admin } else { InviteRole::Member };
-            let request = overlay::InviteRequest { role, ..any_member() };
-            let Some(invite) = self.world.invite(issuer, &request) else { continue };
+            let role = if is_admin {
+                InviteRole::Admin
+            } else {
+                InviteRole::Member
+            };
+            let request = overlay::InviteRequest {
+                role,
+                ..any_member()
+            };
+            let Some(invite) = self.world.invite(issuer, &request) else {
+                continue;
+            };
             while !self.world.machines()[joiner].is_enrolled() {
                 self.world.join(joiner, &invite);
                 let over = |world: &World| world.machines()[joiner].joined.is_some();
                 self.world.run_until(Duration::from_secs(30), over)?;
                 match self.world.machines()[joiner].joined {
                     Some(
-                        Ok(_) | Err(JoinError::NoAnswer | JoinError::Refused(EnrolmentRefusal::NeedsAdmin)),
+                        Ok(_)
+                        | Err(JoinError::NoAnswer | JoinError::Refused(EnrolmentRefusal::NeedsAdmin)),
                     ) => {}
-                    other => return Err(Violation(format!("machine {joiner} cannot join: {other:?}"))),
+                    other => {
+                        return Err(Violation(format!(
+                            "machine {joiner} cannot join: {other:?}"
+                        )));
+                    }
                 }
             }
         }
@@ -143,9 +168,15 @@ impl Scenario {
     fn add_machine(&mut self) -> usize {
         let number = self.world.machines().len();
         // Some machines request the same name, and receive a numbered one.
-        let name = if self.random.per_mille(300) { "twin".to_owned() } else { format!("m{number}") };
+        let name = if self.random.per_mille(300) {
+            "twin".to_owned()
+        } else {
+            format!("m{number}")
+        };
         let addresses = self.new_addresses();
-        let machine = self.world.add_machine(name.parse().expect("the name is a valid label"), addresses);
+        let machine = self
+            .world
+            .add_machine(name.parse().expect("the name is a valid label"), addresses);
         let rekey_after = [3, 20, 120, 120][self.random.below(4)];
         let aes = self.random.per_mille(500);
         let ahead = self.random.below(1800) as i64;
@@ -167,7 +198,10 @@ impl Scenario {
             Family::V4 => IpAddr::V4(Ipv4Addr::new(198, 18, high, low)),
             Family::V6 => IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, self.addresses)),
         };
-        self.families.iter().map(|family| SocketAddr::new(address(family), port)).collect()
+        self.families
+            .iter()
+            .map(|family| SocketAddr::new(address(family), port))
+            .collect()
     }
 
     /// Random conditions with probabilities of at most `worst` per thousand.
@@ -178,7 +212,9 @@ impl Scenario {
         let damage = chance();
         let jitter = [0, 1, 20, 200][self.random.below(4)];
         Conditions {
-            delay: self.random.duration(Duration::from_micros(200), Duration::from_millis(150)),
+            delay: self
+                .random
+                .duration(Duration::from_micros(200), Duration::from_millis(150)),
             jitter: Duration::from_millis(jitter),
             loss,
             duplication,
@@ -246,19 +282,34 @@ impl Scenario {
     fn idle(&mut self) -> Result<(), Violation> {
         self.world.run_for(Duration::from_secs(5))?;
         for machine in 0..self.world.machines().len() {
-            let staged = self.world.machine_mut(machine).up().map_or(0, |up| up.staged);
+            let staged = self
+                .world
+                .machine_mut(machine)
+                .up()
+                .map_or(0, |up| up.staged);
             if staged > 0 {
-                return Err(Violation(format!("idle machine {machine} keeps {staged} packets")));
+                return Err(Violation(format!(
+                    "idle machine {machine} keeps {staged} packets"
+                )));
             }
         }
-        let up = self.world.machines().iter().filter(|machine| machine.is_up());
+        let up = self
+            .world
+            .machines()
+            .iter()
+            .filter(|machine| machine.is_up());
         if up.clone().any(|machine| machine.rekey_after < IDLE * 3) {
             return Ok(());
         }
         let others = up.count() as u64;
         let gone = self.world.machines().len() as u64 - others;
         let datagrams_max = others * IDLE_DATAGRAMS_PER_PEER + gone * IDLE_DATAGRAMS_PER_GONE;
-        let before: Vec<_> = self.world.machines().iter().map(|machine| machine.activity).collect();
+        let before: Vec<_> = self
+            .world
+            .machines()
+            .iter()
+            .map(|machine| machine.activity)
+            .collect();
         self.world.run_for(IDLE)?;
         for machine in together::required(&self.world) {
             let after = self.world.machines()[machine].activity;
@@ -267,8 +318,9 @@ impl Scenario {
             let own = |activity: Activity| activity.datagrams - activity.carried;
             let datagrams = own(after) - own(before[machine]);
             if wakes > 15 + others * IDLE_WAKES_PER_PEER || datagrams > datagrams_max {
-                let text =
-                    format!("idle machine {machine} wakes {wakes} times, sends {datagrams} in {IDLE:?}");
+                let text = format!(
+                    "idle machine {machine} wakes {wakes} times, sends {datagrams} in {IDLE:?}"
+                );
                 return Err(Violation(text));
             }
         }

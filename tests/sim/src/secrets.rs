@@ -24,7 +24,12 @@ impl Secrets {
         let mut bit = 0usize;
         for (at, byte) in bytes.iter().enumerate() {
             bit = (bit << 8 | usize::from(*byte)) & 0xffff;
-            if at > 0 && self.1.get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1) {
+            if at > 0
+                && self
+                    .1
+                    .get(bit / 64)
+                    .is_some_and(|word| word >> (bit % 64) & 1 == 1)
+            {
                 let rest = &bytes[at - 1..];
                 let list = self.0.get(&[rest[0], rest[1]]).into_iter().flatten();
                 if let Some((what, _)) = list.clone().find(|(_, secret)| rest.starts_with(secret)) {

@@ -40,7 +40,11 @@ impl Trace {
             if lines.len() == LINES_MAX {
                 lines.pop_front();
             }
-            lines.push_back(format!("{:10.6} m{machine} {what} [{}]", at.as_secs_f64(), bytes.len()));
+            lines.push_back(format!(
+                "{:10.6} m{machine} {what} [{}]",
+                at.as_secs_f64(),
+                bytes.len()
+            ));
         }
     }
 

@@ -97,7 +97,12 @@ impl Underlay {
         ttl: Option<u8>,
         now: Instant,
     ) -> Option<Transit> {
-        let mut at = Transit { realm: machines[sender].realm, from, to, ttl: ttl.unwrap_or(TTL) };
+        let mut at = Transit {
+            realm: machines[sender].realm,
+            from,
+            to,
+            ttl: ttl.unwrap_or(TTL),
+        };
         while self.holder(machines, at.realm, to.ip()).is_none() {
             let router = self.routers.get_mut(at.realm.router()?)?;
             at.pass(1)?;
@@ -124,7 +129,9 @@ impl Underlay {
     ) -> Option<(usize, SocketId)> {
         loop {
             match self.holder(machines, at.realm, at.to.ip())? {
-                Holder::Machine(machine) => return Some((machine, machines[machine].socket_at(at.to)?)),
+                Holder::Machine(machine) => {
+                    return Some((machine, machines[machine].socket_at(at.to)?));
+                }
                 Holder::Router(router) => {
                     at.to = self.routers[router].nat.inbound(at.to, at.from, now)?;
                     at.realm = Realm::behind(router);
@@ -137,9 +144,11 @@ impl Underlay {
     /// Machines that may receive a datagram: the owner of the address, or all machines behind the router that owns it.
     pub(crate) fn receivers(&self, machines: &[Machine], at: &Transit) -> Vec<usize> {
         match self.holder(machines, at.realm, at.to.ip()) {
-            Some(Holder::Machine(machine)) => {
-                machines[machine].socket_at(at.to).map(|_| machine).into_iter().collect()
-            }
+            Some(Holder::Machine(machine)) => machines[machine]
+                .socket_at(at.to)
+                .map(|_| machine)
+                .into_iter()
+                .collect(),
             Some(Holder::Router(router)) => {
                 let behind = Realm::behind(router);
                 (0..machines.len())

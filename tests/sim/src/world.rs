@@ -47,10 +47,26 @@ impl std::error::Error for Violation {}
 
 /// A scheduled event.
 enum ScheduledEvent {
-    Datagram { sender: usize, at: Transit, bytes: Vec<u8>, is_damaged: bool },
-    Multicast { to: usize, from: SocketAddr, bytes: Vec<u8>, is_damaged: bool },
-    Wake { machine: usize, incarnation: u32 },
-    Written { machine: usize, incarnation: u32 },
+    Datagram {
+        sender: usize,
+        at: Transit,
+        bytes: Vec<u8>,
+        is_damaged: bool,
+    },
+    Multicast {
+        to: usize,
+        from: SocketAddr,
+        bytes: Vec<u8>,
+        is_damaged: bool,
+    },
+    Wake {
+        machine: usize,
+        incarnation: u32,
+    },
+    Written {
+        machine: usize,
+        incarnation: u32,
+    },
 }
 
 /// The simulated world.
@@ -180,19 +196,36 @@ impl World {
 
     fn plan(&mut self, after: Duration, happening: ScheduledEvent) {
         self.sequence += 1;
-        self.queue.insert((self.at + after, self.sequence), happening);
+        self.queue
+            .insert((self.at + after, self.sequence), happening);
     }
 
     fn happen(&mut self, happening: ScheduledEvent) {
         match happening {
-            ScheduledEvent::Datagram { sender, at, bytes, is_damaged } => {
+            ScheduledEvent::Datagram {
+                sender,
+                at,
+                bytes,
+                is_damaged,
+            } => {
                 self.come(sender, at, bytes, is_damaged);
             }
-            ScheduledEvent::Multicast { to, from, bytes, is_damaged } => {
+            ScheduledEvent::Multicast {
+                to,
+                from,
+                bytes,
+                is_damaged,
+            } => {
                 self.deliver_multicast(to, from, bytes, is_damaged);
             }
-            ScheduledEvent::Wake { machine, incarnation } => self.wake(machine, incarnation),
-            ScheduledEvent::Written { machine, incarnation } => {
+            ScheduledEvent::Wake {
+                machine,
+                incarnation,
+            } => self.wake(machine, incarnation),
+            ScheduledEvent::Written {
+                machine,
+                incarnation,
+            } => {
                 if self.machines[machine].incarnation == incarnation {
                     self.finish_write(machine);
                     self.drive(machine);
@@ -214,13 +247,15 @@ impl World {
 
     fn note_datagram(&mut self, machine: usize, what: &str, bytes: &[u8]) {
         let kind = bytes.first().copied().unwrap_or(0);
-        self.trace.note(self.at, machine, &format!("{what} {kind:02x}"), bytes);
+        self.trace
+            .note(self.at, machine, &format!("{what} {kind:02x}"), bytes);
     }
 
     /// Reports a broken invariant. Only the first one is kept.
     fn violate(&mut self, text: String) {
         let at = self.at.as_secs_f64();
-        self.violation.get_or_insert(Violation(format!("at {at:.6} s: {text}")));
+        self.violation
+            .get_or_insert(Violation(format!("at {at:.6} s: {text}")));
     }
 
     fn unix_s(&self, machine: usize) -> u64 {
@@ -230,14 +265,22 @@ impl World {
     fn deadline(&mut self, machine: usize, deadline: Instant) {
         let now = self.now();
         if deadline <= now {
-            self.violate(format!("machine {machine} waits for a moment that is not in the future"));
+            self.violate(format!(
+                "machine {machine} waits for a moment that is not in the future"
+            ));
             return;
         }
         let asleep = &mut self.machines[machine];
         if asleep.wake != Some(deadline) {
             asleep.wake = Some(deadline);
             let incarnation = asleep.incarnation;
-            self.plan(deadline - now, ScheduledEvent::Wake { machine, incarnation });
+            self.plan(
+                deadline - now,
+                ScheduledEvent::Wake {
+                    machine,
+                    incarnation,
+                },
+            );
         }
     }
 
@@ -248,7 +291,10 @@ impl World {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "virtual time counts from an instant that does not matter")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "virtual time counts from an instant that does not matter"
+)]
 pub(crate) fn beginning() -> Instant {
     Instant::now()
 }

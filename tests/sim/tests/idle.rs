@@ -38,13 +38,21 @@ const BUSY: Duration = Duration::from_millis(300);
 /// A settled network with the machines of some homes.
 fn network(homes: &[(Kind, usize)]) -> World {
     let mut world = World::new(11);
-    let machines: Vec<usize> = world.homes(homes).into_iter().flat_map(|home| home.machines).collect();
+    let machines: Vec<usize> = world
+        .homes(homes)
+        .into_iter()
+        .flat_map(|home| home.machines)
+        .collect();
     world.found(machines[0], "10.77.0.0/16");
     for machine in &machines[1..] {
-        let invite = world.invite(machines[0], &any_member()).expect("the founder is an admin");
+        let invite = world
+            .invite(machines[0], &any_member())
+            .expect("the founder is an admin");
         world.join(*machine, &invite);
         assert!(
-            world.run_until(10 * SECOND, |world| world.is_up(*machine)).expect("no invariant is violated")
+            world
+                .run_until(10 * SECOND, |world| world.is_up(*machine))
+                .expect("no invariant is violated")
         );
     }
     world.run_for(CALM).expect("no invariant is violated");
@@ -58,7 +66,9 @@ fn idle_rate(name: &str, homes: &[(Kind, usize)], look_s: u32) -> f64 {
 
 fn rate(name: &str, world: &mut World, look_s: u32) -> f64 {
     let before = sent(world);
-    world.run_for(SECOND * look_s).expect("no invariant is violated");
+    world
+        .run_for(SECOND * look_s)
+        .expect("no invariant is violated");
     let nodes = world.machines().len() as f64;
     let per_node = |bytes: u64| bytes as f64 / (f64::from(look_s) * nodes);
     let mut total = 0;
@@ -66,7 +76,10 @@ fn rate(name: &str, world: &mut World, look_s: u32) -> f64 {
         let bytes = bytes - before.get(kind).copied().unwrap_or(0);
         total += bytes;
         let rate = per_node(bytes);
-        println!("{name}: {kind:12} {rate:6.2} B/s, {:6.2} for each peer", rate / (nodes - 1.0));
+        println!(
+            "{name}: {kind:12} {rate:6.2} B/s, {:6.2} for each peer",
+            rate / (nodes - 1.0)
+        );
     }
     println!("{name}: {:12} {:6.2} B/s", "all", per_node(total));
     per_node(total)
@@ -81,7 +94,10 @@ fn an_idle_node_sends_little_to_each_peer() {
 #[test]
 fn an_idle_node_behind_a_nat_sends_little_to_each_peer() {
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
-    let homes: Vec<_> = [(Kind::Open, 3)].into_iter().chain(kinds.map(|kind| (kind, 1))).collect();
+    let homes: Vec<_> = [(Kind::Open, 3)]
+        .into_iter()
+        .chain(kinds.map(|kind| (kind, 1)))
+        .collect();
     let peers = homes.iter().map(|(_, machines)| machines).sum::<usize>() - 1;
     let rate = idle_rate("homes", &homes, MEASUREMENT_S) / peers as f64;
     assert!(rate < BYTES_PER_PEER_MAX, "{rate} B/s for each peer");
@@ -103,7 +119,10 @@ mod long {
     #[ignore = "slow: `cargo xtask test long` runs it"]
     fn an_idle_node_in_a_large_network_sends_little() {
         let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
-        let homes: Vec<_> = [(Kind::Open, 8)].into_iter().chain(kinds.map(|kind| (kind, 3))).collect();
+        let homes: Vec<_> = [(Kind::Open, 8)]
+            .into_iter()
+            .chain(kinds.map(|kind| (kind, 3)))
+            .collect();
         let rate = idle_rate("many", &homes, MEASUREMENT_S / 2);
         assert!(rate < BYTES_AMONG_MANY_MAX, "{rate} B/s");
     }

@@ -16,7 +16,11 @@ fn network(count: u32, conditions: LinkConditions, seed: u64) -> LargeNetwork {
     let mut network = LargeNetwork::new(conditions, seed);
     network.join(count, s(60));
     network.run(s(300));
-    assert!(is_whole(&network), "{} of {count}", network.largest_component());
+    assert!(
+        is_whole(&network),
+        "{} of {count}",
+        network.largest_component()
+    );
     network
 }
 
@@ -48,7 +52,12 @@ fn the_survivors_stay_connected() {
         let mut network = network(1000, LinkConditions::default(), seed);
         network.kill(killed_per_mille);
         let took = network.run_until(s(300), is_whole);
-        assert!(took.is_some(), "{} of {}", network.largest_component(), network.alive());
+        assert!(
+            took.is_some(),
+            "{} of {}",
+            network.largest_component(),
+            network.alive()
+        );
         network.run(s(120));
         assert!(is_whole(&network));
         assert_record_reaches_all(&mut network);
@@ -57,8 +66,11 @@ fn the_survivors_stay_connected() {
 
 #[test]
 fn records_reach_all_nodes_despite_blocked_pairs() {
-    let conditions =
-        LinkConditions { blocked_per_mille: 300, loss_per_mille: 50, ..LinkConditions::default() };
+    let conditions = LinkConditions {
+        blocked_per_mille: 300,
+        loss_per_mille: 50,
+        ..LinkConditions::default()
+    };
     let mut network = network(500, conditions, 4);
     for _ in 0..5 {
         assert_record_reaches_all(&mut network);
@@ -70,9 +82,16 @@ fn a_long_partition_heals() {
     let mut network = network(200, LinkConditions::default(), 5);
     network.cut(true);
     network.run(s(3600));
-    assert!(network.largest_component() <= 100, "the halves must be disconnected");
+    assert!(
+        network.largest_component() <= 100,
+        "the halves must be disconnected"
+    );
     network.cut(false);
-    assert!(network.run_until(s(600), is_whole).is_some(), "{}", network.largest_component());
+    assert!(
+        network.run_until(s(600), is_whole).is_some(),
+        "{}",
+        network.largest_component()
+    );
     assert_record_reaches_all(&mut network);
 }
 
@@ -85,7 +104,11 @@ fn newcomers_get_neighbours_and_older_nodes_are_better_known() {
     assert!(is_whole(&network));
     assert_eq!(network.one_sided(), 0);
     let degrees = network.degrees();
-    assert_eq!(degrees[..3], [0, 0, 0], "every node must have enough neighbours: {degrees:?}");
+    assert_eq!(
+        degrees[..3],
+        [0, 0, 0],
+        "every node must have enough neighbours: {degrees:?}"
+    );
     let known_by = network.known_by();
     let mean = |counts: &[usize]| counts.iter().sum::<usize>() as f64 / counts.len() as f64;
     let old = mean(&known_by[..300]);
@@ -102,7 +125,11 @@ fn a_run_is_determined_by_its_seed() {
         let mut network = network(100, LinkConditions::default(), seed);
         network.publish();
         network.run(s(100));
-        (network.take_traffic().bytes(), network.known_by(), network.sessions())
+        (
+            network.take_traffic().bytes(),
+            network.known_by(),
+            network.sessions(),
+        )
     };
     assert_eq!(run(7), run(7));
     assert_ne!(run(7), run(8));

@@ -26,15 +26,23 @@ const SHOWN: usize = 12;
 const TALKS: usize = 3;
 
 fn nodes() -> usize {
-    #[expect(clippy::disallowed_methods, reason = "a person who has time says how many")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a person who has time says how many"
+    )]
     let wish = std::env::var("HOPMESH_SIM_NODES").ok();
-    wish.map_or(NODES, |wish| wish.parse().expect("the value must be a number"))
+    wish.map_or(NODES, |wish| {
+        wish.parse().expect("the value must be a number")
+    })
 }
 
 /// Creates a network of some public machines, then homes of each kind in turn with one to three machines.
 fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
     let mut plan = vec![(Kind::Open, OPEN)];
-    let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open).cycle();
+    let kinds = Kind::ALL
+        .into_iter()
+        .filter(|kind| *kind != Kind::Open)
+        .cycle();
     let mut left = nodes - OPEN;
     for (number, kind) in kinds.enumerate() {
         let machines = (number % 3 + 1).min(left);
@@ -50,11 +58,18 @@ fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
     let others: Vec<usize> = (0..nodes).filter(|machine| *machine != founder).collect();
     for joiners in others.chunks(JOINERS) {
         for machine in joiners {
-            let invite = world.invite(founder, &any_member()).expect("the founder is an admin");
+            let invite = world
+                .invite(founder, &any_member())
+                .expect("the founder is an admin");
             world.join(*machine, &invite);
         }
         let are_up = |world: &World| joiners.iter().all(|machine| world.is_up(*machine));
-        assert!(world.run_until(10 * SECOND, are_up).expect("no invariant is violated"), "{joiners:?}");
+        assert!(
+            world
+                .run_until(10 * SECOND, are_up)
+                .expect("no invariant is violated"),
+            "{joiners:?}"
+        );
     }
     homes
 }
@@ -81,29 +96,46 @@ fn disturb(world: &mut World, homes: &[Home], second: usize) {
     let victim = 1 + second * 13 % (nodes - 1);
     match second % 8 {
         // Splits the machines into three partitions, which differ each time.
-        0 => world.network.groups = (0..nodes).map(|machine| machine * (second + 3) / 5 % 3).collect(),
+        0 => {
+            world.network.groups = (0..nodes)
+                .map(|machine| machine * (second + 3) / 5 % 3)
+                .collect()
+        }
         2 => world.network.heal(),
         4 => {
             let realm = homes[1 + second % (homes.len() - 1)].realm;
-            world.nat_mut(realm).expect("the home has a router").restart();
+            world
+                .nat_mut(realm)
+                .expect("the home has a router")
+                .restart();
         }
         1 | 5 => world.kill(victim),
         3 => world.stop(victim),
-        _ => (0..nodes).step_by(2).for_each(|machine| world.start(machine)),
+        _ => (0..nodes)
+            .step_by(2)
+            .for_each(|machine| world.start(machine)),
     }
 }
 
 /// Describes how one machine sees another, to explain a missing path.
 fn sight(world: &World, from: usize, to: usize) -> String {
-    let [Some(node), Some(other)] = [from, to].map(|machine| world.machines()[machine].node()) else {
+    let [Some(node), Some(other)] = [from, to].map(|machine| world.machines()[machine].node())
+    else {
         return format!("{from} or {to} does not run\n");
     };
     let now = world.now();
     let netcheck = node.status().netcheck(now);
-    let ways: Vec<String> = anchors(world).into_iter().map(|anchor| way(node, anchor, now)).collect();
+    let ways: Vec<String> = anchors(world)
+        .into_iter()
+        .map(|anchor| way(node, anchor, now))
+        .collect();
     format!(
         "{from} to {to}: keeps {:?}, ways to anchors {ways:?}, {:#?}\n",
-        netcheck.anchors.iter().map(|anchor| anchor.name.to_string()).collect::<Vec<_>>(),
+        netcheck
+            .anchors
+            .iter()
+            .map(|anchor| anchor.name.to_string())
+            .collect::<Vec<_>>(),
         node.status().why(&other.status().view(now).own.node, now)
     )
 }
@@ -112,14 +144,23 @@ fn sight(world: &World, from: usize, to: usize) -> String {
 fn anchors(world: &World) -> Vec<&Node> {
     let now = world.now();
     let nodes = world.machines().iter().filter_map(sim::Machine::node);
-    nodes.filter(|node| node.status().netcheck(now).is_anchor).collect()
+    nodes
+        .filter(|node| node.status().netcheck(now).is_anchor)
+        .collect()
 }
 
 /// The path from one node to another, as text.
 fn way(from: &Node, to: &Node, now: Instant) -> String {
     let own = to.status().view(now).own;
-    let peer = from.status().view(now).peers.into_iter().find(|peer| peer.node == own.node);
-    peer.map_or("unknown".to_owned(), |peer| format!("{} {:?} {:?}", peer.name, peer.state, peer.path))
+    let peer = from
+        .status()
+        .view(now)
+        .peers
+        .into_iter()
+        .find(|peer| peer.node == own.node);
+    peer.map_or("unknown".to_owned(), |peer| {
+        format!("{} {:?} {:?}", peer.name, peer.state, peer.path)
+    })
 }
 
 /// Sends one packet for each pair, in batches of as many packets as there are nodes. Returns the pairs whose packet did
@@ -127,13 +168,19 @@ fn way(from: &Node, to: &Node, now: Instant) -> String {
 fn unreached(world: &mut World, pairs: &[(usize, usize)]) -> Vec<(usize, usize)> {
     let mut packets = vec![];
     for some in pairs.chunks(world.machines().len()) {
-        let numbers = some.iter().map(|(from, to)| world.send(*from, *to, sim::Family::V4));
+        let numbers = some
+            .iter()
+            .map(|(from, to)| world.send(*from, *to, sim::Family::V4));
         packets.extend(numbers.map(|number| number.expect("all machines are running")));
-        world.run_for(SECOND / 20).expect("no invariant is violated");
+        world
+            .run_for(SECOND / 20)
+            .expect("no invariant is violated");
     }
     world.run_for(SECOND).expect("no invariant is violated");
     let sent = packets.iter().map(|number| world.ledger().packet(*number));
-    sent.filter(|packet| packet.arrived.is_none()).map(|packet| (packet.from, packet.to)).collect()
+    sent.filter(|packet| packet.arrived.is_none())
+        .map(|packet| (packet.from, packet.to))
+        .collect()
 }
 
 mod long {
@@ -145,19 +192,33 @@ mod long {
         let mut world = World::new(200);
         let nodes = nodes();
         let homes = settle(&mut world, nodes);
-        world.run_for(ANCHORS_AFTER).expect("no invariant is violated");
+        world
+            .run_for(ANCHORS_AFTER)
+            .expect("no invariant is violated");
         let anchors = anchors(&world).len();
-        assert!(anchors >= OPEN, "only {anchors} are anchors of {OPEN} that everybody can dial");
-        world.network.conditions =
-            Conditions { delay: SECOND / 50, jitter: SECOND / 50, loss: 200, duplication: 5, damage: 1 };
+        assert!(
+            anchors >= OPEN,
+            "only {anchors} are anchors of {OPEN} that everybody can dial"
+        );
+        world.network.conditions = Conditions {
+            delay: SECOND / 50,
+            jitter: SECOND / 50,
+            loss: 200,
+            duplication: 5,
+            damage: 1,
+        };
         for second in 0..TROUBLE_S {
             disturb(&mut world, &homes, second);
             talk(&mut world, second);
             world.run_for(SECOND).expect("no invariant is violated");
         }
         world.network.heal();
-        world.network.conditions =
-            Conditions { loss: 0, duplication: 0, damage: 0, ..world.network.conditions };
+        world.network.conditions = Conditions {
+            loss: 0,
+            duplication: 0,
+            damage: 0,
+            ..world.network.conditions
+        };
         (0..nodes).for_each(|machine| world.start(machine));
         let healed = world.at();
         let mut missing: Vec<(usize, usize)> = (0..nodes)
@@ -166,13 +227,21 @@ mod long {
         let pairs = missing.len();
         while !missing.is_empty() && world.at() < healed + TOGETHER {
             missing = unreached(&mut world, &missing);
-            println!("{:?} after healing {} of {pairs} pairs are apart", world.at() - healed, missing.len());
+            println!(
+                "{:?} after healing {} of {pairs} pairs are apart",
+                world.at() - healed,
+                missing.len()
+            );
         }
         assert!(
             missing.is_empty(),
             "{} of {pairs} pairs: {missing:?}\n{}",
             missing.len(),
-            missing.iter().take(SHOWN).map(|(from, to)| sight(&world, *from, *to)).collect::<String>()
+            missing
+                .iter()
+                .take(SHOWN)
+                .map(|(from, to)| sight(&world, *from, *to))
+                .collect::<String>()
         );
     }
 }

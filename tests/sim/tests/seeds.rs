@@ -16,9 +16,16 @@ const THREADS: usize = 2;
 /// A number from the environment: `HOPMESH_SIM_SEED=7` runs one seed with its trace, `HOPMESH_SIM_SEEDS=100` sets the
 /// number of seeds.
 fn from_environment(name: &str) -> Option<u64> {
-    #[expect(clippy::disallowed_methods, reason = "a person who looks for a failing seed says which one")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a person who looks for a failing seed says which one"
+    )]
     let value = std::env::var(name).ok()?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{name} is no number")))
+    Some(
+        value
+            .parse()
+            .unwrap_or_else(|_| panic!("{name} is no number")),
+    )
 }
 
 /// Runs one seed, with or without a trace.
@@ -30,7 +37,9 @@ fn play(run: Play, seed: u64, keep_lines: bool) -> Result<(), String> {
         Ok(Err(failure)) => Err(format!("{}{}", failure.lines.join("\n"), failure.violation)),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
-            Err(text.or(panic.downcast_ref::<&str>().map(ToString::to_string)).unwrap_or_default())
+            Err(text
+                .or(panic.downcast_ref::<&str>().map(ToString::to_string))
+                .unwrap_or_default())
         }
     }
 }
@@ -43,14 +52,17 @@ fn failure_report(test: &str, seed: u64, why: &str) -> String {
 
 #[test]
 fn random_networks_reconnect_after_faults() {
-    play_all("random_networks", SEEDS, |seed, keep_lines| scenario::run(seed, keep_lines).map(drop));
+    play_all("random_networks", SEEDS, |seed, keep_lines| {
+        scenario::run(seed, keep_lines).map(drop)
+    });
 }
 
 #[test]
 fn seeds_that_have_found_rare_faults_pass() {
     // 922: each poll counted as an attempt to connect. 2931: two clocks at 1970 erased a provisional member.
     for seed in [922, 2931] {
-        scenario::run(seed, false).unwrap_or_else(|failure| panic!("seed {seed}: {}", failure.violation));
+        scenario::run(seed, false)
+            .unwrap_or_else(|failure| panic!("seed {seed}: {}", failure.violation));
     }
 }
 
@@ -61,7 +73,8 @@ fn names_resolve_consistently_and_never_to_stale_values() {
 
 fn play_all(test: &str, seeds: u64, run: Play) {
     if let Some(seed) = from_environment("HOPMESH_SIM_SEED") {
-        return play(run, seed, true).unwrap_or_else(|why| panic!("{}", failure_report(test, seed, &why)));
+        return play(run, seed, true)
+            .unwrap_or_else(|why| panic!("{}", failure_report(test, seed, &why)));
     }
     let seeds = from_environment("HOPMESH_SIM_SEEDS").unwrap_or(seeds);
     let next = AtomicU64::new(0);
@@ -77,13 +90,25 @@ fn play_all(test: &str, seeds: u64, run: Play) {
             }
         }
     };
-    #[expect(clippy::disallowed_methods, reason = "seeds have nothing to do with each other")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "seeds have nothing to do with each other"
+    )]
     let failed: Vec<String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
-            .flat_map(|worker| worker.join().expect("panics are caught where a seed is played"))
+            .flat_map(|worker| {
+                worker
+                    .join()
+                    .expect("panics are caught where a seed is played")
+            })
             .collect()
     });
-    assert!(failed.is_empty(), "{} of {seeds} seeds failed:\n{}", failed.len(), failed.join("\n"));
+    assert!(
+        failed.is_empty(),
+        "{} of {seeds} seeds failed:\n{}",
+        failed.len(),
+        failed.join("\n")
+    );
 }

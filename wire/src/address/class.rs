@@ -7,8 +7,12 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Private networks (RFC 1918) and unique local addresses (RFC 4193).
-const SITES: [IpNet; 4] =
-    [v4([10, 0, 0, 0], 8), v4([172, 16, 0, 0], 12), v4([192, 168, 0, 0], 16), v6(0xfc00, 7)];
+const SITES: [IpNet; 4] = [
+    v4([10, 0, 0, 0], 8),
+    v4([172, 16, 0, 0], 12),
+    v4([192, 168, 0, 0], 16),
+    v6(0xfc00, 7),
+];
 /// The inside of a carrier-grade NAT (RFC 6598).
 const SHARED: IpNet = v4([100, 64, 0, 0], 10);
 /// IPv4 link-local addresses (RFC 3927).
@@ -114,8 +118,12 @@ impl BlockSize {
     #[must_use]
     pub fn block_of(self, address: IpAddr) -> IpAddr {
         match address.to_canonical() {
-            IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & u32::MAX << (32 - self.ipv4)).into(),
-            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & u128::MAX << (128 - self.ipv6)).into(),
+            IpAddr::V4(ip) => {
+                Ipv4Addr::from_bits(ip.to_bits() & u32::MAX << (32 - self.ipv4)).into()
+            }
+            IpAddr::V6(ip) => {
+                Ipv6Addr::from_bits(ip.to_bits() & u128::MAX << (128 - self.ipv6)).into()
+            }
         }
     }
 }
@@ -125,7 +133,10 @@ const fn v4([a, b, c, d]: [u8; 4], length: u8) -> IpNet {
 }
 
 const fn v6(first: u16, length: u8) -> IpNet {
-    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(first, 0, 0, 0, 0, 0, 0, 0), length))
+    IpNet::V6(Ipv6Net::new_assert(
+        Ipv6Addr::new(first, 0, 0, 0, 0, 0, 0, 0),
+        length,
+    ))
 }
 
 #[cfg(test)]
@@ -138,7 +149,14 @@ mod tests {
 
     #[test]
     fn local_and_special_addresses_are_not_the_internet() {
-        for far in ["1.1.1.1", "100.63.0.1", "100.128.0.1", "172.32.0.1", "198.20.0.1", "223.255.255.1"] {
+        for far in [
+            "1.1.1.1",
+            "100.63.0.1",
+            "100.128.0.1",
+            "172.32.0.1",
+            "198.20.0.1",
+            "223.255.255.1",
+        ] {
             assert!(is_internet(far.parse().unwrap()), "{far}");
         }
         for near in [
@@ -159,17 +177,31 @@ mod tests {
         ] {
             assert!(!is_internet(near.parse().unwrap()), "{near}");
         }
-        assert!(is_internet("2606:4700::1".parse().unwrap()) && is_internet("3fff::1".parse().unwrap()));
-        for near in ["::1", "::", "fe80::1", "fd00::1", "ff02::fb", "64:ff9b::1", "::ffff:1.1.1.1"] {
+        assert!(
+            is_internet("2606:4700::1".parse().unwrap()) && is_internet("3fff::1".parse().unwrap())
+        );
+        for near in [
+            "::1",
+            "::",
+            "fe80::1",
+            "fd00::1",
+            "ff02::fb",
+            "64:ff9b::1",
+            "::ffff:1.1.1.1",
+        ] {
             assert!(!is_internet(near.parse().unwrap()), "{near}");
         }
     }
 
     #[test]
     fn the_list_of_ranges_agrees_with_the_check() {
-        let ipv4 = (0..=u16::MAX).flat_map(|high| [0, 0xff, 0x100].map(|low| u32::from(high) << 16 | low));
+        let ipv4 =
+            (0..=u16::MAX).flat_map(|high| [0, 0xff, 0x100].map(|low| u32::from(high) << 16 | low));
         let ipv6 = (0..=u8::MAX).map(|high| Ipv6Addr::from_bits(u128::from(high) << 120));
-        for address in ipv4.map(|bits| IpAddr::V4(bits.into())).chain(ipv6.map(IpAddr::V6)) {
+        for address in ipv4
+            .map(|bits| IpAddr::V4(bits.into()))
+            .chain(ipv6.map(IpAddr::V6))
+        {
             let is_listed = NOT_INTERNET.iter().any(|range| range.contains(&address));
             assert_eq!(is_internet(address), !is_listed, "{address}");
         }
@@ -177,12 +209,25 @@ mod tests {
 
     #[test]
     fn private_addresses_include_the_inside_of_a_carrier_grade_nat() {
-        for private in
-            ["10.0.0.1", "100.64.0.1", "100.127.255.255", "127.0.0.1", "169.254.1.1", "fd00::1", "::1"]
-        {
+        for private in [
+            "10.0.0.1",
+            "100.64.0.1",
+            "100.127.255.255",
+            "127.0.0.1",
+            "169.254.1.1",
+            "fd00::1",
+            "::1",
+        ] {
             assert!(is_private(ip(private)), "{private}");
         }
-        for other in ["100.63.0.1", "100.128.0.1", "172.32.0.1", "198.18.0.1", "224.0.0.1", "2001:db8::1"] {
+        for other in [
+            "100.63.0.1",
+            "100.128.0.1",
+            "172.32.0.1",
+            "198.18.0.1",
+            "224.0.0.1",
+            "2001:db8::1",
+        ] {
             assert!(!is_private(ip(other)), "{other}");
         }
     }
@@ -197,7 +242,11 @@ mod tests {
             ("10.0.0.0/7", false, false),
         ] {
             let parsed = range.parse().unwrap();
-            assert_eq!((is_private_range(&parsed), is_lan_range(&parsed)), (private, lan), "{range}");
+            assert_eq!(
+                (is_private_range(&parsed), is_lan_range(&parsed)),
+                (private, lan),
+                "{range}"
+            );
         }
     }
 
@@ -206,7 +255,11 @@ mod tests {
         for (size, address, block) in [
             (BlockSize::HOST, "::ffff:192.0.2.9", "192.0.2.9"),
             (BlockSize::HOST, "2001:db8:1:1ff:5::1", "2001:db8:1:1ff::"),
-            (BlockSize::SUBSCRIBER, "2001:db8:1:1ff:5::1", "2001:db8:1:100::"),
+            (
+                BlockSize::SUBSCRIBER,
+                "2001:db8:1:1ff:5::1",
+                "2001:db8:1:100::",
+            ),
             (BlockSize::SITE, "192.0.2.9", "192.0.2.0"),
         ] {
             assert_eq!(size.block_of(ip(address)), ip(block));

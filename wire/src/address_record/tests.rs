@@ -12,7 +12,8 @@ fn secret() -> NetworkSecret {
 }
 
 fn body(candidates: usize) -> AddressRecordBody {
-    let candidate = |n: usize| Candidate::new(format!("[2001:db8::{n}]:65535").parse().unwrap()).unwrap();
+    let candidate =
+        |n: usize| Candidate::new(format!("[2001:db8::{n}]:65535").parse().unwrap()).unwrap();
     AddressRecordBody {
         node: NodeId(signer().verifying_key().to_bytes()),
         noise_key: NoisePublicKey([2; 32]),
@@ -33,10 +34,16 @@ fn address_records_round_trip_and_have_one_length() {
         let address_record = address_record(candidates);
         let sealed = address_record.seal(&key, [4; 12]);
         let ask = address_record.seal_ask(&key, [4; 12]);
-        assert_eq!((sealed.len(), ask.len()), (SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH));
+        assert_eq!(
+            (sealed.len(), ask.len()),
+            (SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH)
+        );
         for bytes in [sealed, ask] {
             let opened = AddressRecord::open(&key, &NETWORK, &bytes).unwrap();
-            assert_eq!((opened.body(), &opened), (&body(candidates), &address_record));
+            assert_eq!(
+                (opened.body(), &opened),
+                (&body(candidates), &address_record)
+            );
         }
     }
 }
@@ -46,7 +53,10 @@ fn two_sealed_address_records_have_nothing_in_common() {
     let key = SealKey::lan(&secret());
     let one = address_record(3).seal(&key, [4; 12]);
     let other = address_record(3).seal(&key, [5; 12]);
-    let same = one.windows(4).filter(|part| other.windows(4).any(|window| window == *part)).count();
+    let same = one
+        .windows(4)
+        .filter(|part| other.windows(4).any(|window| window == *part))
+        .count();
     assert_eq!(same, 0);
 }
 
@@ -77,7 +87,11 @@ fn a_modified_or_resized_record_fails_to_open() {
     for at in 0..sealed.len() {
         let mut changed = sealed.clone();
         changed[at] ^= 1;
-        assert_eq!(AddressRecord::open(&key, &NETWORK, &changed), Err(AddressRecordError::Seal), "byte {at}");
+        assert_eq!(
+            AddressRecord::open(&key, &NETWORK, &changed),
+            Err(AddressRecordError::Seal),
+            "byte {at}"
+        );
     }
     for length in 0..2 * SEALED_ASK_LENGTH {
         let mut other = sealed.clone();
@@ -105,7 +119,11 @@ fn rejects_forged_and_non_canonical_address_records() {
     let open = |bytes: &[u8], last| AddressRecord::open(&key, &NETWORK, &sealed(bytes, last));
     let good = address_record(1);
     assert_eq!(open(&good.bytes, 0), Ok(good.clone()));
-    assert_eq!(open(&good.bytes, 1), Err(AddressRecordError::Malformed), "non-zero padding must be rejected");
+    assert_eq!(
+        open(&good.bytes, 1),
+        Err(AddressRecordError::Malformed),
+        "non-zero padding must be rejected"
+    );
     assert_eq!(
         open(&[&good.bytes[..], &[0]].concat(), 0),
         Err(AddressRecordError::Malformed),
@@ -114,19 +132,48 @@ fn rejects_forged_and_non_canonical_address_records() {
 
     let sign = |body: &AddressRecordBody, prefix: &[u8]| {
         let encoded = cbor::encode(body);
-        let signature = signer().sign(&[prefix, &NETWORK.0, &encoded].concat()).to_bytes();
-        cbor::encode(&Signed { body: encoded.into(), signature: signature.into() })
+        let signature = signer()
+            .sign(&[prefix, &NETWORK.0, &encoded].concat())
+            .to_bytes();
+        cbor::encode(&Signed {
+            body: encoded.into(),
+            signature: signature.into(),
+        })
     };
     assert!(open(&sign(&body(1), SIGNED_PREFIX), 0).is_ok());
-    assert_eq!(open(&sign(&body(1), b"hopmesh record 1 "), 0), Err(AddressRecordError::Signature));
     assert_eq!(
-        open(&sign(&AddressRecordBody { stream: Some(0), ..body(1) }, SIGNED_PREFIX), 0),
+        open(&sign(&body(1), b"hopmesh record 1 "), 0),
+        Err(AddressRecordError::Signature)
+    );
+    assert_eq!(
+        open(
+            &sign(
+                &AddressRecordBody {
+                    stream: Some(0),
+                    ..body(1)
+                },
+                SIGNED_PREFIX
+            ),
+            0
+        ),
         Err(AddressRecordError::Malformed)
     );
-    let another = AddressRecordBody { node: NodeId([5; 32]), ..body(1) };
-    assert_eq!(open(&sign(&another, SIGNED_PREFIX), 0), Err(AddressRecordError::Signature));
-    assert_eq!(AddressRecord::sign(&another, &NETWORK, &signer()), Err(AddressRecordError::Signature));
-    assert_eq!(AddressRecord::sign(&body(9), &NETWORK, &signer()), Err(AddressRecordError::Malformed));
+    let another = AddressRecordBody {
+        node: NodeId([5; 32]),
+        ..body(1)
+    };
+    assert_eq!(
+        open(&sign(&another, SIGNED_PREFIX), 0),
+        Err(AddressRecordError::Signature)
+    );
+    assert_eq!(
+        AddressRecord::sign(&another, &NETWORK, &signer()),
+        Err(AddressRecordError::Signature)
+    );
+    assert_eq!(
+        AddressRecord::sign(&body(9), &NETWORK, &signer()),
+        Err(AddressRecordError::Malformed)
+    );
     let bytes = good.seal(&key, [4; 12]);
     assert_eq!(
         AddressRecord::open(&key, &NetworkId([8; 16]), &bytes),
@@ -141,7 +188,10 @@ fn a_length_beyond_the_plaintext_is_malformed() {
     text[..2].copy_from_slice(&u16::MAX.to_le_bytes());
     let key = SealKey::who(&secret());
     let bytes = key.seal([4; 12], &text);
-    assert_eq!(AddressRecord::open(&key, &NETWORK, &bytes), Err(AddressRecordError::Malformed));
+    assert_eq!(
+        AddressRecord::open(&key, &NETWORK, &bytes),
+        Err(AddressRecordError::Malformed)
+    );
 }
 
 #[test]

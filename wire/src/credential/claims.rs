@@ -88,7 +88,12 @@ impl Roles {
     }
 
     fn from_bits(bits: i128) -> Option<Self> {
-        let all = [Admission::Private, Admission::Invited, Admission::Unlisted, Admission::Listed];
+        let all = [
+            Admission::Private,
+            Admission::Invited,
+            Admission::Unlisted,
+            Admission::Listed,
+        ];
         let admission = all[usize::try_from(bits >> 2 & 3).ok()?];
         let roles = Self {
             admin: bits & 1 != 0,
@@ -97,7 +102,8 @@ impl Roles {
             is_ephemeral: bits & 16 != 0,
             is_provisional: false,
         };
-        let exclusive = u8::from(roles.admin) + u8::from(roles.is_public()) + u8::from(roles.is_ephemeral);
+        let exclusive =
+            u8::from(roles.admin) + u8::from(roles.is_public()) + u8::from(roles.is_ephemeral);
         (exclusive <= 1 && i128::from(roles.to_bits()) == bits).then_some(roles)
     }
 }
@@ -144,12 +150,17 @@ impl Claims {
     /// node id.
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
-        self.kept_ipv6.unwrap_or_else(|| ipv6_address(&self.network, &self.node))
+        self.kept_ipv6
+            .unwrap_or_else(|| ipv6_address(&self.network, &self.node))
     }
 
     /// The lowest protocol revision that can read these claims.
     pub(super) fn revision(&self) -> Revision {
-        if self.roles.is_ephemeral || self.roles.is_provisional { Revision::SIXTH } else { Revision::FIRST }
+        if self.roles.is_ephemeral || self.roles.is_provisional {
+            Revision::SIXTH
+        } else {
+            Revision::FIRST
+        }
     }
 
     /// Rank among nodes that claim the same name or address: the lowest keeps it.
@@ -165,7 +176,11 @@ impl Claims {
         const PUBLIC_RANK: u64 = 3 << 62;
         const PROVISIONAL_RANK: u64 = 7 << 61;
         if self.roles.is_ephemeral {
-            let last = if self.roles.is_provisional { u64::MAX } else { PUBLIC_RANK - 1 };
+            let last = if self.roles.is_provisional {
+                u64::MAX
+            } else {
+                PUBLIC_RANK - 1
+            };
             return last - self.not_before_s.min(u64::MAX >> SERIAL_BITS);
         }
         if self.roles.is_provisional {
@@ -174,7 +189,11 @@ impl Claims {
         if self.roles.is_public() {
             return self.serial | PUBLIC_RANK;
         }
-        if self.roles.admin { self.serial & !MEMBER_RANK } else { self.serial | MEMBER_RANK }
+        if self.roles.admin {
+            self.serial & !MEMBER_RANK
+        } else {
+            self.serial | MEMBER_RANK
+        }
     }
 
     /// When the node's first credential was issued, in seconds since 1970. The serial contains this time.
@@ -195,25 +214,41 @@ impl Claims {
     /// Whether a prefix lies inside the network's IPv4 range or IPv6 prefix.
     #[must_use]
     pub fn is_of_network(&self, prefix: &IpNet) -> bool {
-        self.network_prefixes().iter().any(|own| own.contains(prefix))
+        self.network_prefixes()
+            .iter()
+            .any(|own| own.contains(prefix))
     }
 
     /// The network's IPv4 range and IPv6 prefix.
     #[must_use]
     pub fn network_prefixes(&self) -> [IpNet; 2] {
-        [IpNet::V4(self.ipv4.trunc()), IpNet::V6(ipv6_prefix(&self.network))]
+        [
+            IpNet::V4(self.ipv4.trunc()),
+            IpNet::V6(ipv6_prefix(&self.network)),
+        ]
     }
 
     /// Prefixes of subnets behind the node. Several nodes may be routers for the same subnet.
     pub fn routed_prefixes(&self) -> impl Iterator<Item = IpNet> + '_ {
-        self.prefixes.iter().copied().filter(|prefix| !self.is_of_network(prefix))
+        self.prefixes
+            .iter()
+            .copied()
+            .filter(|prefix| !self.is_of_network(prefix))
     }
 
     /// Prefixes that belong to this node alone: its two addresses, and its prefixes inside the network's own.
     #[must_use]
     pub fn exclusive_prefixes(&self) -> Vec<IpNet> {
-        let addresses = [IpNet::V4(self.ipv4.addr().into()), IpNet::V6(self.ipv6().into())];
-        addresses.iter().chain(&self.prefixes).copied().filter(|prefix| self.is_of_network(prefix)).collect()
+        let addresses = [
+            IpNet::V4(self.ipv4.addr().into()),
+            IpNet::V6(self.ipv6().into()),
+        ];
+        addresses
+            .iter()
+            .chain(&self.prefixes)
+            .copied()
+            .filter(|prefix| self.is_of_network(prefix))
+            .collect()
     }
 
     /// Whether the explicit IPv6 address, if any, is valid: inside the network's prefix, and different from the derived
@@ -243,7 +278,11 @@ impl Claims {
             set = set.private_claim(IPV6, bytes(&ipv6.octets()));
         }
         set = set.private_claim(ROLES, Value::Integer(self.roles.to_bits().into()));
-        let prefixes: Vec<Value> = self.prefixes.iter().map(|prefix| bytes(&prefix_bytes(prefix))).collect();
+        let prefixes: Vec<Value> = self
+            .prefixes
+            .iter()
+            .map(|prefix| bytes(&prefix_bytes(prefix)))
+            .collect();
         let tags = self.tags.iter().map(text).collect();
         let services = self.services.iter().map(text).collect();
         for (number, values) in [(PREFIXES, prefixes), (TAGS, tags), (SERVICES, services)] {
@@ -252,9 +291,14 @@ impl Claims {
             }
         }
         if let Some(FormerName { name, until_s }) = &self.former_name {
-            set = set.private_claim(FORMER_NAME, Value::Array(vec![text(name), (*until_s).into()]));
+            set = set.private_claim(
+                FORMER_NAME,
+                Value::Array(vec![text(name), (*until_s).into()]),
+            );
         }
-        set.build().to_vec().expect("integers, text and bytes always encode")
+        set.build()
+            .to_vec()
+            .expect("integers, text and bytes always encode")
     }
 
     /// Ignores unknown claims, so the caller must compare the credential with its canonical encoding.
@@ -276,7 +320,11 @@ impl Claims {
             },
             kept_ipv6: match set_claim(set, IPV6) {
                 None => None,
-                Some(value) => Some(<[u8; 16]>::try_from(value.as_bytes()?.as_slice()).ok()?.into()),
+                Some(value) => Some(
+                    <[u8; 16]>::try_from(value.as_bytes()?.as_slice())
+                        .ok()?
+                        .into(),
+                ),
             },
             prefixes: set_array(set, PREFIXES, PREFIXES_MAX, |v| parse_prefix(v.as_bytes()?))?,
             tags: set_array(set, TAGS, TAGS_MAX, |v| v.as_text()?.parse().ok())?,
@@ -287,7 +335,8 @@ impl Claims {
             expires_s: unix(set.expiration_time.as_ref()?)?,
         };
         let routable = claims.prefixes.iter().all(is_routable) && is_host(claims.ipv4);
-        (routable && claims.may_keep_ipv6() && claims.not_before_s < claims.expires_s).then_some(claims)
+        (routable && claims.may_keep_ipv6() && claims.not_before_s < claims.expires_s)
+            .then_some(claims)
     }
 }
 
@@ -304,7 +353,9 @@ pub(super) fn is_host(address: Ipv4Net) -> bool {
 #[must_use]
 pub fn is_routable(prefix: &IpNet) -> bool {
     let length_min = if prefix.addr().is_ipv4() { 8 } else { 16 };
-    prefix.trunc() == *prefix && prefix.prefix_len() >= length_min && Forbidden::of(prefix.addr()).is_none()
+    prefix.trunc() == *prefix
+        && prefix.prefix_len() >= length_min
+        && Forbidden::of(prefix.addr()).is_none()
 }
 
 fn unix(timestamp: &Timestamp) -> Option<u64> {
@@ -316,13 +367,21 @@ fn unix(timestamp: &Timestamp) -> Option<u64> {
 
 fn set_claim(set: &ClaimsSet, number: i64) -> Option<&Value> {
     let label: ClaimName = RegisteredLabelWithPrivate::PrivateUse(number);
-    set.rest.iter().find(|(name, _)| *name == label).map(|(_, value)| value)
+    set.rest
+        .iter()
+        .find(|(name, _)| *name == label)
+        .map(|(_, value)| value)
 }
 
 fn parse_former_name(value: &Value) -> Option<FormerName> {
-    let [name, until_s] = value.as_array()?.as_slice() else { return None };
+    let [name, until_s] = value.as_array()?.as_slice() else {
+        return None;
+    };
     let name = name.as_text()?.parse().ok()?;
-    Some(FormerName { name, until_s: u64::try_from(i128::from(until_s.as_integer()?)).ok()? })
+    Some(FormerName {
+        name,
+        until_s: u64::try_from(i128::from(until_s.as_integer()?)).ok()?,
+    })
 }
 
 /// Reads an array claim. An absent claim is an empty array; an empty array that is present is not canonical.
@@ -334,6 +393,11 @@ fn set_array<T>(
 ) -> Option<Vec<T>> {
     match set_claim(set, number) {
         None => Some(Vec::new()),
-        Some(value) => value.as_array().filter(|a| a.len() <= max)?.iter().map(read).collect(),
+        Some(value) => value
+            .as_array()
+            .filter(|a| a.len() <= max)?
+            .iter()
+            .map(read)
+            .collect(),
     }
 }

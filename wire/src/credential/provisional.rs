@@ -7,7 +7,9 @@
 //! The node signs only its [`Place`]. All other claims follow from the terms, so it cannot have more than they grant.
 //! Whether the invite has a use left for it, and whether the place is free, depends on records: the reader must check that.
 
-use super::{CHAIN_LENGTH_MAX, Chain, Claims, Credential, CredentialError, KeyBinding, Roles, SERIAL_BITS};
+use super::{
+    CHAIN_LENGTH_MAX, Chain, Claims, Credential, CredentialError, KeyBinding, Roles, SERIAL_BITS,
+};
 use crate::invite::{InviteProof, MEMORY_S, SignedTerms, Terms};
 use crate::record::Signed;
 use crate::{Name, NetworkId, NodeId, NoisePublicKey, cbor};
@@ -68,15 +70,25 @@ impl Chain {
     /// The successor of a provisional chain, by which its node leaves the network; `None` for other chains.
     #[must_use]
     pub fn departure(&self, key: &SigningKey) -> Option<Self> {
-        let Provisional { terms, proof, place } = self.provisional.as_deref()?;
-        let place = Place { serial: place.serial.saturating_add(1), has_left: true, ..place.clone() };
+        let Provisional {
+            terms,
+            proof,
+            place,
+        } = self.provisional.as_deref()?;
+        let place = Place {
+            serial: place.serial.saturating_add(1),
+            has_left: true,
+            ..place.clone()
+        };
         Self::sign_place(self.root, self.admin.as_ref()?, terms, *proof, &place, key).ok()
     }
 
     /// The terms of the invite on which a provisional chain rests; `None` for other chains.
     #[must_use]
     pub fn terms(&self) -> Option<&Terms> {
-        self.provisional.as_ref().map(|provisional| provisional.terms.terms())
+        self.provisional
+            .as_ref()
+            .map(|provisional| provisional.terms.terms())
     }
 
     /// Whether no admin has signed the node's credential.
@@ -88,7 +100,9 @@ impl Chain {
     /// Whether this is a [`Chain::departure`].
     #[must_use]
     pub fn is_departure(&self) -> bool {
-        self.provisional.as_ref().is_some_and(|provisional| provisional.place.has_left)
+        self.provisional
+            .as_ref()
+            .is_some_and(|provisional| provisional.place.has_left)
     }
 
     fn sign_place(
@@ -102,22 +116,36 @@ impl Chain {
         let network = maker.claims.network;
         let signed = Signed::sign(&place_prefix(&network, terms.terms()), place, key);
         let binding = KeyBinding::sign(&network, &place.noise_key, key);
-        let parts =
-            [maker.bytes.clone(), terms.bytes().to_vec(), proof.0.to_vec(), signed, binding.0.to_vec()];
+        let parts = [
+            maker.bytes.clone(),
+            terms.bytes().to_vec(),
+            proof.0.to_vec(),
+            signed,
+            binding.0.to_vec(),
+        ];
         let chain = Self::verify_provisional(root, &parts.map(ByteVec::from))?;
-        if chain.encode().len() > CHAIN_LENGTH_MAX { Err(CredentialError::Malformed) } else { Ok(chain) }
+        if chain.encode().len() > CHAIN_LENGTH_MAX {
+            Err(CredentialError::Malformed)
+        } else {
+            Ok(chain)
+        }
     }
 
-    pub(super) fn verify_provisional(root: [u8; 32], parts: &[ByteVec; 5]) -> Result<Self, CredentialError> {
+    pub(super) fn verify_provisional(
+        root: [u8; 32],
+        parts: &[ByteVec; 5],
+    ) -> Result<Self, CredentialError> {
         let [admin, terms, proof, signed_place, binding] = parts;
-        let signature =
-            |bytes: &ByteVec| <[u8; 64]>::try_from(&bytes[..]).map_err(|_| CredentialError::Malformed);
+        let signature = |bytes: &ByteVec| {
+            <[u8; 64]>::try_from(&bytes[..]).map_err(|_| CredentialError::Malformed)
+        };
         let network = NetworkId::of_root(&root);
         let admin = Credential::verify(admin, &root, network)?;
         let terms = SignedTerms::verify(terms, &admin.claims)?;
         let signed: Signed = cbor::decode(signed_place).map_err(|_| CredentialError::Malformed)?;
         let place: Place = cbor::decode(&signed.body).map_err(|_| CredentialError::Malformed)?;
-        let claims = claims_of(&place, terms.terms(), &admin.claims).ok_or(CredentialError::Authority)?;
+        let claims =
+            claims_of(&place, terms.terms(), &admin.claims).ok_or(CredentialError::Authority)?;
         if !signed.verifies(&place_prefix(&network, terms.terms()), &place.node) {
             return Err(CredentialError::Signature);
         }
@@ -125,9 +153,22 @@ impl Chain {
         proof.verify(&terms.terms().key, &network, &place.node, &place.noise_key)?;
         let binding = KeyBinding(signature(binding)?.into());
         binding.verify(&network, &place.node, &place.noise_key)?;
-        let leaf = Credential { claims, bytes: signed_place.to_vec() };
-        let provisional = Some(Box::new(Provisional { terms, proof, place }));
-        Ok(Self { root, admin: Some(admin), provisional, leaf, binding })
+        let leaf = Credential {
+            claims,
+            bytes: signed_place.to_vec(),
+        };
+        let provisional = Some(Box::new(Provisional {
+            terms,
+            proof,
+            place,
+        }));
+        Ok(Self {
+            root,
+            admin: Some(admin),
+            provisional,
+            leaf,
+            binding,
+        })
     }
 }
 

@@ -52,16 +52,25 @@ impl AddressRecordMessage<'_> {
     /// If the message was not created by the parser and is shorter than a nonce.
     #[must_use]
     pub fn nonce(&self) -> [u8; NONCE_LENGTH] {
-        *self.sealed.first_chunk().expect("a sealed address record has a fixed length")
+        *self
+            .sealed
+            .first_chunk()
+            .expect("a sealed address record has a fixed length")
     }
 }
 
 /// Parses a datagram with an address record.
 pub(super) fn parse(bytes: &[u8]) -> Option<Datagram<'_>> {
     let (header, sealed) = bytes.split_first_chunk::<HEADER_LENGTH>()?;
-    let stage = AddressRecordStage::ALL.into_iter().find(|stage| *stage as u8 == header[2])?;
+    let stage = AddressRecordStage::ALL
+        .into_iter()
+        .find(|stage| *stage as u8 == header[2])?;
     let fits = bytes.len() == stage.length();
-    fits.then_some(Datagram::AddressRecord(AddressRecordMessage { stage, mark: header[3], sealed }))
+    fits.then_some(Datagram::AddressRecord(AddressRecordMessage {
+        stage,
+        mark: header[3],
+        sealed,
+    }))
 }
 
 /// Writes a datagram with a sealed address record. `sealed` comes from [`crate::AddressRecord::seal_ask`] for an ask,
@@ -71,6 +80,10 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Datagram<'_>> {
 /// If the length of `sealed` does not match the stage.
 #[must_use]
 pub fn write_address_record(stage: AddressRecordStage, mark: u8, sealed: &[u8]) -> Vec<u8> {
-    assert_eq!(HEADER_LENGTH + sealed.len(), stage.length(), "each stage has a fixed length");
+    assert_eq!(
+        HEADER_LENGTH + sealed.len(),
+        stage.length(),
+        "each stage has a fixed length"
+    );
     [&[kind::ADDRESS_RECORD, VERSION, stage as u8, mark], sealed].concat()
 }

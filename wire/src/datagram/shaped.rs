@@ -24,7 +24,10 @@ impl Sealed {
     /// Parses the clear part of a shaped datagram.
     pub(super) fn parse_shaped(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.first_chunk::<OVERHEAD>()?;
-        Some(Self { receiver: u32_at(bytes, 2)?, counter: u32_at(bytes, 6)?.into() })
+        Some(Self {
+            receiver: u32_at(bytes, 2)?,
+            counter: u32_at(bytes, 6)?.into(),
+        })
     }
 
     /// The clear part of a shaped datagram. `None` unless the counter is below 2^32.
@@ -69,13 +72,20 @@ impl ShapedHeader {
     /// A header that has no relation to other packets, and requests no report.
     #[must_use]
     pub fn of(content: ShapedContent) -> Self {
-        Self { content, is_request: false, original_distance: 0, previous_distance: 0 }
+        Self {
+            content,
+            is_request: false,
+            original_distance: 0,
+            previous_distance: 0,
+        }
     }
 
     /// Parses the start of a plaintext. `None` if it is too short or has an unknown value.
     #[must_use]
     pub fn parse(plaintext: &[u8]) -> Option<Self> {
-        let &[content, request @ (0 | 1), a, b, c, d] = plaintext.first_chunk()? else { return None };
+        let &[content, request @ (0 | 1), a, b, c, d] = plaintext.first_chunk()? else {
+            return None;
+        };
         let content = match content {
             0 => ShapedContent::Empty,
             1 => ShapedContent::Packet,
@@ -120,8 +130,12 @@ impl Report {
     /// Whether the bitmap shows this counter as arrived.
     #[must_use]
     pub fn contains(&self, counter: u32) -> bool {
-        let Some(bit) = counter.checked_sub(self.first) else { return false };
-        self.bitmap.get(bit as usize / 8).is_some_and(|byte| byte >> (bit % 8) & 1 == 1)
+        let Some(bit) = counter.checked_sub(self.first) else {
+            return false;
+        };
+        self.bitmap
+            .get(bit as usize / 8)
+            .is_some_and(|byte| byte >> (bit % 8) & 1 == 1)
     }
 
     /// Parses a report. `None` if it is truncated or exceeds a limit.
@@ -133,13 +147,28 @@ impl Report {
         if count > REPORT_ARRIVALS_MAX || bitmap.len() > REPORT_COUNTERS_MAX as usize / 8 {
             return None;
         }
-        let (request, first, time_us) = (u32_at(header, 0)?, u32_at(header, 4)?, u32_at(header, 8)?);
+        let (request, first, time_us) =
+            (u32_at(header, 0)?, u32_at(header, 4)?, u32_at(header, 8)?);
         let arrival = |&[a, b, c, d]: &[u8; 4]| {
             let age_us = u32::from(u16::from_le_bytes([c, d])) * AGE_UNIT_US;
-            Some((first.checked_add(u16::from_le_bytes([a, b]).into())?, time_us.wrapping_sub(age_us)))
+            Some((
+                first.checked_add(u16::from_le_bytes([a, b]).into())?,
+                time_us.wrapping_sub(age_us),
+            ))
         };
-        let arrivals = arrivals.as_chunks().0.iter().map(arrival).collect::<Option<_>>()?;
-        Some(Self { request, first, time_us, arrivals, bitmap: bitmap.to_vec() })
+        let arrivals = arrivals
+            .as_chunks()
+            .0
+            .iter()
+            .map(arrival)
+            .collect::<Option<_>>()?;
+        Some(Self {
+            request,
+            first,
+            time_us,
+            arrivals,
+            bitmap: bitmap.to_vec(),
+        })
     }
 
     /// Encodes the report.
@@ -150,9 +179,16 @@ impl Report {
             let age = u16::try_from(self.time_us.wrapping_sub(*at_us) / AGE_UNIT_US).ok()?;
             Some([offset, age].map(u16::to_le_bytes))
         };
-        let mut bytes = [self.request, self.first, self.time_us].map(u32::to_le_bytes).concat();
+        let mut bytes = [self.request, self.first, self.time_us]
+            .map(u32::to_le_bytes)
+            .concat();
         bytes.push(0);
-        for arrival in self.arrivals.iter().filter_map(relative).take(REPORT_ARRIVALS_MAX) {
+        for arrival in self
+            .arrivals
+            .iter()
+            .filter_map(relative)
+            .take(REPORT_ARRIVALS_MAX)
+        {
             bytes[REPORT_HEADER_LENGTH - 1] += 1;
             bytes.extend(arrival.as_flattened());
         }
@@ -168,30 +204,57 @@ mod tests {
 
     fn report() -> Report {
         let arrivals = vec![(100, u32::MAX - 25), (109, 6)];
-        Report { request: 109, first: 100, time_us: 6, arrivals, bitmap: vec![0b1, 0b10] }
+        Report {
+            request: 109,
+            first: 100,
+            time_us: 6,
+            arrivals,
+            bitmap: vec![0b1, 0b10],
+        }
     }
 
     #[test]
     fn a_shaped_datagram_is_parsed_and_relayed() {
-        let sealed = Sealed { receiver: 7, counter: u32::MAX.into() };
+        let sealed = Sealed {
+            receiver: 7,
+            counter: u32::MAX.into(),
+        };
         let mut datagram = sealed.shaped_header().unwrap().to_vec();
         datagram.resize(OVERHEAD, 0);
         assert_eq!(Datagram::parse(&datagram), Some(Datagram::Shaped(sealed)));
         assert_eq!(Datagram::parse(&datagram[..OVERHEAD - 1]), None);
         let mut label = [0; LABEL_LENGTH];
         write_label(&mut label, 1);
-        assert!(matches!(Datagram::parse(&[&label, &datagram[..]].concat()), Some(Datagram::Labelled(_))));
-        assert_eq!(Sealed { receiver: 7, counter: 1 << 32 }.shaped_header(), None);
+        assert!(matches!(
+            Datagram::parse(&[&label, &datagram[..]].concat()),
+            Some(Datagram::Labelled(_))
+        ));
+        assert_eq!(
+            Sealed {
+                receiver: 7,
+                counter: 1 << 32
+            }
+            .shaped_header(),
+            None
+        );
     }
 
     #[test]
     fn headers_round_trip_and_unknown_values_are_rejected() {
         let content = ShapedContent::ChecksumOffloaded;
-        let header =
-            ShapedHeader { content, is_request: true, original_distance: 0x102, previous_distance: 3 };
+        let header = ShapedHeader {
+            content,
+            is_request: true,
+            original_distance: 0x102,
+            previous_distance: 3,
+        };
         assert_eq!(header.encode(), [2, 1, 2, 1, 3, 0]);
         assert_eq!(ShapedHeader::parse(&header.encode()), Some(header));
-        for bytes in [&[4, 0, 0, 0, 0, 0][..], &[1, 2, 0, 0, 0, 0], &[1, 0, 0, 0, 0]] {
+        for bytes in [
+            &[4, 0, 0, 0, 0, 0][..],
+            &[1, 2, 0, 0, 0, 0],
+            &[1, 0, 0, 0, 0],
+        ] {
             assert_eq!(ShapedHeader::parse(bytes), None, "{bytes:?}");
         }
     }
@@ -199,16 +262,26 @@ mod tests {
     #[test]
     fn a_report_round_trips_across_the_wrap_of_its_clock() {
         assert_eq!(Report::parse(&report().encode()), Some(report()));
-        let arrived: Vec<u32> = (0..200).filter(|counter| report().contains(*counter)).collect();
+        let arrived: Vec<u32> = (0..200)
+            .filter(|counter| report().contains(*counter))
+            .collect();
         assert_eq!(arrived, [100, 109]);
     }
 
     #[test]
     fn the_longest_report_fits_every_path_and_a_longer_one_is_rejected() {
         let bitmap = vec![0xff; REPORT_COUNTERS_MAX as usize / 8];
-        let longest = Report { arrivals: vec![(100, 6); 100], bitmap, ..report() }.encode();
+        let longest = Report {
+            arrivals: vec![(100, 6); 100],
+            bitmap,
+            ..report()
+        }
+        .encode();
         assert!(longest.len() + OVERHEAD + LABEL_LENGTH <= SLOW_LENGTH_MAX);
-        assert_eq!(Report::parse(&longest).unwrap().arrivals.len(), REPORT_ARRIVALS_MAX);
+        assert_eq!(
+            Report::parse(&longest).unwrap().arrivals.len(),
+            REPORT_ARRIVALS_MAX
+        );
         assert_eq!(Report::parse(&[&longest[..], &[0]].concat()), None);
         assert_eq!(Report::parse(&longest[..20]), None);
     }

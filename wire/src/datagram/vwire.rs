@@ -17,7 +17,11 @@ impl VwireAddress {
     /// `None` unless the number is below 2^31.
     #[must_use]
     pub fn new(number: u32, is_endpoint: bool) -> Option<Self> {
-        (number < ENDPOINT).then_some(Self(if is_endpoint { number | ENDPOINT } else { number }))
+        (number < ENDPOINT).then_some(Self(if is_endpoint {
+            number | ENDPOINT
+        } else {
+            number
+        }))
     }
 
     /// Whether this end provides the service.
@@ -59,7 +63,9 @@ pub struct VwireHeader {
 
 impl VwireHeader {
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
-        let bytes = bytes.first_chunk::<OVERHEAD>().filter(|bytes| matches!(bytes[1], IP | ETHERNET))?;
+        let bytes = bytes
+            .first_chunk::<OVERHEAD>()
+            .filter(|bytes| matches!(bytes[1], IP | ETHERNET))?;
         let form = match bytes[0] {
             kind::DATA => VwireForm::Whole,
             kind::CHECKSUM_OFFLOADED => VwireForm::ChecksumOffloaded,
@@ -70,8 +76,13 @@ impl VwireHeader {
         let mut counter = [0; 8];
         counter[..6].copy_from_slice(&bytes[8..14]);
         Some(Self {
-            sealed: Sealed { receiver: u32_at(bytes, 4)?, counter: u64::from_le_bytes(counter) },
-            to: VwireAddress(u32::from_le_bytes([bytes[2], bytes[3], bytes[14], bytes[15]])),
+            sealed: Sealed {
+                receiver: u32_at(bytes, 4)?,
+                counter: u64::from_le_bytes(counter),
+            },
+            to: VwireAddress(u32::from_le_bytes([
+                bytes[2], bytes[3], bytes[14], bytes[15],
+            ])),
             is_ethernet: bytes[1] == ETHERNET,
             form,
         })

@@ -19,7 +19,9 @@ fn ipv6_reporter() -> IpAddr {
 
 fn ipv4(source: &str, destination: &str, protocol: u8, payload: &[u8]) -> Vec<u8> {
     let length = u16::try_from(20 + payload.len()).unwrap().to_be_bytes();
-    let mut bytes = vec![0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, protocol, 0, 0];
+    let mut bytes = vec![
+        0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, protocol, 0, 0,
+    ];
     bytes.extend(source.parse::<Ipv4Addr>().unwrap().octets());
     bytes.extend(destination.parse::<Ipv4Addr>().unwrap().octets());
     [&bytes, payload].concat()
@@ -57,7 +59,10 @@ fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
     let icmp = match packet.source {
         IpAddr::V4(_) => {
             assert!(error.len() <= 576, "{} bytes", error.len());
-            assert!(verifies(&[&error[..20]]), "the IPv4 header checksum must be valid");
+            assert!(
+                verifies(&[&error[..20]]),
+                "the IPv4 header checksum must be valid"
+            );
             assert!(verifies(&[&error[20..]]), "the ICMP checksum must be valid");
             assert_eq!(packet.protocol, 1);
             &error[20..]
@@ -66,12 +71,20 @@ fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
             assert!(error.len() <= 1280, "{} bytes", error.len());
             let length = u32::try_from(error.len() - 40).unwrap().to_be_bytes();
             let pseudo_header = [&error[8..40], &length[..], &[0, 0, 0, 58]].concat();
-            assert!(verifies(&[&pseudo_header, &error[40..]]), "the ICMPv6 checksum must be valid");
+            assert!(
+                verifies(&[&pseudo_header, &error[40..]]),
+                "the ICMPv6 checksum must be valid"
+            );
             assert_eq!(packet.protocol, 58);
             &error[40..]
         }
     };
-    (icmp[0], icmp[1], u32::from_be_bytes([icmp[4], icmp[5], icmp[6], icmp[7]]), &icmp[8..])
+    (
+        icmp[0],
+        icmp[1],
+        u32::from_be_bytes([icmp[4], icmp[5], icmp[6], icmp[7]]),
+        &icmp[8..],
+    )
 }
 
 #[test]
@@ -87,23 +100,38 @@ fn the_reference_checksum_detects_a_wrong_header() {
 
 #[test]
 fn unreachable_answers_the_source_with_the_reason() {
-    for length in (0..1500).step_by(7).chain([520, 521, 527, 528, 529, 1191, 1192, 1193]) {
+    for length in (0..1500)
+        .step_by(7)
+        .chain([520, 521, 527, 528, 529, 1191, 1192, 1193])
+    {
         let payload = random_bytes(length, length as u64);
         for (reason, ipv4_code, ipv6_code) in REASONS {
             let offending = ipv4("10.9.0.2", "10.9.0.3", 17, &payload);
             let error = unreachable(&offending, ipv4_reporter(), reason).unwrap();
-            assert_eq!(dissect(&error), (3, ipv4_code, 0, &offending[..offending.len().min(548)]));
+            assert_eq!(
+                dissect(&error),
+                (3, ipv4_code, 0, &offending[..offending.len().min(548)])
+            );
             let packet = Packet::parse(&error).unwrap();
-            assert_eq!((packet.source, packet.destination), (ipv4_reporter(), "10.9.0.2".parse().unwrap()));
+            assert_eq!(
+                (packet.source, packet.destination),
+                (ipv4_reporter(), "10.9.0.2".parse().unwrap())
+            );
 
             if length == 0 {
                 continue; // no IPv6 packet with UDP
             }
             let offending = ipv6("fd09::2", "fd09::3", 17, &payload);
             let error = unreachable(&offending, ipv6_reporter(), reason).unwrap();
-            assert_eq!(dissect(&error), (1, ipv6_code, 0, &offending[..offending.len().min(1232)]));
+            assert_eq!(
+                dissect(&error),
+                (1, ipv6_code, 0, &offending[..offending.len().min(1232)])
+            );
             let packet = Packet::parse(&error).unwrap();
-            assert_eq!((packet.source, packet.destination), (ipv6_reporter(), "fd09::2".parse().unwrap()));
+            assert_eq!(
+                (packet.source, packet.destination),
+                (ipv6_reporter(), "fd09::2".parse().unwrap())
+            );
         }
     }
 }
@@ -136,7 +164,12 @@ fn icmp_errors_are_never_answered() {
         let information = (128..=255).contains(&kind) && kind != 137;
         // A preceding hop-by-hop header makes no difference.
         let direct = ipv6("fd09::2", "fd09::3", 58, &[kind, 0, 0, 0, 0, 0, 0, 0]);
-        let behind = ipv6("fd09::2", "fd09::3", 0, &[58, 0, 1, 4, 0, 0, 0, 0, kind, 0, 0, 0]);
+        let behind = ipv6(
+            "fd09::2",
+            "fd09::3",
+            0,
+            &[58, 0, 1, 4, 0, 0, 0, 0, kind, 0, 0, 0],
+        );
         for offending in [direct, behind] {
             let answered = too_big(&offending, ipv6_reporter(), 1280).is_some();
             assert_eq!(answered, information, "ICMPv6 type {kind}");
@@ -148,7 +181,11 @@ fn icmp_errors_are_never_answered() {
         None,
         "ICMP without a type must not be answered"
     );
-    let error = unreachable(&ipv4("10.9.0.2", "10.9.0.3", 6, b"data"), ipv4_reporter(), Unreachable::NoRoute);
+    let error = unreachable(
+        &ipv4("10.9.0.2", "10.9.0.3", 6, b"data"),
+        ipv4_reporter(),
+        Unreachable::NoRoute,
+    );
     assert_eq!(
         unreachable(&error.unwrap(), ipv4_reporter(), Unreachable::NoRoute),
         None,
@@ -162,31 +199,72 @@ fn only_first_fragments_are_answered() {
     offending[6] = 0x20; // more fragments
     assert!(unreachable(&offending, ipv4_reporter(), Unreachable::NoRoute).is_some());
     offending[7] = 1; // not the first
-    assert_eq!(unreachable(&offending, ipv4_reporter(), Unreachable::NoRoute), None);
-    let first = ipv6("fd09::2", "fd09::3", 44, &[17, 0, 0, 1, 0, 0, 0, 0, 1, 2, 3, 4]);
-    let later = ipv6("fd09::2", "fd09::3", 44, &[17, 0, 0, 8, 0, 0, 0, 0, 1, 2, 3, 4]);
+    assert_eq!(
+        unreachable(&offending, ipv4_reporter(), Unreachable::NoRoute),
+        None
+    );
+    let first = ipv6(
+        "fd09::2",
+        "fd09::3",
+        44,
+        &[17, 0, 0, 1, 0, 0, 0, 0, 1, 2, 3, 4],
+    );
+    let later = ipv6(
+        "fd09::2",
+        "fd09::3",
+        44,
+        &[17, 0, 0, 8, 0, 0, 0, 0, 1, 2, 3, 4],
+    );
     assert!(unreachable(&first, ipv6_reporter(), Unreachable::NoRoute).is_some());
-    assert_eq!(unreachable(&later, ipv6_reporter(), Unreachable::NoRoute), None);
+    assert_eq!(
+        unreachable(&later, ipv6_reporter(), Unreachable::NoRoute),
+        None
+    );
 }
 
 #[test]
 fn packets_with_multicast_or_special_addresses_are_never_answered() {
-    for bad in ["0.0.0.0", "127.0.0.1", "169.254.1.1", "224.0.0.1", "255.255.255.255"] {
+    for bad in [
+        "0.0.0.0",
+        "127.0.0.1",
+        "169.254.1.1",
+        "224.0.0.1",
+        "255.255.255.255",
+    ] {
         let from = ipv4(bad, "10.9.0.3", 17, b"data");
-        assert_eq!(unreachable(&from, ipv4_reporter(), Unreachable::NoRoute), None, "from {bad}");
+        assert_eq!(
+            unreachable(&from, ipv4_reporter(), Unreachable::NoRoute),
+            None,
+            "from {bad}"
+        );
     }
     for bad in ["0.0.0.0", "224.0.0.1", "255.255.255.255"] {
         let to = ipv4("10.9.0.2", bad, 17, b"data");
-        assert_eq!(unreachable(&to, ipv4_reporter(), Unreachable::NoRoute), None, "to {bad}");
+        assert_eq!(
+            unreachable(&to, ipv4_reporter(), Unreachable::NoRoute),
+            None,
+            "to {bad}"
+        );
     }
     for bad in ["::", "::1", "fe80::1", "ff02::1", "::ffff:10.0.0.1"] {
         let from = ipv6(bad, "fd09::3", 17, b"data");
-        assert_eq!(unreachable(&from, ipv6_reporter(), Unreachable::NoRoute), None, "from {bad}");
+        assert_eq!(
+            unreachable(&from, ipv6_reporter(), Unreachable::NoRoute),
+            None,
+            "from {bad}"
+        );
     }
     let to = ipv6("fd09::2", "ff02::fb", 17, b"data");
-    assert_eq!(too_big(&to, ipv6_reporter(), 1280), None, "a multicast packet must not be answered");
+    assert_eq!(
+        too_big(&to, ipv6_reporter(), 1280),
+        None,
+        "a multicast packet must not be answered"
+    );
     let other_family = ipv6("fd09::2", "fd09::3", 17, b"data");
-    assert_eq!(unreachable(&other_family, ipv4_reporter(), Unreachable::NoRoute), None);
+    assert_eq!(
+        unreachable(&other_family, ipv4_reporter(), Unreachable::NoRoute),
+        None
+    );
 }
 
 #[test]
@@ -204,7 +282,10 @@ fn random_bytes_of_any_length_do_no_harm() {
                 }
             }
             for reporter in [ipv4_reporter(), ipv6_reporter()] {
-                let errors = [unreachable(&bytes, reporter, REASONS[0].0), too_big(&bytes, reporter, 1280)];
+                let errors = [
+                    unreachable(&bytes, reporter, REASONS[0].0),
+                    too_big(&bytes, reporter, 1280),
+                ];
                 for error in errors.iter().flatten() {
                     dissect(error);
                     answered += 1;
@@ -212,5 +293,8 @@ fn random_bytes_of_any_length_do_no_harm() {
             }
         }
     }
-    assert!(answered > 1000, "too few inputs were valid packets: {answered}");
+    assert!(
+        answered > 1000,
+        "too few inputs were valid packets: {answered}"
+    );
 }

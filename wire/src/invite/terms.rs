@@ -6,7 +6,9 @@
 use super::{Invite, InviteRole};
 use crate::credential::{CredentialError, SERVICES_MAX, TAGS_MAX, verify_signature};
 use crate::record::Signed;
-use crate::{Claims, Commitment, InviteId, InviteKey, Name, NetworkId, NodeId, NoisePublicKey, cbor, secret};
+use crate::{
+    Claims, Commitment, InviteId, InviteKey, Name, NetworkId, NodeId, NoisePublicKey, cbor, secret,
+};
 use ed25519_dalek::{Signer, SigningKey};
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
@@ -97,7 +99,8 @@ impl Terms {
     fn is_valid(&self) -> bool {
         let is_for_one = self.name.is_some() || self.ipv4.is_some() || !self.may_be_provisional();
         let uses_max = if is_for_one { 1 } else { USES_MAX };
-        self.uses.map_or(!is_for_one, |uses| (1..=uses_max).contains(&uses))
+        self.uses
+            .map_or(!is_for_one, |uses| (1..=uses_max).contains(&uses))
             && self.role != InviteRole::Public
             && self.tags.len() <= TAGS_MAX
             && self.services.len() <= SERVICES_MAX
@@ -119,15 +122,20 @@ impl SignedTerms {
     /// [`CredentialError`] if the terms are malformed, or not signed by that node, or if it is not an admin.
     pub fn verify(bytes: &[u8], maker: &Claims) -> Result<Self, CredentialError> {
         let signed: Signed = cbor::decode(bytes).map_err(|_| CredentialError::Malformed)?;
-        let terms =
-            cbor::decode(&signed.body).ok().filter(Terms::is_valid).ok_or(CredentialError::Malformed)?;
+        let terms = cbor::decode(&signed.body)
+            .ok()
+            .filter(Terms::is_valid)
+            .ok_or(CredentialError::Malformed)?;
         if !maker.roles.admin {
             return Err(CredentialError::Authority);
         }
         if !signed.verifies(&[TERMS_LABEL, &maker.network.0].concat(), &maker.node) {
             return Err(CredentialError::Signature);
         }
-        Ok(Self { terms, bytes: bytes.to_vec() })
+        Ok(Self {
+            terms,
+            bytes: bytes.to_vec(),
+        })
     }
 
     /// The terms.
@@ -167,7 +175,11 @@ impl InviteProof {
         node: &NodeId,
         noise_key: &NoisePublicKey,
     ) -> Result<(), CredentialError> {
-        verify_signature(&key.0, &proof_message(network, node, noise_key), &self.0[..])
+        verify_signature(
+            &key.0,
+            &proof_message(network, node, noise_key),
+            &self.0[..],
+        )
     }
 }
 

@@ -1,18 +1,31 @@
 use super::*;
 
 fn limiter(block: BlockSize) -> PrefixLimiter {
-    PrefixLimiter::new(PrefixLimits { block, per_block: 10, total: 100, counters: 1024 }, [7; 32])
+    PrefixLimiter::new(
+        PrefixLimits {
+            block,
+            per_block: 10,
+            total: 100,
+            counters: 1024,
+        },
+        [7; 32],
+    )
 }
 
 fn taken(limiter: &mut PrefixLimiter, address: &str, times: usize, now: Instant) -> usize {
-    (0..times).filter(|_| limiter.take(address.parse().unwrap(), now)).count()
+    (0..times)
+        .filter(|_| limiter.take(address.parse().unwrap(), now))
+        .count()
 }
 
 #[test]
 fn a_window_does_not_count_what_it_rejects() {
     let now = start();
     let mut window = Window::default();
-    assert_eq!([7, 4, 3, 1].map(|amount| window.take(amount, 10, now)), [true, false, true, false]);
+    assert_eq!(
+        [7, 4, 3, 1].map(|amount| window.take(amount, 10, now)),
+        [true, false, true, false]
+    );
     assert!(!window.take(1, 10, now + SECOND / 2));
     assert!(window.take(10, 10, now + SECOND));
 }
@@ -29,7 +42,15 @@ fn addresses_of_one_block_share_its_budget_until_the_next_second() {
         let mut limiter = limiter(block);
         assert_eq!(taken(&mut limiter, one, 100, now), 10, "{one}");
         assert_eq!(taken(&mut limiter, neighbour, 100, now), 0, "{neighbour}");
-        assert_eq!(taken(&mut limiter, neighbour, 100, now + SECOND - Duration::from_nanos(1)), 0);
+        assert_eq!(
+            taken(
+                &mut limiter,
+                neighbour,
+                100,
+                now + SECOND - Duration::from_nanos(1)
+            ),
+            0
+        );
         assert_eq!(taken(&mut limiter, neighbour, 100, now + SECOND), 10);
     }
 }
@@ -44,7 +65,11 @@ fn another_block_has_its_own_budget() {
     ] {
         let now = start();
         let mut limiter = limiter(block);
-        assert_eq!([one, other].map(|address| taken(&mut limiter, address, 100, now)), [10, 10], "{other}");
+        assert_eq!(
+            [one, other].map(|address| taken(&mut limiter, address, 100, now)),
+            [10, 10],
+            "{other}"
+        );
     }
 }
 
@@ -52,7 +77,9 @@ fn another_block_has_its_own_budget() {
 fn all_blocks_together_get_no_more_than_the_total() {
     let now = start();
     let mut limiter = limiter(BlockSize::SITE);
-    let sum: usize = (0..=255).map(|n| taken(&mut limiter, &format!("198.51.{n}.1"), 10, now)).sum();
+    let sum: usize = (0..=255)
+        .map(|n| taken(&mut limiter, &format!("198.51.{n}.1"), 10, now))
+        .sum();
     assert_eq!(sum, 100);
     assert_eq!(taken(&mut limiter, "203.0.113.1", 1, now + SECOND / 2), 0);
     assert_eq!(taken(&mut limiter, "203.0.113.1", 1, now + SECOND), 1);
@@ -61,14 +88,21 @@ fn all_blocks_together_get_no_more_than_the_total() {
 #[test]
 fn a_shared_limiter_refills_when_it_is_renewed() {
     let limiter = limiter(BlockSize::HOST);
-    let taken = || (0..1000).filter(|_| limiter.take_shared([192, 0, 2, 1].into())).count();
+    let taken = || {
+        (0..1000)
+            .filter(|_| limiter.take_shared([192, 0, 2, 1].into()))
+            .count()
+    };
     assert_eq!([taken(), taken()], [10, 0]);
     limiter.renew();
     assert_eq!(taken(), 10);
 }
 
 fn start() -> Instant {
-    #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "virtual time counts from any instant"
+    )]
     Instant::now()
 }
 
@@ -78,7 +112,10 @@ fn allows_the_burst_and_then_the_rate() {
     let now = start();
     let mut bucket = TokenBucket::default();
     let mut taken = |now| (0..100).filter(|_| bucket.take(rate, 1, now)).count();
-    assert_eq!([now, now + SECOND, now + 3600 * SECOND].map(&mut taken), [10, 4, 10]);
+    assert_eq!(
+        [now, now + SECOND, now + 3600 * SECOND].map(&mut taken),
+        [10, 4, 10]
+    );
 }
 
 #[test]
@@ -106,8 +143,14 @@ fn each_key_has_its_own_maximum() {
 #[test]
 fn the_total_limits_all_keys_together() {
     let quota = Quota::with_total(2, 3);
-    let mut held: Vec<_> = ["a", "a", "a", "b", "c"].iter().filter_map(|key| quota.acquire(*key)).collect();
-    assert_eq!((quota.taken(), quota.taken_by(&"a"), quota.taken_by(&"c")), (3, 2, 0));
+    let mut held: Vec<_> = ["a", "a", "a", "b", "c"]
+        .iter()
+        .filter_map(|key| quota.acquire(*key))
+        .collect();
+    assert_eq!(
+        (quota.taken(), quota.taken_by(&"a"), quota.taken_by(&"c")),
+        (3, 2, 0)
+    );
     held.pop();
     assert!(quota.acquire("c").is_some());
 }

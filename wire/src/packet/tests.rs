@@ -5,8 +5,15 @@ use super::*;
 /// An IPv4 packet from 10.0.0.1 to 10.0.0.2 with these options (padded by the caller) and payload.
 fn ipv4(options: &[u8], payload: &[u8]) -> Vec<u8> {
     let header_length = IPV4_HEADER_LENGTH + options.len();
-    let length = u16::try_from(header_length + payload.len()).unwrap().to_be_bytes();
-    let mut bytes = vec![0x40 | u8::try_from(header_length / 4).unwrap(), 0, length[0], length[1]];
+    let length = u16::try_from(header_length + payload.len())
+        .unwrap()
+        .to_be_bytes();
+    let mut bytes = vec![
+        0x40 | u8::try_from(header_length / 4).unwrap(),
+        0,
+        length[0],
+        length[1],
+    ];
     bytes.extend([0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2]);
     [&bytes, options, payload].concat()
 }
@@ -27,19 +34,37 @@ fn parses_ipv4_and_ipv6_headers() {
         (packet.source, packet.destination),
         ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap())
     );
-    assert_eq!((packet.protocol, packet.length, packet.payload_offset), (17, 28, 24));
+    assert_eq!(
+        (packet.protocol, packet.length, packet.payload_offset),
+        (17, 28, 24)
+    );
     let packet = Packet::parse(&[&ipv6(17, b"data")[..], b"padding"].concat()).unwrap();
-    assert_eq!((packet.source, packet.destination), ("fd00::1".parse().unwrap(), "fd00::2".parse().unwrap()));
-    assert_eq!((packet.protocol, packet.length, packet.payload_offset), (17, 44, 40));
+    assert_eq!(
+        (packet.source, packet.destination),
+        ("fd00::1".parse().unwrap(), "fd00::2".parse().unwrap())
+    );
+    assert_eq!(
+        (packet.protocol, packet.length, packet.payload_offset),
+        (17, 44, 40)
+    );
     assert_eq!(packet.forbidden(), None);
 }
 
 #[test]
 fn stated_lengths_must_fit_the_buffer() {
-    for whole in [ipv4(&[], b"data"), ipv4(&[7, 4, 4, 0], b""), ipv6(6, b"data"), ipv6(59, b"")] {
+    for whole in [
+        ipv4(&[], b"data"),
+        ipv4(&[7, 4, 4, 0], b""),
+        ipv6(6, b"data"),
+        ipv6(59, b""),
+    ] {
         assert!(Packet::parse(&whole).is_ok());
         for length in 0..whole.len() {
-            assert_eq!(Packet::parse(&whole[..length]), Err(PacketError::Truncated), "{length}");
+            assert_eq!(
+                Packet::parse(&whole[..length]),
+                Err(PacketError::Truncated),
+                "{length}"
+            );
         }
     }
     let mut short_header = ipv4(&[], b"data");
@@ -48,32 +73,50 @@ fn stated_lengths_must_fit_the_buffer() {
     for stated in [0, 19] {
         let mut short_total = ipv4(&[], b"data");
         short_total[3] = stated;
-        assert_eq!(Packet::parse(&short_total), Err(PacketError::Length), "{stated}");
+        assert_eq!(
+            Packet::parse(&short_total),
+            Err(PacketError::Length),
+            "{stated}"
+        );
     }
     for jumbo in [ipv6(0, b""), ipv6(6, b"")] {
         assert_eq!(Packet::parse(&jumbo), Err(PacketError::Jumbogram));
     }
     for version in (0..16).filter(|version| ![4, 6].contains(version)) {
-        assert_eq!(Packet::parse(&[version << 4; 60]), Err(PacketError::Version(version)));
+        assert_eq!(
+            Packet::parse(&[version << 4; 60]),
+            Err(PacketError::Version(version))
+        );
     }
 }
 
 #[test]
 fn source_routes_are_detected_at_any_position() {
     for options in [[131, 3, 4, 0], [1, 137, 3, 4], [1, 1, 1, 131]] {
-        assert_eq!(Packet::parse(&ipv4(&options, b"")), Err(PacketError::SourceRoute), "{options:?}");
+        assert_eq!(
+            Packet::parse(&ipv4(&options, b"")),
+            Err(PacketError::SourceRoute),
+            "{options:?}"
+        );
     }
     assert!(
         Packet::parse(&ipv4(&[0, 131, 3, 4], b"")).is_ok(),
         "bytes after the end of the options must be ignored"
     );
     for options in [[7, 0, 0, 0], [7, 1, 0, 0], [7, 5, 4, 0], [1, 1, 1, 7]] {
-        assert_eq!(Packet::parse(&ipv4(&options, b"")), Err(PacketError::Options), "{options:?}");
+        assert_eq!(
+            Packet::parse(&ipv4(&options, b"")),
+            Err(PacketError::Options),
+            "{options:?}"
+        );
     }
     let routing = [17, 0, 0, 1, 0, 0, 0, 0];
     let before_routing = [43, 0, 0, 0, 0, 0, 0, 0];
     let later_fragment_before_routing = [43, 0, 0, 8, 0, 0, 0, 0];
-    assert_eq!(Packet::parse(&ipv6(43, &routing)), Err(PacketError::SourceRoute));
+    assert_eq!(
+        Packet::parse(&ipv6(43, &routing)),
+        Err(PacketError::SourceRoute)
+    );
     for next in [0, 44, 60] {
         let payload = [before_routing, routing].concat();
         assert_eq!(
@@ -92,14 +135,34 @@ fn extension_headers_are_walked_to_the_payload() {
     let more_options = [51, 0, 0, 0, 0, 0, 0, 0]; // 8 bytes, then an authentication header
     let authentication = [44, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]; // 16 bytes, then a fragment header
     let first_fragment = [17, 255, 0, 1, 0, 0, 0, 0]; // always 8 bytes, whatever its reserved byte contains
-    let chain = [&options[..], &more_options, &authentication, &first_fragment].concat();
+    let chain = [
+        &options[..],
+        &more_options,
+        &authentication,
+        &first_fragment,
+    ]
+    .concat();
     let packet = Packet::parse(&ipv6(0, &[&chain[..], b"data"].concat())).unwrap();
-    assert_eq!((packet.protocol, packet.payload_offset, packet.later_fragment), (17, 88, false));
+    assert_eq!(
+        (
+            packet.protocol,
+            packet.payload_offset,
+            packet.later_fragment
+        ),
+        (17, 88, false)
+    );
     for cut in 1..chain.len() {
-        assert_eq!(Packet::parse(&ipv6(0, &chain[..cut])), Err(PacketError::Options), "chain cut at {cut}");
+        assert_eq!(
+            Packet::parse(&ipv6(0, &chain[..cut])),
+            Err(PacketError::Options),
+            "chain cut at {cut}"
+        );
     }
     let later_fragment = Packet::parse(&ipv6(44, &[17, 0, 0, 8, 0, 0, 0, 0, 1])).unwrap();
-    assert_eq!((later_fragment.protocol, later_fragment.later_fragment), (17, true));
+    assert_eq!(
+        (later_fragment.protocol, later_fragment.later_fragment),
+        (17, true)
+    );
     let chain_of = |count: usize| {
         let mut chain = [60, 0, 0, 0, 0, 0, 0, 0].repeat(count);
         chain[(count - 1) * 8] = 17;
@@ -113,7 +176,11 @@ fn extension_headers_are_walked_to_the_payload() {
     );
     for (next, kind) in [(60, 17), (51, 17), (0, 17), (60, 59)] {
         let longer_than_the_packet = ipv6(next, &[kind, 2, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(Packet::parse(&longer_than_the_packet), Err(PacketError::Options), "after header {next}");
+        assert_eq!(
+            Packet::parse(&longer_than_the_packet),
+            Err(PacketError::Options),
+            "after header {next}"
+        );
     }
 }
 
@@ -152,7 +219,11 @@ fn forbidden_addresses_are_detected_as_source_and_destination() {
         for at in [source, destination] {
             let original = bytes.clone();
             bytes[at..at + octets.len()].copy_from_slice(&octets);
-            assert_eq!(Packet::parse(&bytes).unwrap().forbidden(), kind, "{address} at {at}");
+            assert_eq!(
+                Packet::parse(&bytes).unwrap().forbidden(),
+                kind,
+                "{address} at {at}"
+            );
             bytes = original;
         }
     }

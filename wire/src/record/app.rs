@@ -37,7 +37,9 @@ pub enum AppRecordNameError {
     )]
     Namespace,
     /// The name is too long.
-    #[error("the name of a record has at most {NAME_LENGTH_MAX} characters, including its namespace")]
+    #[error(
+        "the name of a record has at most {NAME_LENGTH_MAX} characters, including its namespace"
+    )]
     TooLong,
     /// A space, a control character, or a character outside ASCII.
     #[error("the name of a record has only printable ASCII characters and no spaces, not {0:?}")]
@@ -54,7 +56,9 @@ impl AppRecordName {
     /// The part before the first slash.
     #[must_use]
     pub fn namespace(&self) -> &str {
-        self.0.split_once('/').map_or("", |(namespace, _)| namespace)
+        self.0
+            .split_once('/')
+            .map_or("", |(namespace, _)| namespace)
     }
 }
 
@@ -62,7 +66,10 @@ impl FromStr for AppRecordName {
     type Err = AppRecordNameError;
 
     fn from_str(text: &str) -> Result<Self, AppRecordNameError> {
-        let is_label = |text: &str| text.parse::<Name>().is_ok_and(|label| label.as_str() == text);
+        let is_label = |text: &str| {
+            text.parse::<Name>()
+                .is_ok_and(|label| label.as_str() == text)
+        };
         if let Some(c) = text.chars().find(|c| !c.is_ascii_graphic()) {
             return Err(AppRecordNameError::Character(c));
         }
@@ -70,19 +77,33 @@ impl FromStr for AppRecordName {
             return Err(AppRecordNameError::TooLong);
         }
         match text.split_once('/') {
-            Some((namespace, name)) if is_label(namespace) && !name.is_empty() => Ok(Self(text.to_owned())),
+            Some((namespace, name)) if is_label(namespace) && !name.is_empty() => {
+                Ok(Self(text.to_owned()))
+            }
             Some(_) | None => Err(AppRecordNameError::Namespace),
         }
     }
 }
 
-crate::cbor_as_text!(AppRecordName, AppRecordName::as_str, "not the name of an application record");
+crate::cbor_as_text!(
+    AppRecordName,
+    AppRecordName::as_str,
+    "not the name of an application record"
+);
 
 /// The key of an application record.
 #[must_use]
 pub fn key_of_app_record(owner: NodeId, name: &AppRecordName, is_leased: bool) -> Key {
-    let kind = if is_leased { Kind::AppLease } else { Kind::AppRecord };
-    Key { kind, owner, name: name.to_string() }
+    let kind = if is_leased {
+        Kind::AppLease
+    } else {
+        Kind::AppRecord
+    };
+    Key {
+        kind,
+        owner,
+        name: name.to_string(),
+    }
 }
 
 impl Record {
@@ -100,11 +121,17 @@ impl Record {
     pub(super) fn app_record(&self) -> Result<Content, RecordError> {
         let name: AppRecordName = self.body.name.parse().map_err(|_| RecordError::Malformed)?;
         let value: Vec<u8> = cbor::decode::<ByteVec>(&self.body.payload)?.into();
-        if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX || !self.body.labels.is_empty() {
+        if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX || !self.body.labels.is_empty()
+        {
             return Err(RecordError::Malformed);
         }
         let is_leased = self.body.kind == Kind::AppLease;
-        Ok(Content::AppRecord { node: self.body.owner, name, value, is_leased })
+        Ok(Content::AppRecord {
+            node: self.body.owner,
+            name,
+            value,
+            is_leased,
+        })
     }
 }
 

@@ -1,14 +1,15 @@
 //! The content of each kind of record. `payload.rs` encodes and checks it.
 
 use super::{
-    AdvertisedRoute, AppRecordName, Body, InviteFact, Key, Lease, LogEntry, LogSeal, Record, RecordError,
+    AdvertisedRoute, AppRecordName, Body, InviteFact, Key, Lease, LogEntry, LogSeal, Record,
+    RecordError,
 };
 use super::{ForwardingFault, MachineReport, RemovedGuest, Sighting};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{
-    Candidate, Chain, ChunkId, Commitment, Dependence, Endpoint, GuestKey, InviteId, Name, NatProfile,
-    NodeId, Revision,
+    Candidate, Chain, ChunkId, Commitment, Dependence, Endpoint, GuestKey, InviteId, Name,
+    NatProfile, NodeId, Revision,
 };
 use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
@@ -328,7 +329,12 @@ impl Content {
         key: &SigningKey,
         root: Option<&SigningKey>,
     ) -> Result<Record, RecordError> {
-        let lease = Lease { sequence, not_before_s: unix_s, ttl_s: 0, labels: BTreeMap::new() };
+        let lease = Lease {
+            sequence,
+            not_before_s: unix_s,
+            ttl_s: 0,
+            labels: BTreeMap::new(),
+        };
         self.sign_under(lease, key, root)
     }
 
@@ -347,12 +353,27 @@ impl Content {
         root: Option<&SigningKey>,
     ) -> Result<Record, RecordError> {
         let (kind, name) = self.kind_and_name();
-        let Lease { sequence, not_before_s, ttl_s, labels } = lease;
+        let Lease {
+            sequence,
+            not_before_s,
+            ttl_s,
+            labels,
+        } = lease;
         let owner = NodeId(key.verifying_key().to_bytes());
         let payload = self.payload(root).into();
         let revision = kind.later_revision(self.revision());
         Record::sign(
-            Body { kind, owner, name, sequence, not_before_s, ttl_s, labels, payload, revision },
+            Body {
+                kind,
+                owner,
+                name,
+                sequence,
+                not_before_s,
+                ttl_s,
+                labels,
+                payload,
+                revision,
+            },
             key,
         )
     }

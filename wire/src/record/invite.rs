@@ -62,11 +62,17 @@ impl InviteFact {
     pub fn key(&self, owner: NodeId, invite: &InviteId) -> Key {
         let (kind, name) = match self {
             // A full quota keeps the lowest names, so it displaces the invite that expires first.
-            Self::Made(made) => (Kind::Invite, format!("{:016x}-{invite}", !made.terms.terms().expires_s)),
+            Self::Made(made) => (
+                Kind::Invite,
+                format!("{:016x}-{invite}", !made.terms.terms().expires_s),
+            ),
             Self::MacKey(_) => (Kind::InviteMacKey, invite.to_string()),
             Self::Status(_) => (Kind::InviteStatus, invite.to_string()),
             Self::Used { node, .. } => (Kind::InviteUse, format!("{invite}/{node}")),
-            Self::Provisional(chain) => (Kind::Provisional, format!("{invite}/{}", chain.claims().node)),
+            Self::Provisional(chain) => (
+                Kind::Provisional,
+                format!("{invite}/{}", chain.claims().node),
+            ),
         };
         Key { kind, owner, name }
     }
@@ -110,10 +116,14 @@ impl InviteFact {
         }
         let MadePayload { maker, terms } = cbor::decode(payload)?;
         let maker = Chain::verify(&maker, network).map_err(|_| RecordError::Malformed)?;
-        let terms = SignedTerms::verify(&terms, maker.claims()).map_err(|_| RecordError::Malformed)?;
+        let terms =
+            SignedTerms::verify(&terms, maker.claims()).map_err(|_| RecordError::Malformed)?;
         if maker.claims().node != owner {
             return Err(RecordError::Authority);
         }
-        Ok((terms.terms().id, Self::Made(Box::new(MadeInvite { maker, terms }))))
+        Ok((
+            terms.terms().id,
+            Self::Made(Box::new(MadeInvite { maker, terms })),
+        ))
     }
 }

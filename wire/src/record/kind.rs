@@ -234,7 +234,17 @@ pub enum Component {
     Applications,
 }
 
-type Row = (Kind, Revision, Authority, Validity, Holders, usize, bool, Propagation, Component);
+type Row = (
+    Kind,
+    Revision,
+    Authority,
+    Validity,
+    Holders,
+    usize,
+    bool,
+    Propagation,
+    Component,
+);
 
 const FIRST: Revision = Revision::FIRST;
 const SECOND: Revision = Revision::SECOND;
@@ -289,7 +299,16 @@ impl Kind {
     pub fn rules(self) -> Rules {
         let (_, revision, authority, life, holders, per_owner, is_stored, propagation, component) =
             KINDS[self as usize - 1];
-        Rules { revision, authority, life, holders, per_owner, is_stored, propagation, component }
+        Rules {
+            revision,
+            authority,
+            life,
+            holders,
+            per_owner,
+            is_stored,
+            propagation,
+            component,
+        }
     }
 
     /// The protocol revision that introduced this kind.
@@ -363,6 +382,9 @@ mod tests {
                 Everyone(_) => 0,
             })
             .sum();
-        assert_eq!(shares, 10, "the guaranteed shares must add up to ten tenths");
+        assert_eq!(
+            shares, 10,
+            "the guaranteed shares must add up to ten tenths"
+        );
     }
 }

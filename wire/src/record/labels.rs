@@ -58,17 +58,39 @@ mod tests {
 
     #[test]
     fn labels_are_words_with_printable_values() {
-        for (key, value) in [("tier", ""), ("a.b_c-1", "x = y"), (&"k".repeat(63), &"v".repeat(191))] {
+        for (key, value) in [
+            ("tier", ""),
+            ("a.b_c-1", "x = y"),
+            (&"k".repeat(63), &"v".repeat(191)),
+        ] {
             assert_eq!(check(key, value), Ok(()), "{key}={value}");
         }
         for key in ["", "Tier", "a b", "a=b", "ä", "a\n", &"k".repeat(64)] {
-            assert_eq!(check(key, "x"), Err(LabelError::Key(key.to_owned())), "{key:?}");
+            assert_eq!(
+                check(key, "x"),
+                Err(LabelError::Key(key.to_owned())),
+                "{key:?}"
+            );
         }
-        for value in ["a\0", "\u{1b}[31m", "\u{202e}", "ä", "a\n", &"v".repeat(192)] {
-            assert_eq!(check("k", value), Err(LabelError::Value("k".to_owned())), "{value:?}");
+        for value in [
+            "a\0",
+            "\u{1b}[31m",
+            "\u{202e}",
+            "ä",
+            "a\n",
+            &"v".repeat(192),
+        ] {
+            assert_eq!(
+                check("k", value),
+                Err(LabelError::Value("k".to_owned())),
+                "{value:?}"
+            );
         }
         let labels = |n: usize| (0..n).map(|n| (n.to_string(), String::new())).collect();
         assert_eq!(check_labels(&labels(LABELS_MAX)), Ok(()));
-        assert_eq!(check_labels(&labels(LABELS_MAX + 1)), Err(LabelError::TooMany));
+        assert_eq!(
+            check_labels(&labels(LABELS_MAX + 1)),
+            Err(LabelError::TooMany)
+        );
     }
 }

@@ -36,25 +36,41 @@ pub struct Lease {
 #[must_use]
 pub fn key_of_service(owner: NodeId, name: &Name, version: Option<&Version>) -> Key {
     let name = version.map_or_else(|| name.to_string(), |version| format!("{name}/{version}"));
-    Key { kind: Kind::Service, owner, name }
+    Key {
+        kind: Kind::Service,
+        owner,
+        name,
+    }
 }
 
 /// The key of an admin's attestation for a service name.
 #[must_use]
 pub fn key_of_attestation(admin: NodeId, name: &Name) -> Key {
-    Key { kind: Kind::Attestation, owner: admin, name: name.to_string() }
+    Key {
+        kind: Kind::Attestation,
+        owner: admin,
+        name: name.to_string(),
+    }
 }
 
 /// The key of a claim to a service name.
 #[must_use]
 pub fn key_of_claim(owner: NodeId, name: &Name) -> Key {
-    Key { kind: Kind::Claim, owner, name: name.to_string() }
+    Key {
+        kind: Kind::Claim,
+        owner,
+        name: name.to_string(),
+    }
 }
 
 /// The key of a guest's record.
 #[must_use]
 pub fn key_of_guest(host: NodeId, name: &Name) -> Key {
-    Key { kind: Kind::Guest, owner: host, name: name.to_string() }
+    Key {
+        kind: Kind::Guest,
+        owner: host,
+        name: name.to_string(),
+    }
 }
 
 impl Record {
@@ -69,7 +85,9 @@ impl Record {
         let ttl_s = self.body.ttl_s;
         let has_labels = !self.body.labels.is_empty();
         let fits = match self.body.kind.rules().life {
-            Validity::Withdrawn(tombstone_s) | Validity::Leased(tombstone_s) if self.is_tombstone() => {
+            Validity::Withdrawn(tombstone_s) | Validity::Leased(tombstone_s)
+                if self.is_tombstone() =>
+            {
                 ttl_s == tombstone_s && !has_labels
             }
             Validity::Leased(ttl_s_max) => (TTL_S_MIN..=ttl_s_max).contains(&ttl_s),
@@ -77,13 +95,19 @@ impl Record {
             Validity::Replaced if self.body.kind.has_credential() => !has_labels,
             Validity::Replaced | Validity::Withdrawn(_) => ttl_s == 0 && !has_labels,
         };
-        if fits { Ok(()) } else { Err(RecordError::Malformed) }
+        if fits {
+            Ok(())
+        } else {
+            Err(RecordError::Malformed)
+        }
     }
 
     /// Whether the lifetime of a member record or a reissue suits its credential. An ephemeral member's record is a lease,
     /// and a reissue for it may be one.
     pub(super) fn has_valid_ttl(&self, content: &Content) -> bool {
-        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else { return true };
+        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else {
+            return true;
+        };
         let is_ephemeral = chain.claims().roles.is_ephemeral;
         match self.body.ttl_s {
             0 => !is_ephemeral || self.body.kind == Kind::Reissue,
@@ -95,7 +119,10 @@ impl Record {
     pub(super) fn check_withdrawn_name(&self) -> Result<(), RecordError> {
         let Body { kind, name, .. } = &*self.body;
         if kind.is_of_application() {
-            return name.parse().map(|_: AppRecordName| ()).map_err(|_| RecordError::Malformed);
+            return name
+                .parse()
+                .map(|_: AppRecordName| ())
+                .map_err(|_| RecordError::Malformed);
         }
         split_name(*kind, name).map(|_| ())
     }
@@ -109,10 +136,17 @@ pub(super) fn split_name(kind: Kind, text: &str) -> Result<(Name, Option<Version
         None => (text, None),
     };
     let name: Name = name.parse().map_err(|_| RecordError::Malformed)?;
-    let version: Option<Version> = version.map(str::parse).transpose().map_err(|_| RecordError::Malformed)?;
+    let version: Option<Version> = version
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| RecordError::Malformed)?;
     // An upper-case spelling would create a second record for the same service.
     let proper = key_of_service(NodeId([0; 32]), &name, version.as_ref()).name;
-    if proper == text { Ok((name, version)) } else { Err(RecordError::Malformed) }
+    if proper == text {
+        Ok((name, version))
+    } else {
+        Err(RecordError::Malformed)
+    }
 }
 
 #[cfg(test)]

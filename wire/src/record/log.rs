@@ -57,7 +57,10 @@ impl LogEntry {
     /// The id of this entry.
     #[must_use]
     pub fn id(&self) -> EntryId {
-        EntryId { number: self.number, hash: crate::secret::sha256(&[&cbor::encode(self)]) }
+        EntryId {
+            number: self.number,
+            hash: crate::secret::sha256(&[&cbor::encode(self)]),
+        }
     }
 }
 
@@ -142,11 +145,19 @@ impl Record {
     /// Decodes a seal, and checks that the root key of the network owns it.
     pub(super) fn log_seal(&self, network: &NetworkId) -> Result<LogSeal, RecordError> {
         let seal: LogSeal = cbor::decode(&self.body.payload)?;
-        if seal.heads.as_ref().is_some_and(|heads| heads.len() > SEAL_HEADS_MAX) {
+        if seal
+            .heads
+            .as_ref()
+            .is_some_and(|heads| heads.len() > SEAL_HEADS_MAX)
+        {
             return Err(RecordError::Malformed);
         }
         let is_of_root = NetworkId::of_root(&self.body.owner.0) == *network;
-        if is_of_root { Ok(seal) } else { Err(RecordError::Authority) }
+        if is_of_root {
+            Ok(seal)
+        } else {
+            Err(RecordError::Authority)
+        }
     }
 }
 
@@ -165,20 +176,34 @@ mod tests {
     }
 
     fn entry(number: u64, name: &str) -> LogEntry {
-        let action =
-            Action { name: name.to_owned(), subject: "b".to_owned(), node: None, details: Details::new() };
-        LogEntry { number, parents: vec![], signed_s: 5, change: Change::Other(action) }
+        let action = Action {
+            name: name.to_owned(),
+            subject: "b".to_owned(),
+            node: None,
+            details: Details::new(),
+        };
+        LogEntry {
+            number,
+            parents: vec![],
+            signed_s: 5,
+            change: Change::Other(action),
+        }
     }
 
     fn signed(entry: LogEntry) -> Record {
         let number = entry.number;
-        Content::LogEntry { entry }.sign(number, 5, &key(2), None).unwrap()
+        Content::LogEntry { entry }
+            .sign(number, 5, &key(2), None)
+            .unwrap()
     }
 
     #[test]
     fn an_entry_of_an_unknown_type_is_valid() {
         let entry = entry(1, "teleported");
-        assert_eq!(signed(entry.clone()).content(&network()), Ok(Content::LogEntry { entry }));
+        assert_eq!(
+            signed(entry.clone()).content(&network()),
+            Ok(Content::LogEntry { entry })
+        );
     }
 
     #[test]
@@ -186,24 +211,53 @@ mod tests {
         let body = signed(entry(3, "revoked")).body().clone();
         let other = signed(entry(3, "renamed")).body().payload.clone();
         for body in [
-            Body { payload: other, ..body.clone() },
-            Body { payload: vec![].into(), ..body.clone() },
-            Body { sequence: 4, ..body },
+            Body {
+                payload: other,
+                ..body.clone()
+            },
+            Body {
+                payload: vec![].into(),
+                ..body.clone()
+            },
+            Body {
+                sequence: 4,
+                ..body
+            },
         ] {
-            assert_eq!(Record::sign(body, &key(2)).unwrap().content(&network()), Err(RecordError::Malformed));
+            assert_eq!(
+                Record::sign(body, &key(2)).unwrap().content(&network()),
+                Err(RecordError::Malformed)
+            );
         }
     }
 
     #[test]
     fn parents_must_have_lower_numbers() {
         let parents = vec![entry(3, "revoked").id()];
-        assert_eq!(signed(LogEntry { parents, ..entry(3, "renamed") }).log_entry(), None);
+        assert_eq!(
+            signed(LogEntry {
+                parents,
+                ..entry(3, "renamed")
+            })
+            .log_entry(),
+            None
+        );
     }
 
     #[test]
     fn only_the_root_key_seals_a_log() {
-        let content = Content::LogSeal { seal: LogSeal { admin: NodeId([3; 32]), heads: Some(vec![]) } };
-        let read = |seed| content.sign(1, 5, &key(seed), None).unwrap().content(&network());
+        let content = Content::LogSeal {
+            seal: LogSeal {
+                admin: NodeId([3; 32]),
+                heads: Some(vec![]),
+            },
+        };
+        let read = |seed| {
+            content
+                .sign(1, 5, &key(seed), None)
+                .unwrap()
+                .content(&network())
+        };
         assert_eq!(read(1), Ok(content.clone()));
         assert_eq!(read(2), Err(RecordError::Authority));
     }

@@ -58,4 +58,8 @@ impl FromStr for LookupName {
     }
 }
 
-crate::cbor_as_text!(LookupName, LookupName::as_str, "not a name that can be looked up");
+crate::cbor_as_text!(
+    LookupName,
+    LookupName::as_str,
+    "not a name that can be looked up"
+);

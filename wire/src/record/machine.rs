@@ -30,8 +30,16 @@ impl MachineReport {
     #[must_use]
     pub fn new(system: &str, version: &str) -> Self {
         let is_printable = |character: &char| (' '..='~').contains(character);
-        let fit = |text: &str| text.chars().filter(is_printable).take(REPORT_TEXT_LENGTH_MAX).collect();
-        Self { system: fit(system), version: fit(version) }
+        let fit = |text: &str| {
+            text.chars()
+                .filter(is_printable)
+                .take(REPORT_TEXT_LENGTH_MAX)
+                .collect()
+        };
+        Self {
+            system: fit(system),
+            version: fit(version),
+        }
     }
 
     /// The operating system and its release, such as `Debian 12`.
@@ -106,13 +114,23 @@ pub fn root_key_holder_message(network: &NetworkId, node: &NodeId) -> Vec<u8> {
 }
 
 /// Encodes a node's report, with a proof if it holds the root key.
-pub(super) fn encode_report(node: &NodeId, report: &MachineReport, root: Option<&SigningKey>) -> Vec<u8> {
+pub(super) fn encode_report(
+    node: &NodeId,
+    report: &MachineReport,
+    root: Option<&SigningKey>,
+) -> Vec<u8> {
     let prove = |root: &SigningKey| {
         let public = root.verifying_key().to_bytes();
         let message = root_key_holder_message(&NetworkId::of_root(&public), node);
-        RootProof { root: public.into(), signature: root.sign(&message).to_bytes().into() }
+        RootProof {
+            root: public.into(),
+            signature: root.sign(&message).to_bytes().into(),
+        }
     };
-    cbor::encode(&ReportPayload { report: report.clone(), root_proof: root.map(prove) })
+    cbor::encode(&ReportPayload {
+        report: report.clone(),
+        root_proof: root.map(prove),
+    })
 }
 
 impl Record {
@@ -130,7 +148,11 @@ impl Record {
                 return Err(RecordError::Signature);
             }
         }
-        Ok(Content::MachineReport { node, report, has_root_key: root_proof.is_some() })
+        Ok(Content::MachineReport {
+            node,
+            report,
+            has_root_key: root_proof.is_some(),
+        })
     }
 
     pub(super) fn sightings(&self) -> Result<Content, RecordError> {
@@ -139,7 +161,11 @@ impl Record {
         if page >= SIGHTING_PAGES_MAX || sightings.len() > PAGE_SIGHTINGS_MAX {
             return Err(RecordError::Malformed);
         }
-        Ok(Content::Sightings { node: self.body.owner, page, sightings })
+        Ok(Content::Sightings {
+            node: self.body.owner,
+            page,
+            sightings,
+        })
     }
 }
 
@@ -156,32 +182,70 @@ mod tests {
     #[test]
     fn a_report_contains_only_short_printable_texts() {
         let report = MachineReport::new("Deb\x1b[2Jián", &"1".repeat(99));
-        assert_eq!((report.system(), report.version().len()), ("Deb[2Jin", REPORT_TEXT_LENGTH_MAX));
+        assert_eq!(
+            (report.system(), report.version().len()),
+            ("Deb[2Jin", REPORT_TEXT_LENGTH_MAX)
+        );
         let (key, node) = key(1);
-        let report = MachineReport { system: "\x1b[2J".to_owned(), ..report };
-        let record = Content::MachineReport { node, report, has_root_key: false }.sign(1, 1, &key, None);
-        assert_eq!(record.unwrap().content(&NetworkId([0; 16])), Err(RecordError::Malformed));
+        let report = MachineReport {
+            system: "\x1b[2J".to_owned(),
+            ..report
+        };
+        let record = Content::MachineReport {
+            node,
+            report,
+            has_root_key: false,
+        }
+        .sign(1, 1, &key, None);
+        assert_eq!(
+            record.unwrap().content(&NetworkId([0; 16])),
+            Err(RecordError::Malformed)
+        );
     }
 
     #[test]
     fn only_the_root_key_proves_its_holder() {
         let [(root, root_id), (own, node), (_, other)] = [1, 2, 3].map(key);
         let network = NetworkId::of_root(&root_id.0);
-        let report =
-            |node| Content::MachineReport { node, report: MachineReport::new("", ""), has_root_key: true };
-        let read = |node, root| report(node).sign(1, 1, &own, Some(root)).unwrap().content(&network);
+        let report = |node| Content::MachineReport {
+            node,
+            report: MachineReport::new("", ""),
+            has_root_key: true,
+        };
+        let read = |node, root| {
+            report(node)
+                .sign(1, 1, &own, Some(root))
+                .unwrap()
+                .content(&network)
+        };
         assert_eq!(read(node, &root), Ok(report(node)));
         assert_eq!(read(node, &own), Err(RecordError::Signature));
-        assert_eq!(read(other, &root), Err(RecordError::Signature), "a copied proof must be rejected");
+        assert_eq!(
+            read(other, &root),
+            Err(RecordError::Signature),
+            "a copied proof must be rejected"
+        );
     }
 
     #[test]
     fn a_full_page_of_sightings_fits_in_a_record() {
         let (key, node) = key(1);
-        let longest = Sighting::NodeGone { node, seen_s: u64::MAX, link_sequence: u64::MAX };
+        let longest = Sighting::NodeGone {
+            node,
+            seen_s: u64::MAX,
+            link_sequence: u64::MAX,
+        };
         let read = |page, count| {
-            let content = Content::Sightings { node, page, sightings: vec![longest; count] };
-            content.sign(u64::MAX, u64::MAX, &key, None).unwrap().content(&NetworkId([0; 16])).map(drop)
+            let content = Content::Sightings {
+                node,
+                page,
+                sightings: vec![longest; count],
+            };
+            content
+                .sign(u64::MAX, u64::MAX, &key, None)
+                .unwrap()
+                .content(&NetworkId([0; 16]))
+                .map(drop)
         };
         assert_eq!(read(SIGHTING_PAGES_MAX - 1, PAGE_SIGHTINGS_MAX), Ok(()));
         assert_eq!(read(SIGHTING_PAGES_MAX, 1), Err(RecordError::Malformed));

@@ -95,13 +95,22 @@ pub(super) struct ClaimPayload {
 impl ClaimPayload {
     pub(super) fn of(sharing: &Sharing) -> Self {
         match sharing {
-            Sharing::Owner => Self { members: false, nodes: vec![] },
-            Sharing::Members => Self { members: true, nodes: vec![] },
+            Sharing::Owner => Self {
+                members: false,
+                nodes: vec![],
+            },
+            Sharing::Members => Self {
+                members: true,
+                nodes: vec![],
+            },
             Sharing::Nodes(nodes) => {
                 let mut nodes = nodes.clone();
                 nodes.sort_unstable();
                 nodes.dedup();
-                Self { members: false, nodes }
+                Self {
+                    members: false,
+                    nodes,
+                }
             }
         }
     }
@@ -111,7 +120,9 @@ impl ClaimPayload {
         match (self.members, self.nodes) {
             (false, nodes) if nodes.is_empty() => Ok(Sharing::Owner),
             (true, nodes) if nodes.is_empty() => Ok(Sharing::Members),
-            (false, nodes) if ascend && nodes.len() <= SHARED_NODES_MAX => Ok(Sharing::Nodes(nodes)),
+            (false, nodes) if ascend && nodes.len() <= SHARED_NODES_MAX => {
+                Ok(Sharing::Nodes(nodes))
+            }
             _ => Err(RecordError::Malformed),
         }
     }
@@ -141,9 +152,15 @@ impl Content {
             Self::Revocation { node, .. } => (Kind::Revocation, node.to_string()),
             Self::Reissue { chain } => (Kind::Reissue, chain.claims().node.to_string()),
             Self::LinkState { .. } => (Kind::LinkState, String::new()),
-            Self::Service { node, name, version, .. } => {
-                (Kind::Service, key_of_service(*node, name, version.as_ref()).name)
-            }
+            Self::Service {
+                node,
+                name,
+                version,
+                ..
+            } => (
+                Kind::Service,
+                key_of_service(*node, name, version.as_ref()).name,
+            ),
             Self::Claim { name, .. } => (Kind::Claim, name.to_string()),
             Self::Epoch { epoch, .. } => (Kind::Epoch, epoch.commitment.to_string()),
             Self::Policy { chunk, .. } => (Kind::Policy, chunk.record_name()),
@@ -152,13 +169,23 @@ impl Content {
             Self::Endpoints { .. } => (Kind::Endpoints, String::new()),
             Self::ForwardingFaults { .. } => (Kind::ForwardingFaults, String::new()),
             Self::Sightings { page, .. } => (Kind::Sightings, page.to_string()),
-            Self::GuestRemoval { guest, by } => (Kind::GuestRemoval, guest.record_name(&by.claims().network)),
+            Self::GuestRemoval { guest, by } => {
+                (Kind::GuestRemoval, guest.record_name(&by.claims().network))
+            }
             Self::Demotion { chain, .. } => (Kind::Demotion, chain.claims().node.to_string()),
             Self::Attestation { name, .. } => (Kind::Attestation, name.to_string()),
             Self::Guest { name, .. } => (Kind::Guest, name.to_string()),
             Self::Routes { .. } => (Kind::Routes, String::new()),
-            Self::AppRecord { name, is_leased: true, .. } => (Kind::AppLease, name.to_string()),
-            Self::AppRecord { name, is_leased: false, .. } => (Kind::AppRecord, name.to_string()),
+            Self::AppRecord {
+                name,
+                is_leased: true,
+                ..
+            } => (Kind::AppLease, name.to_string()),
+            Self::AppRecord {
+                name,
+                is_leased: false,
+                ..
+            } => (Kind::AppRecord, name.to_string()),
             Self::LogSeal { seal } => (Kind::LogSeal, seal.admin.to_string()),
             Self::LogEntry { entry } => (Kind::LogEntry, entry.id().record_name()),
             Self::Invite { by, invite, fact } => {
@@ -172,43 +199,71 @@ impl Content {
     /// Encodes the content. `root` signs a revocation or a machine report too.
     pub(super) fn payload(&self, root: Option<&SigningKey>) -> Vec<u8> {
         match self {
-            Self::Member { chain, candidates } => {
-                cbor::encode(&MemberPayload { chain: chain.encode().into(), candidates: candidates.clone() })
-            }
+            Self::Member { chain, candidates } => cbor::encode(&MemberPayload {
+                chain: chain.encode().into(),
+                candidates: candidates.clone(),
+            }),
             Self::Revocation { node, by, .. } => {
                 let message = revocation_of_admin_message(&by.claims().network, node);
                 let root_signature = root.map(|root| root.sign(&message).to_bytes().into());
-                cbor::encode(&RevocationPayload { node: *node, by: by.encode().into(), root_signature })
+                cbor::encode(&RevocationPayload {
+                    node: *node,
+                    by: by.encode().into(),
+                    root_signature,
+                })
             }
             Self::Reissue { chain } => chain.encode(),
             Self::LinkState { state, .. } => cbor::encode(state),
-            &Self::Service { protocol, port, is_healthy, .. } => {
-                cbor::encode(&ServicePayload { protocol, port, is_healthy })
-            }
+            &Self::Service {
+                protocol,
+                port,
+                is_healthy,
+                ..
+            } => cbor::encode(&ServicePayload {
+                protocol,
+                port,
+                is_healthy,
+            }),
             Self::Claim { sharing, .. } => cbor::encode(&ClaimPayload::of(sharing)),
             Self::Epoch { epoch, by } => {
-                let Epoch { commitment, nodes, revocations, .. } = epoch.clone();
-                cbor::encode(&EpochPayload { commitment, nodes, revocations, by: by.encode().into() })
+                let Epoch {
+                    commitment,
+                    nodes,
+                    revocations,
+                    ..
+                } = epoch.clone();
+                cbor::encode(&EpochPayload {
+                    commitment,
+                    nodes,
+                    revocations,
+                    by: by.encode().into(),
+                })
             }
-            Self::Policy { chunk, by } => {
-                cbor::encode(&PolicyPayload { chunk: chunk.clone(), by: by.encode().into() })
-            }
+            Self::Policy { chunk, by } => cbor::encode(&PolicyPayload {
+                chunk: chunk.clone(),
+                by: by.encode().into(),
+            }),
             Self::PolicyReport { report, .. } => cbor::encode(report),
             Self::MachineReport { node, report, .. } => encode_report(node, report, root),
             Self::Endpoints { endpoints, .. } => cbor::encode(endpoints),
             Self::ForwardingFaults { faults, .. } => cbor::encode(faults),
             Self::Sightings { sightings, .. } => cbor::encode(sightings),
-            Self::GuestRemoval { guest, by } => {
-                cbor::encode(&GuestRemovalPayload { guest: guest.clone(), by: by.encode().into() })
-            }
-            Self::Demotion { serial, chain } => {
-                cbor::encode(&DemotionPayload { serial: *serial, chain: chain.encode().into() })
-            }
+            Self::GuestRemoval { guest, by } => cbor::encode(&GuestRemovalPayload {
+                guest: guest.clone(),
+                by: by.encode().into(),
+            }),
+            Self::Demotion { serial, chain } => cbor::encode(&DemotionPayload {
+                serial: *serial,
+                chain: chain.encode().into(),
+            }),
             Self::Attestation { node, .. } => cbor::encode(&AttestationPayload { node: *node }),
-            Self::Guest { key, ipv4, .. } => {
-                cbor::encode(&GuestPayload { key: *key, ipv4: ipv4.map(|ipv4| ipv4.octets().into()) })
-            }
-            Self::Routes { offers, .. } => cbor::encode(&RoutesPayload { offers: offers.clone() }),
+            Self::Guest { key, ipv4, .. } => cbor::encode(&GuestPayload {
+                key: *key,
+                ipv4: ipv4.map(|ipv4| ipv4.octets().into()),
+            }),
+            Self::Routes { offers, .. } => cbor::encode(&RoutesPayload {
+                offers: offers.clone(),
+            }),
             Self::AppRecord { value, .. } => cbor::encode(&ByteVec::from(value.clone())),
             Self::LogSeal { seal } => cbor::encode(seal),
             Self::LogEntry { entry } => cbor::encode(entry),
@@ -255,7 +310,14 @@ impl Record {
     }
 
     fn decode_payload(&self, network: &NetworkId) -> Result<Content, RecordError> {
-        let Body { kind, owner, ref name, sequence, ref payload, .. } = *self.body;
+        let Body {
+            kind,
+            owner,
+            ref name,
+            sequence,
+            ref payload,
+            ..
+        } = *self.body;
         Ok(match kind {
             Kind::Member => {
                 let MemberPayload { chain, candidates } = cbor::decode(payload)?;
@@ -273,63 +335,129 @@ impl Record {
             }
             Kind::Service => {
                 let (name, version) = split_name(kind, name)?;
-                let ServicePayload { protocol, port, is_healthy } = cbor::decode(payload)?;
+                let ServicePayload {
+                    protocol,
+                    port,
+                    is_healthy,
+                } = cbor::decode(payload)?;
                 check_form(port != 0)?;
-                Content::Service { node: owner, name, version, protocol, port, is_healthy }
+                Content::Service {
+                    node: owner,
+                    name,
+                    version,
+                    protocol,
+                    port,
+                    is_healthy,
+                }
             }
             Kind::Claim => {
                 let sharing = cbor::decode::<ClaimPayload>(payload)?.sharing()?;
-                Content::Claim { node: owner, name: split_name(kind, name)?.0, sharing }
+                Content::Claim {
+                    node: owner,
+                    name: split_name(kind, name)?.0,
+                    sharing,
+                }
             }
             Kind::Epoch => {
-                let EpochPayload { commitment, nodes, revocations, by } = cbor::decode(payload)?;
+                let EpochPayload {
+                    commitment,
+                    nodes,
+                    revocations,
+                    by,
+                } = cbor::decode(payload)?;
                 let number = u32::try_from(sequence).map_err(|_| RecordError::Malformed)?;
-                check_form(number > 0 && nodes.len() <= EPOCH_NODES_MAX && nodes.is_sorted_by(|a, b| a < b))?;
-                let epoch = Epoch { number, commitment, nodes, revocations };
-                Content::Epoch { epoch, by: self.verify_admin(&by, network)? }
+                check_form(
+                    number > 0
+                        && nodes.len() <= EPOCH_NODES_MAX
+                        && nodes.is_sorted_by(|a, b| a < b),
+                )?;
+                let epoch = Epoch {
+                    number,
+                    commitment,
+                    nodes,
+                    revocations,
+                };
+                Content::Epoch {
+                    epoch,
+                    by: self.verify_admin(&by, network)?,
+                }
             }
             Kind::Policy => {
                 let PolicyPayload { chunk, by } = cbor::decode(payload)?;
                 // Name and sequence follow from the chunk, so not even the owner can replace it with other content.
                 check_form(chunk.bytes.len() <= CHUNK_LENGTH_MAX && chunk.number == sequence)?;
-                Content::Policy { chunk, by: self.verify_admin(&by, network)? }
+                Content::Policy {
+                    chunk,
+                    by: self.verify_admin(&by, network)?,
+                }
             }
             Kind::PolicyReport => {
                 let report = self.policy_report().ok_or(RecordError::Malformed)?;
-                Content::PolicyReport { node: owner, report }
+                Content::PolicyReport {
+                    node: owner,
+                    report,
+                }
             }
             Kind::Attestation => {
                 let AttestationPayload { node } = cbor::decode(payload)?;
-                Content::Attestation { by: owner, node, name: split_name(kind, name)?.0 }
+                Content::Attestation {
+                    by: owner,
+                    node,
+                    name: split_name(kind, name)?.0,
+                }
             }
             Kind::Guest => {
                 let GuestPayload { key, ipv4 } = cbor::decode(payload)?;
                 let ipv4 = ipv4.map(|octets| Ipv4Addr::from(*octets));
-                Content::Guest { host: owner, name: split_name(kind, name)?.0, key, ipv4 }
+                Content::Guest {
+                    host: owner,
+                    name: split_name(kind, name)?.0,
+                    key,
+                    ipv4,
+                }
             }
-            Kind::Routes => {
-                Content::Routes { node: owner, offers: cbor::decode::<RoutesPayload>(payload)?.offers()? }
-            }
+            Kind::Routes => Content::Routes {
+                node: owner,
+                offers: cbor::decode::<RoutesPayload>(payload)?.offers()?,
+            },
             Kind::AppLease | Kind::AppRecord => self.app_record()?,
-            Kind::LogSeal => Content::LogSeal { seal: self.log_seal(network)? },
-            Kind::LogEntry => Content::LogEntry { entry: self.log_entry().ok_or(RecordError::Malformed)? },
+            Kind::LogSeal => Content::LogSeal {
+                seal: self.log_seal(network)?,
+            },
+            Kind::LogEntry => Content::LogEntry {
+                entry: self.log_entry().ok_or(RecordError::Malformed)?,
+            },
             Kind::MachineReport => self.machine_report(network)?,
-            Kind::Endpoints => Content::Endpoints { node: owner, endpoints: list(payload, ENDPOINTS_MAX)? },
-            Kind::ForwardingFaults => {
-                Content::ForwardingFaults { node: owner, faults: list(payload, ROUTE_OFFERS_MAX)? }
-            }
+            Kind::Endpoints => Content::Endpoints {
+                node: owner,
+                endpoints: list(payload, ENDPOINTS_MAX)?,
+            },
+            Kind::ForwardingFaults => Content::ForwardingFaults {
+                node: owner,
+                faults: list(payload, ROUTE_OFFERS_MAX)?,
+            },
             Kind::Sightings => self.sightings()?,
             Kind::GuestRemoval => self.guest_removal(network)?,
             Kind::Demotion => self.demotion(network)?,
-            Kind::Invite | Kind::InviteStatus | Kind::InviteUse | Kind::Provisional | Kind::InviteMacKey => {
+            Kind::Invite
+            | Kind::InviteStatus
+            | Kind::InviteUse
+            | Kind::Provisional
+            | Kind::InviteMacKey => {
                 let (invite, fact) = InviteFact::decode(kind, owner, payload, network)?;
-                Content::Invite { by: owner, invite, fact }
+                Content::Invite {
+                    by: owner,
+                    invite,
+                    fact,
+                }
             }
         })
     }
 
     fn reissue(&self, network: &NetworkId) -> Result<Content, RecordError> {
-        let Body { owner, ref payload, .. } = *self.body;
+        let Body {
+            owner, ref payload, ..
+        } = *self.body;
         let chain = verify_chain(payload, network)?;
         check_form(!chain.is_provisional())?;
         // The record must be signed by the key that signed the credentials: the admin's key or the root key.
@@ -338,20 +466,35 @@ impl Record {
     }
 
     fn revocation(&self, network: &NetworkId) -> Result<Content, RecordError> {
-        let RevocationPayload { node, by, root_signature } = cbor::decode(&self.body.payload)?;
+        let RevocationPayload {
+            node,
+            by,
+            root_signature,
+        } = cbor::decode(&self.body.payload)?;
         let by = Box::new(verify_chain(&by, network)?);
         if let Some(signature) = root_signature {
             let message = revocation_of_admin_message(network, &node);
-            verify_signature(by.root(), &message, &signature[..]).map_err(|_| RecordError::Signature)?;
+            verify_signature(by.root(), &message, &signature[..])
+                .map_err(|_| RecordError::Signature)?;
         }
         check_authority(!by.is_provisional())?;
         let claims = by.claims();
-        check_authority(claims.node == self.body.owner && (node == claims.node || claims.roles.admin))?;
-        Ok(Content::Revocation { node, by, by_root: root_signature.is_some() })
+        check_authority(
+            claims.node == self.body.owner && (node == claims.node || claims.roles.admin),
+        )?;
+        Ok(Content::Revocation {
+            node,
+            by,
+            by_root: root_signature.is_some(),
+        })
     }
 
     /// Verifies that a chain belongs to the record's owner, and makes it an admin.
-    pub(super) fn verify_admin(&self, chain: &[u8], network: &NetworkId) -> Result<Box<Chain>, RecordError> {
+    pub(super) fn verify_admin(
+        &self,
+        chain: &[u8],
+        network: &NetworkId,
+    ) -> Result<Box<Chain>, RecordError> {
         let chain = verify_chain(chain, network)?;
         check_authority(chain.claims().node == self.body.owner && chain.claims().roles.admin)?;
         Ok(Box::new(chain))
@@ -363,9 +506,17 @@ fn verify_chain(bytes: &[u8], network: &NetworkId) -> Result<Chain, RecordError>
 }
 
 fn check_form(is_valid: bool) -> Result<(), RecordError> {
-    if is_valid { Ok(()) } else { Err(RecordError::Malformed) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(RecordError::Malformed)
+    }
 }
 
 fn check_authority(is_authorized: bool) -> Result<(), RecordError> {
-    if is_authorized { Ok(()) } else { Err(RecordError::Authority) }
+    if is_authorized {
+        Ok(())
+    } else {
+        Err(RecordError::Authority)
+    }
 }

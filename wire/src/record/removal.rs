@@ -58,7 +58,10 @@ impl Record {
 
     pub(super) fn guest_removal(&self, network: &NetworkId) -> Result<Content, RecordError> {
         let GuestRemovalPayload { guest, by } = cbor::decode(&self.body.payload)?;
-        Ok(Content::GuestRemoval { guest, by: self.verify_admin(&by, network)? })
+        Ok(Content::GuestRemoval {
+            guest,
+            by: self.verify_admin(&by, network)?,
+        })
     }
 
     pub(super) fn demotion(&self, network: &NetworkId) -> Result<Content, RecordError> {

@@ -36,7 +36,11 @@ impl AdvertisedRoute {
     #[must_use]
     pub fn exit(default: IpNet) -> Self {
         debug_assert!(default.prefix_len() == 0);
-        Self { prefix: default, behind: None, is_masqueraded: true }
+        Self {
+            prefix: default,
+            behind: None,
+            is_masqueraded: true,
+        }
     }
 
     /// Whether this route advertises an exit.
@@ -59,7 +63,9 @@ impl AdvertisedRoute {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         if self.is_exit() {
-            return self.prefix.addr().is_unspecified() && self.behind.is_none() && self.is_masqueraded;
+            return self.prefix.addr().is_unspecified()
+                && self.behind.is_none()
+                && self.is_masqueraded;
         }
         let is_alike = |behind: &IpNet| {
             behind.addr().is_ipv4() == self.prefix.addr().is_ipv4()
@@ -107,7 +113,9 @@ pub(super) struct RoutesPayload {
 impl RoutesPayload {
     /// Checks the routes: ascending prefixes without duplicates, at most [`ROUTE_OFFERS_MAX`], all valid.
     pub(super) fn offers(self) -> Result<Vec<AdvertisedRoute>, RecordError> {
-        let is_ascending = self.offers.is_sorted_by(|one, next| one.prefix < next.prefix);
+        let is_ascending = self
+            .offers
+            .is_sorted_by(|one, next| one.prefix < next.prefix);
         let is_good = self.offers.len() <= ROUTE_OFFERS_MAX && is_ascending;
         let is_good = is_good && self.offers.iter().all(AdvertisedRoute::is_valid);
         is_good.then_some(self.offers).ok_or(RecordError::Malformed)
@@ -124,14 +132,21 @@ fn decode_prefix<C>(d: &mut Decoder<'_>, _: &mut C) -> Result<IpNet, decode::Err
     parse_prefix(d.bytes()?).ok_or_else(|| decode::Error::message("no prefix"))
 }
 
-fn encode_optional<C, W: Write>(prefix: &Option<IpNet>, e: &mut Encoder<W>, context: &mut C) -> Encoded<W> {
+fn encode_optional<C, W: Write>(
+    prefix: &Option<IpNet>,
+    e: &mut Encoder<W>,
+    context: &mut C,
+) -> Encoded<W> {
     match prefix {
         Some(prefix) => encode_prefix(prefix, e, context),
         None => e.null()?.ok(),
     }
 }
 
-fn decode_optional<C>(d: &mut Decoder<'_>, context: &mut C) -> Result<Option<IpNet>, decode::Error> {
+fn decode_optional<C>(
+    d: &mut Decoder<'_>,
+    context: &mut C,
+) -> Result<Option<IpNet>, decode::Error> {
     if d.datatype()? == minicbor::data::Type::Null {
         return d.null().map(|()| None);
     }
@@ -145,12 +160,18 @@ mod tests {
 
     fn offer(prefix: &str, behind: Option<&str>) -> AdvertisedRoute {
         let parse = |text: &str| text.parse().unwrap();
-        AdvertisedRoute { prefix: parse(prefix), behind: behind.map(parse), is_masqueraded: true }
+        AdvertisedRoute {
+            prefix: parse(prefix),
+            behind: behind.map(parse),
+            is_masqueraded: true,
+        }
     }
 
     fn validated(offers: Vec<AdvertisedRoute>) -> Result<usize, RecordError> {
         let bytes = cbor::encode(&RoutesPayload { offers });
-        cbor::decode::<RoutesPayload>(&bytes)?.offers().map(|offers| offers.len())
+        cbor::decode::<RoutesPayload>(&bytes)?
+            .offers()
+            .map(|offers| offers.len())
     }
 
     #[test]
@@ -160,14 +181,24 @@ mod tests {
             offer("192.168.9.0/24", None),
             offer("fd00:1::/64", Some("fd00:2::/64")),
         ];
-        let bytes = cbor::encode(&RoutesPayload { offers: good.clone() });
-        assert_eq!(cbor::decode::<RoutesPayload>(&bytes).unwrap().offers(), Ok(good.clone()));
+        let bytes = cbor::encode(&RoutesPayload {
+            offers: good.clone(),
+        });
+        assert_eq!(
+            cbor::decode::<RoutesPayload>(&bytes).unwrap().offers(),
+            Ok(good.clone())
+        );
         assert_eq!(good[0].subnet(), "192.168.1.0/24".parse().unwrap());
-        let translated =
-            AdvertisedRoute { behind: Some("10.0.0.0/8".parse().unwrap()), ..offer("0.0.0.0/0", None) };
+        let translated = AdvertisedRoute {
+            behind: Some("10.0.0.0/8".parse().unwrap()),
+            ..offer("0.0.0.0/0", None)
+        };
         for bad in [
             translated,
-            AdvertisedRoute { is_masqueraded: false, ..offer("::/0", None) },
+            AdvertisedRoute {
+                is_masqueraded: false,
+                ..offer("::/0", None)
+            },
             offer("0.0.0.0/1", None),
             offer("224.0.0.0/8", None),
             offer("10.50.1.0/24", Some("192.168.0.0/16")),
@@ -182,7 +213,8 @@ mod tests {
 
     #[test]
     fn an_exit_advertises_default_routes() {
-        let exit = ["0.0.0.0/0", "::/0"].map(|default| AdvertisedRoute::exit(default.parse().unwrap()));
+        let exit =
+            ["0.0.0.0/0", "::/0"].map(|default| AdvertisedRoute::exit(default.parse().unwrap()));
         assert!(exit.iter().all(|offer| offer.is_exit() && offer.is_valid()));
         let offers = vec![exit[0], offer("192.168.9.0/24", None), exit[1]];
         assert_eq!(validated(offers), Ok(3));
@@ -197,7 +229,10 @@ mod tests {
         assert_eq!(validated(vec![high, low]), Err(RecordError::Malformed));
         assert_eq!(validated(vec![low, low]), Err(RecordError::Malformed));
         let many = (0..=ROUTE_OFFERS_MAX).map(|n| offer(&format!("10.{n}.0.0/16"), None));
-        assert_eq!(validated(many.clone().skip(1).collect()), Ok(ROUTE_OFFERS_MAX));
+        assert_eq!(
+            validated(many.clone().skip(1).collect()),
+            Ok(ROUTE_OFFERS_MAX)
+        );
         assert_eq!(validated(many.collect()), Err(RecordError::Malformed));
     }
 }

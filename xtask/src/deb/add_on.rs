@@ -59,17 +59,36 @@ impl Package {
         let name = self.name;
         let systemd = format!("{}/systemd", self.folder());
         let files = [
-            (format!("{systemd}/{name}@.service"), format!("usr/lib/systemd/system/{name}@.service")),
-            (format!("{systemd}/sysusers.d/{name}.conf"), format!("usr/lib/sysusers.d/{name}.conf")),
-            (format!("{systemd}/callers/{name}.toml"), format!("usr/lib/hopmesh/callers/{name}.toml")),
+            (
+                format!("{systemd}/{name}@.service"),
+                format!("usr/lib/systemd/system/{name}@.service"),
+            ),
+            (
+                format!("{systemd}/sysusers.d/{name}.conf"),
+                format!("usr/lib/sysusers.d/{name}.conf"),
+            ),
+            (
+                format!("{systemd}/callers/{name}.toml"),
+                format!("usr/lib/hopmesh/callers/{name}.toml"),
+            ),
         ];
-        let unit = |unit| (format!("{systemd}/{unit}"), format!("usr/lib/systemd/system/{unit}"));
-        files.into_iter().chain(self.units.iter().map(unit)).collect()
+        let unit = |unit| {
+            (
+                format!("{systemd}/{unit}"),
+                format!("usr/lib/systemd/system/{unit}"),
+            )
+        };
+        files
+            .into_iter()
+            .chain(self.units.iter().map(unit))
+            .collect()
     }
 
     /// The paths of its pages in the repository.
     pub(super) fn pages(&self) -> impl Iterator<Item = String> {
-        self.docs.iter().map(|page| format!("{}/{page}", self.folder()))
+        self.docs
+            .iter()
+            .map(|page| format!("{}/{page}", self.folder()))
     }
 
     /// Its folder in the repository.

@@ -23,7 +23,11 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     let size = installed_size(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     put_sums(build)?;
     put_conffiles(build)?;
-    let templates = if build.package.is_add_on() { "add-on" } else { "." };
+    let templates = if build.package.is_add_on() {
+        "add-on"
+    } else {
+        "."
+    };
     let control = build
         .template(&format!("{templates}/control"))?
         .replace("@DESCRIPTION@", &build.package.description.join("\n "))
@@ -33,7 +37,14 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     stage::put(build, "DEBIAN/control", control.as_bytes())?;
     for name in SCRIPTS {
         let mut script = build.template(&format!("{templates}/{name}"))?;
-        script.extend(build.package.scripts.iter().filter(|(to, _)| *to == name).map(|(_, lines)| *lines));
+        script.extend(
+            build
+                .package
+                .scripts
+                .iter()
+                .filter(|(to, _)| *to == name)
+                .map(|(_, lines)| *lines),
+        );
         stage::put(build, &format!("DEBIAN/{name}"), script.as_bytes())?;
         stage::set_mode(&build.tree.join("DEBIAN").join(name), 0o755)?;
     }
@@ -50,20 +61,36 @@ fn own_architecture() -> Result<String, Failure> {
 /// The packages with the shared libraries of the programs, each followed by a comma.
 fn libraries(build: &Build) -> Result<String, Failure> {
     let mut programs = vec![];
-    for path in build.programs().into_iter().map(|(_, to)| build.tree.join(to)) {
+    for path in build
+        .programs()
+        .into_iter()
+        .map(|(_, to)| build.tree.join(to))
+    {
         programs.extend(fs::read(&path).map_err(|error| unusable(&path, &error))?);
     }
-    Ok(format!("libc6 (>= {}), libgcc-s1, ", libc_version(&programs)))
+    Ok(format!(
+        "libc6 (>= {}), libgcc-s1, ",
+        libc_version(&programs)
+    ))
 }
 
 /// The minimum version of the C library: the highest symbol version that the program references.
 fn libc_version(program: &[u8]) -> String {
     let number = |rest: &[u8]| {
-        let digits: Vec<u8> = rest.iter().copied().take_while(u8::is_ascii_digit).collect();
+        let digits: Vec<u8> = rest
+            .iter()
+            .copied()
+            .take_while(u8::is_ascii_digit)
+            .collect();
         String::from_utf8(digits).ok()?.parse::<u32>().ok()
     };
-    let named = program.windows(LIBC_VERSION.len()).enumerate().filter(|(_, window)| *window == LIBC_VERSION);
-    let minor = named.filter_map(|(at, _)| number(&program[at + LIBC_VERSION.len()..])).max();
+    let named = program
+        .windows(LIBC_VERSION.len())
+        .enumerate()
+        .filter(|(_, window)| *window == LIBC_VERSION);
+    let minor = named
+        .filter_map(|(at, _)| number(&program[at + LIBC_VERSION.len()..]))
+        .max();
     format!("2.{}", minor.unwrap_or(0))
 }
 
@@ -85,7 +112,10 @@ fn installed_size(folder: &Path) -> std::io::Result<u64> {
 fn put_sums(build: &Build) -> Result<(), Failure> {
     let mut find = Command::new("sh");
     find.current_dir(&build.tree);
-    find.args(["-c", "find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum"]);
+    find.args([
+        "-c",
+        "find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum",
+    ]);
     let sums = output(&mut find).ok_or_else(|| Failure::Failed("md5sum failed".into()))?;
     stage::put(build, "DEBIAN/md5sums", sums.as_bytes())
 }
@@ -96,7 +126,8 @@ fn put_conffiles(build: &Build) -> Result<(), Failure> {
         return Ok(());
     }
     let mut find = Command::new("sh");
-    find.current_dir(&build.tree).args(["-c", r"find etc -type f -printf '/%p\n' | LC_ALL=C sort"]);
+    find.current_dir(&build.tree)
+        .args(["-c", r"find etc -type f -printf '/%p\n' | LC_ALL=C sort"]);
     let files = output(&mut find).ok_or_else(|| Failure::Failed("find failed".into()))?;
     stage::put(build, "DEBIAN/conffiles", files.as_bytes())
 }
@@ -107,7 +138,10 @@ mod tests {
 
     #[test]
     fn versions_are_compared_numerically() {
-        assert_eq!(libc_version(b"..GLIBC_2.4\0GLIBC_2.34\0GLIBC_2.9\0GLIBC_2.\0GLIBC_PRIVATE"), "2.34");
+        assert_eq!(
+            libc_version(b"..GLIBC_2.4\0GLIBC_2.34\0GLIBC_2.9\0GLIBC_2.\0GLIBC_PRIVATE"),
+            "2.34"
+        );
         assert_eq!(libc_version(b""), "2.0");
     }
 

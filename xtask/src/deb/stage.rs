@@ -11,16 +11,43 @@ use crate::process::{Failure, checkout, output, run};
 
 /// Files of the repository that the node's package installs unchanged, with their target paths.
 const FILES: &[(&str, &str)] = &[
-    ("systemd/hopmesh@.service", "usr/lib/systemd/system/hopmesh@.service"),
-    ("systemd/hopmesh-killswitch@.service", "usr/lib/systemd/system/hopmesh-killswitch@.service"),
-    ("systemd/hopmesh-resolver.socket", "usr/lib/systemd/system/hopmesh-resolver.socket"),
-    ("systemd/hopmesh-resolver@.service", "usr/lib/systemd/system/hopmesh-resolver@.service"),
-    ("systemd/sysusers.d/hopmesh.conf", "usr/lib/sysusers.d/hopmesh.conf"),
-    ("systemd/tmpfiles.d/hopmesh.conf", "usr/lib/tmpfiles.d/hopmesh.conf"),
-    ("systemd/polkit/50-hopmesh.rules", "usr/share/polkit-1/rules.d/50-hopmesh.rules"),
-    ("packaging/firewall/firewalld.xml", "usr/lib/firewalld/services/hopmesh.xml"),
+    (
+        "systemd/hopmesh@.service",
+        "usr/lib/systemd/system/hopmesh@.service",
+    ),
+    (
+        "systemd/hopmesh-killswitch@.service",
+        "usr/lib/systemd/system/hopmesh-killswitch@.service",
+    ),
+    (
+        "systemd/hopmesh-resolver.socket",
+        "usr/lib/systemd/system/hopmesh-resolver.socket",
+    ),
+    (
+        "systemd/hopmesh-resolver@.service",
+        "usr/lib/systemd/system/hopmesh-resolver@.service",
+    ),
+    (
+        "systemd/sysusers.d/hopmesh.conf",
+        "usr/lib/sysusers.d/hopmesh.conf",
+    ),
+    (
+        "systemd/tmpfiles.d/hopmesh.conf",
+        "usr/lib/tmpfiles.d/hopmesh.conf",
+    ),
+    (
+        "systemd/polkit/50-hopmesh.rules",
+        "usr/share/polkit-1/rules.d/50-hopmesh.rules",
+    ),
+    (
+        "packaging/firewall/firewalld.xml",
+        "usr/lib/firewalld/services/hopmesh.xml",
+    ),
     ("packaging/firewall/ufw", "etc/ufw/applications.d/hopmesh"),
-    ("config/example.toml", "usr/share/doc/hopmesh/examples/example.toml"),
+    (
+        "config/example.toml",
+        "usr/share/doc/hopmesh/examples/example.toml",
+    ),
 ];
 /// Files and folders of the repository that the node's package installs in [`PAGES`].
 const NODE_PAGES: [&str; 9] = [
@@ -51,25 +78,47 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
     if build.tree.exists() {
         fs::remove_dir_all(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     }
-    build.programs().iter().try_for_each(|(from, to)| program(build, from, to))?;
+    build
+        .programs()
+        .iter()
+        .try_for_each(|(from, to)| program(build, from, to))?;
     let package = build.package;
     if package.is_add_on() {
-        package.files().iter().try_for_each(|(from, to)| copy(build, from, to))?;
+        package
+            .files()
+            .iter()
+            .try_for_each(|(from, to)| copy(build, from, to))?;
         package.pages().try_for_each(|page| pages(build, &page))?;
-        let programs = build.programs().into_iter().map(|(program, _)| build.command(&program));
+        let programs = build
+            .programs()
+            .into_iter()
+            .map(|(program, _)| build.command(&program));
         manual(build, programs, "--manual")?;
     } else {
         node_files(build)?;
     }
-    put(build, &format!("usr/share/doc/{}/copyright", package.name), copyright(build)?.as_bytes())?;
+    put(
+        build,
+        &format!("usr/share/doc/{}/copyright", package.name),
+        copyright(build)?.as_bytes(),
+    )?;
     let changelog = format!("usr/share/doc/{}/changelog", package.name);
-    put(build, &changelog, build.template("changelog")?.replace("@DATE@", &build.date).as_bytes())?;
+    put(
+        build,
+        &changelog,
+        build
+            .template("changelog")?
+            .replace("@DATE@", &build.date)
+            .as_bytes(),
+    )?;
     compress(&build.tree.join(changelog))?;
     make_folders_readable(&build.tree)
 }
 
 fn node_files(build: &Build) -> Result<(), Failure> {
-    FILES.iter().try_for_each(|(from, to)| copy(build, from, to))?;
+    FILES
+        .iter()
+        .try_for_each(|(from, to)| copy(build, from, to))?;
     NODE_PAGES.iter().try_for_each(|path| pages(build, path))?;
     if build.release.is_some() {
         // The file also covers the add-ons, which depend on this package.
@@ -81,7 +130,8 @@ fn node_files(build: &Build) -> Result<(), Failure> {
     }
     for (shell, to) in COMPLETIONS {
         let script = output(build.command(&build.binary).args(["completions", shell]));
-        let script = script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
+        let script =
+            script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
         put(build, to, script.as_bytes())?;
     }
     copy(build, "packaging/hopmeshd.8", DAEMON_MANUAL)?;
@@ -101,9 +151,13 @@ fn copyright(build: &Build) -> Result<String, Failure> {
     while let Some((before, rest)) = licences.split_once("TERMS AND CONDITIONS FOR USE")
         && let Some((_, after)) = rest.split_once("END OF TERMS AND CONDITIONS")
     {
-        licences = format!("{before}The terms are in /usr/share/common-licenses/Apache-2.0.{after}");
+        licences =
+            format!("{before}The terms are in /usr/share/common-licenses/Apache-2.0.{after}");
     }
-    let lines = licences.trim().lines().map(|line| if line.trim().is_empty() { "." } else { line });
+    let lines = licences
+        .trim()
+        .lines()
+        .map(|line| if line.trim().is_empty() { "." } else { line });
     let text = lines.collect::<Vec<_>>().join("\n ");
     Ok(format!(
         "{ours}\nFiles: {VENDOR}/*\nCopyright: The authors named below\nLicense: console-libraries\n {text}\n"
@@ -125,7 +179,11 @@ fn pages(build: &Build, path: &str) -> Result<(), Failure> {
 /// Installs a file of the repository.
 fn copy(build: &Build, from: &str, to: &str) -> Result<(), Failure> {
     let from = checkout().join(from);
-    put(build, to, &fs::read(&from).map_err(|error| unusable(&from, &error))?)
+    put(
+        build,
+        to,
+        &fs::read(&from).map_err(|error| unusable(&from, &error))?,
+    )
 }
 
 /// Writes a file that all users can read.
@@ -142,13 +200,19 @@ fn program(build: &Build, from: &Path, to: &str) -> Result<(), Failure> {
     put(build, to, &content)?;
     let path = build.tree.join(to);
     if build.release.is_none() {
-        run(Command::new("strip").args(["--strip-unneeded", "--remove-section=.comment"]).arg(&path))?;
+        run(Command::new("strip")
+            .args(["--strip-unneeded", "--remove-section=.comment"])
+            .arg(&path))?;
     }
     set_mode(&path, 0o755)
 }
 
 /// Installs the manual pages that each program writes when it gets `request` and a folder.
-fn manual(build: &Build, programs: impl IntoIterator<Item = Command>, request: &str) -> Result<(), Failure> {
+fn manual(
+    build: &Build,
+    programs: impl IntoIterator<Item = Command>,
+    request: &str,
+) -> Result<(), Failure> {
     let folder = build.tree.join(MANUAL);
     fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
     for mut program in programs {
@@ -170,7 +234,9 @@ fn compress(path: &Path) -> Result<(), Failure> {
 fn make_folders_readable(folder: &Path) -> Result<(), Failure> {
     set_mode(folder, 0o755)?;
     let paths = entries(folder)?.into_iter().map(|entry| entry.path());
-    paths.filter(|path| path.is_dir()).try_for_each(|path| make_folders_readable(&path))
+    paths
+        .filter(|path| path.is_dir())
+        .try_for_each(|path| make_folders_readable(&path))
 }
 
 pub(super) fn set_mode(path: &Path, mode: u32) -> Result<(), Failure> {
@@ -178,5 +244,7 @@ pub(super) fn set_mode(path: &Path, mode: u32) -> Result<(), Failure> {
 }
 
 fn entries(folder: &Path) -> Result<Vec<fs::DirEntry>, Failure> {
-    fs::read_dir(folder).and_then(Iterator::collect).map_err(|error| unusable(folder, &error))
+    fs::read_dir(folder)
+        .and_then(Iterator::collect)
+        .map_err(|error| unusable(folder, &error))
 }

@@ -64,7 +64,11 @@ struct Blob {
 impl Image {
     pub(super) fn new(folder: PathBuf) -> Result<Self, Failure> {
         empty(&folder.join("blobs/sha256"))?;
-        Ok(Self { folder, manifests: vec![], for_docker: vec![] })
+        Ok(Self {
+            folder,
+            manifests: vec![],
+            for_docker: vec![],
+        })
     }
 
     /// Adds the image with the staged programs of `build`, and the files of [`nftables`].
@@ -77,10 +81,20 @@ impl Image {
         let root = build.tree.with_extension("root");
         empty(&root)?;
         let mut fill = Command::new("sh");
-        run(fill.args(["-ec", FILL]).arg(&build.tree).arg(nftables).current_dir(&root))?;
+        run(fill
+            .args(["-ec", FILL])
+            .arg(&build.tree)
+            .arg(nftables)
+            .current_dir(&root))?;
         let files = root.with_extension("tar");
-        run(tar(&files, &build.unix_s).arg("--directory").arg(&root).arg("."))?;
-        let rootfs = format!(r#"{{"type":"layers","diff_ids":["sha256:{}"]}}"#, sha256(&files)?);
+        run(tar(&files, &build.unix_s)
+            .arg("--directory")
+            .arg(&root)
+            .arg("."))?;
+        let rootfs = format!(
+            r#"{{"type":"layers","diff_ids":["sha256:{}"]}}"#,
+            sha256(&files)?
+        );
         run(Command::new("gzip").args(["-9", "--no-name"]).arg(&files))?;
         let layer = self.add_file(LAYER, &root.with_extension("tar.gz"))?;
 
@@ -91,9 +105,15 @@ impl Image {
             r#"{{{platform},{created},"config":{settings},"rootfs":{rootfs},"history":[{{{created}}}]}}"#
         );
         let config = self.add_text(CONFIG, &config)?;
-        let members = format!(r#""config":{{{}}},"layers":[{{{}}}]"#, config.descriptor, layer.descriptor);
+        let members = format!(
+            r#""config":{{{}}},"layers":[{{{}}}]"#,
+            config.descriptor, layer.descriptor
+        );
         let manifest = self.add_text(MANIFEST, &document(MANIFEST, &members))?;
-        self.manifests.push(format!(r#"{{{},"platform":{{{platform}}}}}"#, manifest.descriptor));
+        self.manifests.push(format!(
+            r#"{{{},"platform":{{{platform}}}}}"#,
+            manifest.descriptor
+        ));
         self.for_docker.push(format!(
             r#"{{"Config":"{}","Layers":["{}"],"RepoTags":["{NAME}:{}"]}}"#,
             config.path, layer.path, architecture.name
@@ -108,12 +128,26 @@ impl Image {
         }
         let images = format!(r#""manifests":[{}]"#, self.manifests.join(","));
         let images = self.add_text(INDEX, &document(INDEX, &images))?;
-        let names = ["org.opencontainers.image.ref.name", "io.containerd.image.name"];
-        let names = names.map(|key| format!(r#""{key}":"{NAME}:latest""#)).join(",");
-        let top = format!(r#""manifests":[{{{},"annotations":{{{names}}}}}]"#, images.descriptor);
+        let names = [
+            "org.opencontainers.image.ref.name",
+            "io.containerd.image.name",
+        ];
+        let names = names
+            .map(|key| format!(r#""{key}":"{NAME}:latest""#))
+            .join(",");
+        let top = format!(
+            r#""manifests":[{{{},"annotations":{{{names}}}}}]"#,
+            images.descriptor
+        );
         write(&self.folder.join("index.json"), &document(INDEX, &top))?;
-        write(&self.folder.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
-        write(&self.folder.join("manifest.json"), &format!("[{}]", self.for_docker.join(",")))?;
+        write(
+            &self.folder.join("oci-layout"),
+            r#"{"imageLayoutVersion":"1.0.0"}"#,
+        )?;
+        write(
+            &self.folder.join("manifest.json"),
+            &format!("[{}]", self.for_docker.join(",")),
+        )?;
         let mut pack = tar(archive, "0");
         run(pack.arg("--directory").arg(&self.folder).args([
             "oci-layout",
@@ -132,8 +166,10 @@ impl Image {
     fn add_file(&self, media_type: &str, file: &Path) -> Result<Blob, Failure> {
         let hash = sha256(file)?;
         let path = format!("blobs/sha256/{hash}");
-        let size = fs::copy(file, self.folder.join(&path)).map_err(|error| unusable(file, &error))?;
-        let descriptor = format!(r#""mediaType":"{media_type}","digest":"sha256:{hash}","size":{size}"#);
+        let size =
+            fs::copy(file, self.folder.join(&path)).map_err(|error| unusable(file, &error))?;
+        let descriptor =
+            format!(r#""mediaType":"{media_type}","digest":"sha256:{hash}","size":{size}"#);
         Ok(Blob { path, descriptor })
     }
 }
@@ -141,7 +177,13 @@ impl Image {
 /// The files of Debian's packages for `nft`. Each release downloads them again, to get their security updates.
 pub(super) fn nftables(architecture: &Architecture) -> Result<PathBuf, Failure> {
     let name = format!("nftables-{}", architecture.debian);
-    let download = ["install", "--download-only", "--no-install-recommends", "nftables", "netbase"];
+    let download = [
+        "install",
+        "--download-only",
+        "--no-install-recommends",
+        "nftables",
+        "netbase",
+    ];
     tools::unpack_for(architecture.debian, &name, RELEASE, &download)
 }
 

@@ -48,7 +48,10 @@ pub(super) struct Release<'a> {
 
 impl Part {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        ARCHITECTURES.iter().map(Self::Linux).chain([Self::Windows, Self::Python, Self::MacOs])
+        ARCHITECTURES
+            .iter()
+            .map(Self::Linux)
+            .chain([Self::Windows, Self::Python, Self::MacOs])
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -64,11 +67,14 @@ impl Part {
         match self {
             Self::Linux(architecture) => {
                 install(&[("rpmbuild", "rpm")])?;
-                architecture.emulator().map_or(Ok(()), |emulator| install(&[(&emulator, "qemu-user")]))
+                architecture
+                    .emulator()
+                    .map_or(Ok(()), |emulator| install(&[(&emulator, "qemu-user")]))
             }
-            Self::Windows => {
-                install(&[("x86_64-w64-mingw32-gcc", "gcc-mingw-w64-x86-64-win32"), ("zip", "zip")])
-            }
+            Self::Windows => install(&[
+                ("x86_64-w64-mingw32-gcc", "gcc-mingw-w64-x86-64-win32"),
+                ("zip", "zip"),
+            ]),
             Self::Python => tools::ZIG.provide().and_then(|()| tools::MATURIN.provide()),
             Self::MacOs => Ok(()),
         }
@@ -84,7 +90,15 @@ impl<'a> Release<'a> {
         let sbom = Sbom::new(staging.join("sbom"))?;
         let (unix_s, _) = deb::time_of_last_commit()?;
         empty(dist)?;
-        Ok(Self { target, dist, staging, profile, unix_s, image, sbom })
+        Ok(Self {
+            target,
+            dist,
+            staging,
+            profile,
+            unix_s,
+            image,
+            sbom,
+        })
     }
 
     pub(super) fn add(&mut self, part: Part) -> Result<(), Failure> {
@@ -98,15 +112,26 @@ impl<'a> Release<'a> {
 
     /// Writes the files that cover several parts.
     pub(super) fn finish(self) -> Result<(), Failure> {
-        self.image.pack(&self.dist.join(format!("hopmesh-{VERSION}-image.tar")))?;
+        self.image
+            .pack(&self.dist.join(format!("hopmesh-{VERSION}-image.tar")))?;
         self.sbom.pack(self.dist)?;
         fs::remove_dir_all(&self.staging).map_err(|error| unusable(&self.staging, &error))
     }
 
     fn linux(&mut self, architecture: &'static Architecture) -> Result<(), Failure> {
-        let Architecture { name, target, debian, .. } = *architecture;
+        let Architecture {
+            name,
+            target,
+            debian,
+            ..
+        } = *architecture;
         let crates = deb::all_crates();
-        let programs = self.compile(cross::build(target)?, target, &crates, &[MUSL_OF_ZIG, STRIP])?;
+        let programs = self.compile(
+            cross::build(target)?,
+            target,
+            &crates,
+            &[MUSL_OF_ZIG, STRIP],
+        )?;
         self.tar(&self.stage(&format!("linux-{name}"), &programs, "")?)?;
         let node = Build::for_release(architecture, &programs, self.staging.join(name))?;
         node.pack(self.dist)?;
@@ -125,7 +150,9 @@ impl<'a> Release<'a> {
         let programs = self.compile(build, WINDOWS, NODE_CRATES, &[STRIP])?;
         let name = self.stage("windows-x86_64", &programs, ".exe")?;
         let mut zip = Command::new("sh");
-        zip.args(["-ec", ZIP, &name]).arg(self.dist.join(format!("{name}.zip"))).arg(&self.unix_s);
+        zip.args(["-ec", ZIP, &name])
+            .arg(self.dist.join(format!("{name}.zip")))
+            .arg(&self.unix_s);
         run(zip.current_dir(&self.staging))
     }
 
@@ -146,8 +173,12 @@ impl<'a> Release<'a> {
             "--zig",
             "--compatibility=manylinux2014",
         ]);
-        build.args(["--manifest-path=python/Cargo.toml", "--out"]).arg(self.dist);
-        run(build.env("SOURCE_DATE_EPOCH", &self.unix_s).current_dir(checkout()))
+        build
+            .args(["--manifest-path=python/Cargo.toml", "--out"])
+            .arg(self.dist);
+        run(build
+            .env("SOURCE_DATE_EPOCH", &self.unix_s)
+            .current_dir(checkout()))
     }
 
     fn macos(&mut self, processor: &str) -> Result<(), Failure> {
@@ -166,9 +197,14 @@ impl<'a> Release<'a> {
     ) -> Result<PathBuf, Failure> {
         self.sbom.add_crates(target, packages)?;
         build.args(packages.iter().flat_map(|package| ["--package", package]));
-        run(build.args(["--keep-going", "--profile", self.profile]).env("RUSTFLAGS", flags.join(" ")))?;
+        run(build
+            .args(["--keep-going", "--profile", self.profile])
+            .env("RUSTFLAGS", flags.join(" ")))?;
         let programs = self.target.join(target).join(profile_folder(self.profile));
-        write(&programs.join(licences::FILE), &licences::collect(target, packages)?)?;
+        write(
+            &programs.join(licences::FILE),
+            &licences::collect(target, packages)?,
+        )?;
         Ok(programs)
     }
 
@@ -177,7 +213,10 @@ impl<'a> Release<'a> {
         let name = format!("hopmesh-{VERSION}-{system}");
         let folder = self.staging.join(&name);
         let copy = |mode: &str, from: PathBuf, to: &str| {
-            run(Command::new("install").args(["-D", "--mode", mode]).arg(from).arg(folder.join(to)))
+            run(Command::new("install")
+                .args(["-D", "--mode", mode])
+                .arg(from)
+                .arg(folder.join(to)))
         };
         for program in ["hopmesh", "hopmeshd"].map(|program| format!("{program}{suffix}")) {
             copy("755", programs.join(&program), &program)?;

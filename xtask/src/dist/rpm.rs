@@ -19,11 +19,22 @@ pub(super) fn pack(build: &Build, architecture: &Architecture, dist: &Path) -> R
     let path = build.tree.with_extension("spec");
     write(&path, &spec)?;
     let mut rpmbuild = Command::new("rpmbuild");
-    rpmbuild.args(["--quiet", "-bb", "--target", &format!("{}-linux", architecture.rpm)]);
+    rpmbuild.args([
+        "--quiet",
+        "-bb",
+        "--target",
+        &format!("{}-linux", architecture.rpm),
+    ]);
     let work = build.tree.with_extension("rpm");
-    for (name, folder) in [("tree", &*build.tree), ("_topdir", &work), ("_dbpath", &work), ("_rpmdir", dist)]
-    {
-        rpmbuild.arg("--define").arg(format!("{name} {}", folder.display()));
+    for (name, folder) in [
+        ("tree", &*build.tree),
+        ("_topdir", &work),
+        ("_dbpath", &work),
+        ("_rpmdir", dist),
+    ] {
+        rpmbuild
+            .arg("--define")
+            .arg(format!("{name} {}", folder.display()));
     }
     run(rpmbuild.arg(path).env("SOURCE_DATE_EPOCH", &build.unix_s))
 }

@@ -32,17 +32,34 @@ impl Sbom {
         let rust = printed(Command::new("rustc").arg("--version"))?;
         let zig = printed(tools::command("python-zig").arg("version"))?;
         let runtime = RUNTIME.replace("@RUST@", rust.split(' ').nth(1).unwrap_or_default());
-        write(&folder.join("runtime.cdx.json"), &runtime.replace("@ZIG@", zig.trim()))?;
-        Ok(Self { folder, crates: BTreeSet::new() })
+        write(
+            &folder.join("runtime.cdx.json"),
+            &runtime.replace("@ZIG@", zig.trim()),
+        )?;
+        Ok(Self {
+            folder,
+            crates: BTreeSet::new(),
+        })
     }
 
     /// Adds `packages` and their dependencies on `target`. Cargo.lock alone would also list those of the tests.
     pub(super) fn add_crates(&mut self, target: &str, packages: &[&str]) -> Result<(), Failure> {
-        let mut tree = cargo(["tree", "--locked", "--edges=normal", "--prefix=none", "--target", target]);
-        let listed = printed(tree.args(packages.iter().flat_map(|package| ["--package", package])))?;
+        let mut tree = cargo([
+            "tree",
+            "--locked",
+            "--edges=normal",
+            "--prefix=none",
+            "--target",
+            target,
+        ]);
+        let listed =
+            printed(tree.args(packages.iter().flat_map(|package| ["--package", package])))?;
         self.crates.extend(listed.lines().filter_map(|line| {
             let (name, rest) = line.split_once(" v")?;
-            Some(format!("name = \"{name}\"\nversion = \"{}\"\n", rest.split(' ').next()?))
+            Some(format!(
+                "name = \"{name}\"\nversion = \"{}\"\n",
+                rest.split(' ').next()?
+            ))
         }));
         Ok(())
     }
@@ -51,9 +68,15 @@ impl Sbom {
     pub(super) fn add_debian(&self, architecture: &str, tree: &Path) -> Result<(), Failure> {
         // Without the distribution, syft gives these packages no URL, by which scanners find their advisories.
         empty(&self.folder.join("etc"))?;
-        write(&self.folder.join("etc/os-release"), super::image::OS_RELEASE)?;
+        write(
+            &self.folder.join("etc/os-release"),
+            super::image::OS_RELEASE,
+        )?;
         let status = read(&tree.with_file_name("status"))?;
-        write(&self.folder.join("var/lib/dpkg/status.d").join(architecture), &status)
+        write(
+            &self.folder.join("var/lib/dpkg/status.d").join(architecture),
+            &status,
+        )
     }
 
     /// Writes the document into the folder `dist`.
@@ -61,14 +84,32 @@ impl Sbom {
         const HEADING: &str = "[[package]]\n";
         let lock = read(&checkout().join("Cargo.lock"))?;
         let is_shipped = |entry: &&str| self.crates.iter().any(|start| entry.starts_with(start));
-        let shipped: String =
-            lock.split(HEADING).filter(is_shipped).flat_map(|entry| [HEADING, entry]).collect();
+        let shipped: String = lock
+            .split(HEADING)
+            .filter(is_shipped)
+            .flat_map(|entry| [HEADING, entry])
+            .collect();
         write(&self.folder.join("Cargo.lock"), &shipped)?;
         let mut syft = tools::command("syft");
-        syft.args(["scan", "dir:.", "--source-name=hopmesh", "--source-version", VERSION]);
-        syft.args(["--override-default-catalogers", CATALOGERS, "--select-catalogers=-file"]);
-        syft.arg(format!("--output=cyclonedx-json={}/hopmesh-{VERSION}.cdx.json", dist.display()));
+        syft.args([
+            "scan",
+            "dir:.",
+            "--source-name=hopmesh",
+            "--source-version",
+            VERSION,
+        ]);
+        syft.args([
+            "--override-default-catalogers",
+            CATALOGERS,
+            "--select-catalogers=-file",
+        ]);
+        syft.arg(format!(
+            "--output=cyclonedx-json={}/hopmesh-{VERSION}.cdx.json",
+            dist.display()
+        ));
         syft.env("SYFT_FILE_METADATA_SELECTION", "none");
-        run(syft.env("SYFT_CHECK_FOR_APP_UPDATE", "false").current_dir(&self.folder))
+        run(syft
+            .env("SYFT_CHECK_FOR_APP_UPDATE", "false")
+            .current_dir(&self.folder))
     }
 }

@@ -29,18 +29,34 @@ pub(super) struct Key {
 
 impl Key {
     /// A key for the release in the folder `release`. Installs the programs that signing needs.
-    pub(super) fn new(file: &str, passphrase_file: Option<&str>, release: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(
+        file: &str,
+        passphrase_file: Option<&str>,
+        release: &Path,
+    ) -> Result<Self, Failure> {
         let outside = |file: &str| {
             let file = Path::new(file);
-            let real = file.canonicalize().map_err(|error| unusable(file, &error))?;
-            if release.canonicalize().is_ok_and(|release| real.starts_with(release)) {
+            let real = file
+                .canonicalize()
+                .map_err(|error| unusable(file, &error))?;
+            if release
+                .canonicalize()
+                .is_ok_and(|release| real.starts_with(release))
+            {
                 let advice = "is secret: move it out of the folder of the release";
                 return Err(Failure::Failed(format!("{} {advice}", file.display())));
             }
             Ok(real)
         };
-        let key = Self { file: outside(file)?, passphrase_file: passphrase_file.map(outside).transpose()? };
-        install(&[("apt-ftparchive", "apt-utils"), ("gpg", "gpg"), ("gpg-agent", "gpg-agent")])?;
+        let key = Self {
+            file: outside(file)?,
+            passphrase_file: passphrase_file.map(outside).transpose()?,
+        };
+        install(&[
+            ("apt-ftparchive", "apt-utils"),
+            ("gpg", "gpg"),
+            ("gpg-agent", "gpg-agent"),
+        ])?;
         Ok(key)
     }
 
@@ -51,13 +67,24 @@ impl Key {
 
     /// Adds the repository's index and the checksums to a release, and signs both.
     pub(super) fn sign(&self, release: &Path) -> Result<(), Failure> {
-        self.run(&[REPOSITORY, CHECKSUMS, "sign --detach-sign SHA256SUMS"].join("\n"), release)
+        self.run(
+            &[REPOSITORY, CHECKSUMS, "sign --detach-sign SHA256SUMS"].join("\n"),
+            release,
+        )
     }
 
     fn run(&self, script: &str, folder: &Path) -> Result<(), Failure> {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &[KEYRING, script].concat(), "sign"]).arg(&self.file).args(&self.passphrase_file);
-        if shell.current_dir(folder).status().map_err(|error| unusable(folder, &error))?.success() {
+        shell
+            .args(["-ec", &[KEYRING, script].concat(), "sign"])
+            .arg(&self.file)
+            .args(&self.passphrase_file);
+        if shell
+            .current_dir(folder)
+            .status()
+            .map_err(|error| unusable(folder, &error))?
+            .success()
+        {
             return Ok(());
         }
         Err(Failure::Failed(format!(
@@ -70,5 +97,7 @@ impl Key {
 
 /// Adds the checksums to an unsigned release.
 pub(super) fn write_checksums(release: &Path) -> Result<(), Failure> {
-    run(Command::new("sh").args(["-ec", CHECKSUMS]).current_dir(release))
+    run(Command::new("sh")
+        .args(["-ec", CHECKSUMS])
+        .current_dir(release))
 }

@@ -36,8 +36,12 @@ pub(crate) fn provide_standard_library(target: &str) -> Result<(), Failure> {
     }
     if !libraries.join("src").exists() {
         let version = rustc(&["--version"])?;
-        let prefix = tools::conda_package("rust-src", version.split(' ').nth(1).unwrap_or_default())?;
-        run(Command::new("cp").arg("--recursive").arg(prefix.join("lib/rustlib/src")).arg(&libraries))?;
+        let prefix =
+            tools::conda_package("rust-src", version.split(' ').nth(1).unwrap_or_default())?;
+        run(Command::new("cp")
+            .arg("--recursive")
+            .arg(prefix.join("lib/rustlib/src"))
+            .arg(&libraries))?;
     }
     build_standard_library(target, &libraries.join(target))
 }
@@ -57,16 +61,27 @@ rm -r target"#;
         .and_then(|()| fs::write(folder.join("Cargo.toml"), MANIFEST))
         .and_then(|()| fs::write(folder.join("lib.rs"), ""))
         .map_err(|error| unusable(&folder, &error))?;
-    let mut build = cargo(["build", "--release", "-Zbuild-std=std,panic_unwind,test", "--target-dir=target"]);
+    let mut build = cargo([
+        "build",
+        "--release",
+        "-Zbuild-std=std,panic_unwind,test",
+        "--target-dir=target",
+    ]);
     // The release profile's link-time optimisation needs the bitcode.
-    build.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-C embed-bitcode=yes");
+    build
+        .env("RUSTC_BOOTSTRAP", "1")
+        .env("RUSTFLAGS", "-C embed-bitcode=yes");
     run(build.args(["--target", target]).current_dir(&folder))?;
     let mut install = Command::new("sh");
-    install.args(["-ec", INSTALL, &format!("target/{target}/release/deps")]).arg(destination);
+    install
+        .args(["-ec", INSTALL, &format!("target/{target}/release/deps")])
+        .arg(destination);
     run(install.current_dir(&folder))
 }
 
 fn rustc(arguments: &[&str]) -> Result<String, Failure> {
     let printed = output(Command::new("rustc").args(arguments));
-    printed.map(|text| text.trim().to_owned()).ok_or_else(|| Failure::Failed("cannot run rustc".into()))
+    printed
+        .map(|text| text.trim().to_owned())
+        .ok_or_else(|| Failure::Failed("cannot run rustc".into()))
 }

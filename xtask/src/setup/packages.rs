@@ -121,7 +121,10 @@ pub(crate) const LAB: Packages = Packages {
 };
 
 /// For `cargo xtask test long`. e2fsprogs formats the disk of the emulated computer, and lintian checks our packages.
-pub(crate) const LONG: Packages = Packages { installed: &["e2fsprogs", "lintian"], downloaded: &[] };
+pub(crate) const LONG: Packages = Packages {
+    installed: &["e2fsprogs", "lintian"],
+    downloaded: &[],
+};
 
 /// For `cargo xtask test platforms`.
 pub(crate) const PLATFORMS: Packages = Packages {
@@ -141,8 +144,10 @@ pub(crate) const PLATFORMS: Packages = Packages {
 };
 
 /// For `cargo xtask bench`.
-pub(crate) const BENCH: Packages =
-    Packages { installed: &["dnsperf", "ethtool", "fastd"], downloaded: &["mosquitto"] };
+pub(crate) const BENCH: Packages = Packages {
+    installed: &["dnsperf", "ethtool", "fastd"],
+    downloaded: &["mosquitto"],
+};
 
 impl Packages {
     /// Installs and downloads the missing packages.
@@ -157,20 +162,36 @@ impl Packages {
 
         let folder = checkout().join(DOWNLOADS);
         fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
-        let wanted: Vec<&str> =
-            self.downloaded.iter().copied().filter(|name| file(&folder, name).is_none()).collect();
+        let wanted: Vec<&str> = self
+            .downloaded
+            .iter()
+            .copied()
+            .filter(|name| file(&folder, name).is_none())
+            .collect();
         if !wanted.is_empty() {
             announce(&format!("downloading {}", wanted.join(" ")));
             run(&mut apt_get(root, &["update"]))?;
             let patterns = wanted.iter().map(|name| pattern(name));
-            run(Command::new("apt-get").args(["--quiet", "download"]).args(patterns).current_dir(&folder))?;
+            run(Command::new("apt-get")
+                .args(["--quiet", "download"])
+                .args(patterns)
+                .current_dir(&folder))?;
         }
 
         let mut depends = Vec::new();
         for name in self.downloaded {
-            let field = |file| output(Command::new("dpkg-deb").arg("--field").arg(file).arg("Depends"));
+            let field = |file| {
+                output(
+                    Command::new("dpkg-deb")
+                        .arg("--field")
+                        .arg(file)
+                        .arg("Depends"),
+                )
+            };
             let lacking = || {
-                Failure::Failed(format!("{DOWNLOADS} has no valid {name}: delete that folder, and try again"))
+                Failure::Failed(format!(
+                    "{DOWNLOADS} has no valid {name}: delete that folder, and try again"
+                ))
             };
             depends.push(file(&folder, name).and_then(field).ok_or_else(lacking)?);
         }
@@ -179,7 +200,9 @@ impl Packages {
 
     /// The packages that should be installed but are not. It is empty on a system without dpkg.
     pub(crate) fn missing(&self) -> Vec<&'static str> {
-        status(self.installed).map(|status| missing(self.installed, &status)).unwrap_or_default()
+        status(self.installed)
+            .map(|status| missing(self.installed, &status))
+            .unwrap_or_default()
     }
 }
 
@@ -188,7 +211,11 @@ impl Packages {
 /// # Errors
 /// If apt-get fails.
 pub(crate) fn install_for_node(root: Privilege) -> Result<(), Failure> {
-    if tools::is_installed("nft") { Ok(()) } else { install(root, &["nftables"]) }
+    if tools::is_installed("nft") {
+        Ok(())
+    } else {
+        install(root, &["nftables"])
+    }
 }
 
 /// Installs those of `packages` that are missing.
@@ -213,13 +240,20 @@ pub(crate) fn install(root: Privilege, packages: &[&str]) -> Result<(), Failure>
     announce(&format!("installing {}", missing.join(" ")));
     run(&mut apt_get(root, &["update"]))?;
     // If another miniupnpd is installed, fail instead of removing it.
-    run(apt_get(root, &["install", "--yes", "--no-install-recommends", "--no-remove"]).args(missing))
+    run(apt_get(
+        root,
+        &["install", "--yes", "--no-install-recommends", "--no-remove"],
+    )
+    .args(missing))
 }
 
 fn apt_get(root: Privilege, arguments: &[&str]) -> Command {
     let mut command = tools::command("apt-get");
     // Without this, the installation of iperf3 asks a question.
-    command.env("DEBIAN_FRONTEND", "noninteractive").arg("--quiet").args(arguments);
+    command
+        .env("DEBIAN_FRONTEND", "noninteractive")
+        .arg("--quiet")
+        .args(arguments);
     let mut command = root.elevate(command);
     // The standard input of `cargo xtask join` may carry the invite.
     command.stdin(Stdio::null());
@@ -229,23 +263,37 @@ fn apt_get(root: Privilege, arguments: &[&str]) -> Command {
 /// One line for each of the packages that dpkg knows; `None` on a system without dpkg.
 fn status(packages: &[&str]) -> Option<String> {
     let mut query = Command::new("dpkg-query");
-    query.args(["--show", "--showformat", "${Package} ${Status}\n"]).args(packages);
+    query
+        .args(["--show", "--showformat", "${Package} ${Status}\n"])
+        .args(packages);
     Some(String::from_utf8_lossy(&query.output().ok()?.stdout).into_owned())
 }
 
 /// The packages that are not installed according to their [`status`].
 fn missing<'a>(packages: &[&'a str], status: &str) -> Vec<&'a str> {
-    let installed =
-        |package: &str| status.lines().any(|line| line == format!("{package} install ok installed"));
-    packages.iter().copied().filter(|package| !installed(package)).collect()
+    let installed = |package: &str| {
+        status
+            .lines()
+            .any(|line| line == format!("{package} install ok installed"))
+    };
+    packages
+        .iter()
+        .copied()
+        .filter(|package| !installed(package))
+        .collect()
 }
 
 /// The argument of apt-get for a package whose name may end with `*`.
 fn pattern(package: &str) -> String {
-    let Some(name) = package.strip_suffix('*') else { return package.to_owned() };
+    let Some(name) = package.strip_suffix('*') else {
+        return package.to_owned();
+    };
     // A pattern would also match the packages of a second architecture, such as i386.
     let architecture = output(Command::new("dpkg").arg("--print-architecture")).unwrap_or_default();
-    format!("?name(^{name}[0-9]+$)?architecture({})", architecture.trim())
+    format!(
+        "?name(^{name}[0-9]+$)?architecture({})",
+        architecture.trim()
+    )
 }
 
 /// The completely downloaded file of a package.
@@ -266,10 +314,16 @@ fn is_file_of(file: &str, package: &str) -> bool {
 /// The shared libraries in a field `Depends`. Their names contain a version, unlike those of plug-ins such as
 /// libpam-systemd, which would change the host.
 fn libraries(depends: &str) -> Vec<&str> {
-    let names = depends.split(',').filter_map(|dependency| dependency.split_whitespace().next());
-    let is_library = |name: &&str| name.starts_with("lib") && name.contains(|c: char| c.is_ascii_digit());
+    let names = depends
+        .split(',')
+        .filter_map(|dependency| dependency.split_whitespace().next());
+    let is_library =
+        |name: &&str| name.starts_with("lib") && name.contains(|c: char| c.is_ascii_digit());
     // PostgreSQL needs these 100 MB only for its JIT compiler, which the tests switch off.
-    names.filter(is_library).filter(|name| !name.starts_with("libllvm")).collect()
+    names
+        .filter(is_library)
+        .filter(|name| !name.starts_with("libllvm"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -286,19 +340,29 @@ mod tests {
 
     #[test]
     fn only_shared_libraries_are_installed_for_a_download() {
-        let depends = "libc6 (>= 2.34), libglib2.0-0t64, dbus | libx1, libpam-systemd, libllvm14\n,libndp0";
+        let depends =
+            "libc6 (>= 2.34), libglib2.0-0t64, dbus | libx1, libpam-systemd, libllvm14\n,libndp0";
         assert_eq!(libraries(depends), ["libc6", "libglib2.0-0t64", "libndp0"]);
     }
 
     #[test]
     fn removed_unknown_and_half_installed_packages_are_missing() {
         assert_eq!(missing(LAB.installed, ""), LAB.installed);
-        let all: String =
-            LAB.installed.iter().map(|package| format!("{package} install ok installed\n")).collect();
+        let all: String = LAB
+            .installed
+            .iter()
+            .map(|package| format!("{package} install ok installed\n"))
+            .collect();
         assert!(missing(LAB.installed, &all).is_empty());
-        let status = all.replace("iperf3 install ok installed", "iperf3 deinstall ok config-files");
+        let status = all.replace(
+            "iperf3 install ok installed",
+            "iperf3 deinstall ok config-files",
+        );
         assert_eq!(missing(LAB.installed, &status), ["iperf3"]);
-        let status = all.replace("procps install ok installed", "procps install ok half-configured");
+        let status = all.replace(
+            "procps install ok installed",
+            "procps install ok half-configured",
+        );
         assert_eq!(missing(LAB.installed, &status), ["procps"]);
     }
 }

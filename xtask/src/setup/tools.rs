@@ -52,35 +52,47 @@ pub(crate) const ZIG: Tool = Tool {
     name: "python-zig",
     version_arguments: &["version"],
     is_suitable: |version| version.starts_with(&[0, 17]),
-    source: Source::Python { requirement: "ziglang==0.17.1" },
+    source: Source::Python {
+        requirement: "ziglang==0.17.1",
+    },
 };
 /// Runs cargo with [`ZIG`].
 pub(crate) const ZIGBUILD: Tool = Tool {
     name: "cargo-zigbuild",
     version_arguments: &["--version"],
     is_suitable: |version| version >= [0, 24].as_slice(),
-    source: Source::Python { requirement: "cargo-zigbuild==0.24.1" },
+    source: Source::Python {
+        requirement: "cargo-zigbuild==0.24.1",
+    },
 };
 /// Builds the Python package.
 pub(crate) const MATURIN: Tool = Tool {
     name: "maturin",
     version_arguments: &["--version"],
     is_suitable: |version| version >= [1, 17].as_slice(),
-    source: Source::Python { requirement: "maturin==1.17.*" },
+    source: Source::Python {
+        requirement: "maturin==1.17.*",
+    },
 };
 /// Writes the bill of materials of a release.
 pub(crate) const SYFT: Tool = Tool {
     name: "syft",
     version_arguments: &["--version"],
     is_suitable: |version| version >= [1, 44].as_slice(),
-    source: Source::Conda { package: "syft", version: "1.44" },
+    source: Source::Conda {
+        package: "syft",
+        version: "1.44",
+    },
 };
 /// Checks the workflows.
 pub(crate) const ACTIONLINT: Tool = Tool {
     name: "actionlint",
     version_arguments: &["--version"],
     is_suitable: |version| version >= [1, 7].as_slice(),
-    source: Source::Conda { package: "actionlint", version: "1.7" },
+    source: Source::Conda {
+        package: "actionlint",
+        version: "1.7",
+    },
 };
 
 /// A program that the tests need.
@@ -97,7 +109,10 @@ pub(crate) enum Source {
     /// The build of conda-forge if micromamba is installed, because compiling takes minutes. Otherwise crates.io.
     Crate { version: &'static str },
     /// A package of conda-forge.
-    Conda { package: &'static str, version: &'static str },
+    Conda {
+        package: &'static str,
+        version: &'static str,
+    },
     /// A package of PyPI, in a virtual environment.
     Python { requirement: &'static str },
     /// The package of the same name in [`RELEASE`].
@@ -114,7 +129,8 @@ impl Tool {
     pub(crate) fn provide(&self) -> Result<(), Failure> {
         let name = self.name;
         // Only root can run our Node.js, so it cannot be asked for its version.
-        let is_unpacked = matches!(self.source, Source::DebianNode) && folder().join("bin/node").exists();
+        let is_unpacked =
+            matches!(self.source, Source::DebianNode) && folder().join("bin/node").exists();
         if is_unpacked || self.version().is_some_and(|printed| self.accepts(&printed)) {
             return Ok(());
         }
@@ -130,7 +146,9 @@ impl Tool {
             Source::DebianNode => unpack_node(),
         };
         installed.map_err(|failure| {
-            Failure::Failed(format!("cannot get {name} ({failure}): install it as CONTRIBUTING.md says"))
+            Failure::Failed(format!(
+                "cannot get {name} ({failure}): install it as CONTRIBUTING.md says"
+            ))
         })
     }
 
@@ -140,7 +158,10 @@ impl Tool {
     }
 
     fn version(&self) -> Option<String> {
-        let printed = command(self.name).args(self.version_arguments).output().ok()?;
+        let printed = command(self.name)
+            .args(self.version_arguments)
+            .output()
+            .ok()?;
         Some(String::from_utf8_lossy(&printed.stdout).into_owned())
     }
 }
@@ -148,7 +169,9 @@ impl Tool {
 /// Creates a command with [`path`] as its PATH.
 pub(crate) fn command(program: &str) -> Command {
     let mut command = plain_command(program);
-    command.env("PATH", path()).env("CARGO_ZIGBUILD_ZIG_PATH", ZIG.name);
+    command
+        .env("PATH", path())
+        .env("CARGO_ZIGBUILD_ZIG_PATH", ZIG.name);
     command
 }
 
@@ -161,8 +184,12 @@ pub(crate) fn is_installed(program: &str) -> bool {
 /// Debian 12 lacks segmentation offload and is four times slower. If the download fails, benchmarks use that one.
 pub(crate) fn newest_tunnels() -> PathBuf {
     let programs = folder().join("tunnels/tree/usr/bin");
-    if !programs.exists() && unpack("tunnels", "sid", &["download", "wireguard-go", "nebula"]).is_err() {
-        println!("Cannot download the newest wireguard-go and nebula: comparing with the installed ones.");
+    if !programs.exists()
+        && unpack("tunnels", "sid", &["download", "wireguard-go", "nebula"]).is_err()
+    {
+        println!(
+            "Cannot download the newest wireguard-go and nebula: comparing with the installed ones."
+        );
     }
     programs
 }
@@ -184,26 +211,46 @@ pub(crate) fn folder() -> PathBuf {
 /// The first version number in a text, such as `[1, 32, 4]` in `Client Version: v1.32.4-dispatcher`.
 fn parse_version(text: &str) -> Option<Vec<u32>> {
     let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
-    numbers.find(|number| number.contains('.'))?.split('.').map(|part| part.parse().ok()).collect()
+    numbers
+        .find(|number| number.contains('.'))?
+        .split('.')
+        .map(|part| part.parse().ok())
+        .collect()
 }
 
 fn from_conda(name: &str, package: &str, version: &str) -> Result<(), Failure> {
-    link(name, &conda_package(package, version)?.join("bin").join(name))
+    link(
+        name,
+        &conda_package(package, version)?.join("bin").join(name),
+    )
 }
 
 /// Unpacks a package of conda-forge with micromamba, and returns its folder.
 pub(super) fn conda_package(name: &str, version: &str) -> Result<PathBuf, Failure> {
     let prefix = folder().join(name);
     let mut create = Command::new("micromamba");
-    create.args(["create", "--quiet", "--yes", "--no-deps", "--override-channels", "--channel=conda-forge"]);
-    create.arg("--root-prefix").arg(folder().join("conda")).arg("--prefix").arg(&prefix);
+    create.args([
+        "create",
+        "--quiet",
+        "--yes",
+        "--no-deps",
+        "--override-channels",
+        "--channel=conda-forge",
+    ]);
+    create
+        .arg("--root-prefix")
+        .arg(folder().join("conda"))
+        .arg("--prefix")
+        .arg(&prefix);
     run(create.arg(format!("{name}={version}")).stdin(Stdio::null()))?;
     Ok(prefix)
 }
 
 fn from_pypi(name: &str, requirement: &str) -> Result<(), Failure> {
     let environment = folder().join("python");
-    run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
+    run(Command::new("python3")
+        .args(["-m", "venv"])
+        .arg(&environment))?;
     run(Command::new(environment.join("bin/pip")).args(["install", "--quiet", requirement]))?;
     link(name, &environment.join("bin").join(name))
 }
@@ -212,15 +259,28 @@ fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {
     let root = folder().join(name);
     // The default features add nothing that we use, such as nextest's update of itself. Optimising these programs
     // would take longer than they run.
-    let mut install =
-        cargo(["install", "--locked", "--debug", "--no-default-features", name, "--version", version]);
+    let mut install = cargo([
+        "install",
+        "--locked",
+        "--debug",
+        "--no-default-features",
+        name,
+        "--version",
+        version,
+    ]);
     install.env("CARGO_PROFILE_DEV_DEBUG", "false");
     run(install.arg("--root").arg(&root))?;
     link(name, &root.join("bin").join(name))
 }
 
 fn unpack_node() -> Result<(), Failure> {
-    let download = ["install", "--download-only", "--no-install-recommends", "nodejs", "npm"];
+    let download = [
+        "install",
+        "--download-only",
+        "--no-install-recommends",
+        "nodejs",
+        "npm",
+    ];
     let script = unpack("nodejs", RELEASE, &download)?.with_file_name("node.sh");
     fs::write(&script, include_str!("node.sh"))
         .and_then(|()| fs::set_permissions(&script, Permissions::from_mode(0o755)))
@@ -248,7 +308,8 @@ pub(crate) fn unpack_for(
         .arg(&own)
         .args([suite, architecture])
         .args(arguments);
-    run(&mut script).map_err(|_| Failure::Failed(format!("the download from Debian {suite} failed")))?;
+    run(&mut script)
+        .map_err(|_| Failure::Failed(format!("the download from Debian {suite} failed")))?;
     Ok(own.join("tree"))
 }
 
@@ -256,7 +317,10 @@ pub(crate) fn unpack_for(
 fn link(name: &str, program: &Path) -> Result<(), Failure> {
     let bin = folder().join("bin");
     fs::create_dir_all(&bin).map_err(|error| unusable(&bin, &error))?;
-    run(Command::new("ln").args(["--symbolic", "--relative", "--force"]).arg(program).arg(bin.join(name)))
+    run(Command::new("ln")
+        .args(["--symbolic", "--relative", "--force"])
+        .arg(program)
+        .arg(bin.join(name)))
 }
 
 #[cfg(test)]

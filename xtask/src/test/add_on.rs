@@ -90,12 +90,18 @@ mod tests {
     #[test]
     fn an_add_on_depends_on_itself_its_tests_and_the_api() {
         let hub = &ALL[0];
-        for path in
-            ["addons/hub/src/lib.rs", "addons/hub/netns-tests/tests/netns/home.rs", "api/proto/a.proto"]
-        {
+        for path in [
+            "addons/hub/src/lib.rs",
+            "addons/hub/netns-tests/tests/netns/home.rs",
+            "api/proto/a.proto",
+        ] {
             assert!(hub.depends_on(path), "{path}");
         }
-        for path in ["addons/share/src/lib.rs", "overlay/src/lib.rs", "addons/hub/netns-tests/tested"] {
+        for path in [
+            "addons/share/src/lib.rs",
+            "overlay/src/lib.rs",
+            "addons/hub/netns-tests/tested",
+        ] {
             assert!(!hub.depends_on(path), "{path}");
         }
     }
@@ -104,21 +110,34 @@ mod tests {
     fn no_record_counts_towards_a_fingerprint() {
         for record in ALL.iter().map(AddOn::record) {
             assert!(checkout().join(&record).exists(), "{record} has moved");
-            assert!(!ALL.iter().any(|add_on| add_on.depends_on(&record)), "{record}");
+            assert!(
+                !ALL.iter().any(|add_on| add_on.depends_on(&record)),
+                "{record}"
+            );
         }
     }
 
     #[test]
     fn only_the_kubectl_of_the_transcripts_is_accepted() {
-        let kubectl = ALL.iter().flat_map(|add_on| add_on.tools).find(|tool| tool.name == "kubectl").unwrap();
+        let kubectl = ALL
+            .iter()
+            .flat_map(|add_on| add_on.tools)
+            .find(|tool| tool.name == "kubectl")
+            .unwrap();
         assert!(kubectl.accepts("Client Version: v1.32.4-dispatcher\nKustomize Version: v5.5.0"));
         assert!(!kubectl.accepts("Client Version: v1.33.0"));
     }
 
     #[test]
     fn each_benchmark_has_its_program() {
-        for AddOn { name, benchmark, .. } in ALL {
-            let source = format!("addons/{name}/netns-tests/src/bin/bench-{}.rs", benchmark.name);
+        for AddOn {
+            name, benchmark, ..
+        } in ALL
+        {
+            let source = format!(
+                "addons/{name}/netns-tests/src/bin/bench-{}.rs",
+                benchmark.name
+            );
             assert!(checkout().join(&source).exists(), "{source} has moved");
         }
     }
@@ -127,7 +146,10 @@ mod tests {
     fn the_listed_sources_exist() {
         let files = output(Command::new("git").arg("ls-files").current_dir(checkout())).unwrap();
         for source in ALL.iter().flat_map(|add_on| add_on.sources).chain(&API) {
-            assert!(files.lines().any(|file| file.starts_with(source)), "{source} has moved");
+            assert!(
+                files.lines().any(|file| file.starts_with(source)),
+                "{source} has moved"
+            );
         }
     }
 }

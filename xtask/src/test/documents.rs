@@ -7,7 +7,15 @@ use crate::process::checkout;
 use crate::setup::tools;
 
 pub(super) fn check(summary: &mut Summary) {
-    summary.check("links", lychee(&["--hidden", "--extensions=md", "--exclude-path=^./target/", "."]));
+    summary.check(
+        "links",
+        lychee(&[
+            "--hidden",
+            "--extensions=md",
+            "--exclude-path=^./target/",
+            ".",
+        ]),
+    );
     let mut book = tools::command("mdbook");
     book.args(["build", "docs"]).current_dir(checkout());
     summary.check("book", book);
@@ -17,6 +25,9 @@ pub(super) fn check(summary: &mut Summary) {
 /// Links to the internet are left out: their state changes without a change of ours.
 fn lychee(inputs: &[&str]) -> Command {
     let mut lychee = tools::command("lychee");
-    lychee.args(["--offline", "--include-fragments", "--no-progress"]).args(inputs).current_dir(checkout());
+    lychee
+        .args(["--offline", "--include-fragments", "--no-progress"])
+        .args(inputs)
+        .current_dir(checkout());
     lychee
 }

@@ -24,7 +24,10 @@ impl Fingerprint {
         let hash = hash(listed.lines().filter_map(read).collect(), is_covered);
 
         let tested = fs::read_to_string(checkout().join(record)).unwrap_or_default();
-        (tested != hash).then(|| Self { hash, record: record.to_owned() })
+        (tested != hash).then(|| Self {
+            hash,
+            record: record.to_owned(),
+        })
     }
 
     /// Records that the tests have passed.
@@ -33,7 +36,9 @@ impl Fingerprint {
     /// If the file cannot be written.
     pub(super) fn save(&self) -> Result<(), Failure> {
         let Self { hash, record } = self;
-        println!("Commit {record}, so that CI need not repeat the slow tests that have just passed.");
+        println!(
+            "Commit {record}, so that CI need not repeat the slow tests that have just passed."
+        );
         let written = fs::write(checkout().join(record), hash);
         written.map_err(|error| Failure::Failed(format!("cannot write {record}: {error}")))
     }
@@ -41,12 +46,18 @@ impl Fingerprint {
 
 /// `files` are paths with their contents. Comments do not count. Another Rust version may hash differently, which only
 /// costs a run.
-pub(super) fn hash(mut files: Vec<(&str, String)>, is_covered: impl Fn(&str, &str) -> bool) -> String {
+pub(super) fn hash(
+    mut files: Vec<(&str, String)>,
+    is_covered: impl Fn(&str, &str) -> bool,
+) -> String {
     files.retain(|(path, text)| is_covered(path, text));
     files.sort();
     let mut hasher = DefaultHasher::new();
     for (_, text) in &files {
-        let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        let code = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with("//"));
         code.for_each(|line| hasher.write(line.as_bytes()));
     }
     format!("{:016x}\n", hasher.finish())

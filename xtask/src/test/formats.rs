@@ -44,16 +44,28 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
     }
     let folder = checkout().join("target/oldest");
     // The files get the time of the commit, so cargo builds them only once.
-    let extract = r#"mkdir -p "$0" && git archive --output "$0.tar" "$1" && tar -xf "$0.tar" -C "$0""#;
-    run(Command::new("sh").current_dir(checkout()).args(["-c", extract]).arg(&folder).arg(OLDEST)).map_err(
-        |_| {
-            Failure::Failed(format!(
-                "cannot extract {OLDEST}: run `git fetch --unshallow`, or set HOPMESH_OLDEST_BIN"
-            ))
-        },
-    )?;
+    let extract =
+        r#"mkdir -p "$0" && git archive --output "$0.tar" "$1" && tar -xf "$0.tar" -C "$0""#;
+    run(Command::new("sh")
+        .current_dir(checkout())
+        .args(["-c", extract])
+        .arg(&folder)
+        .arg(OLDEST))
+    .map_err(|_| {
+        Failure::Failed(format!(
+            "cannot extract {OLDEST}: run `git fetch --unshallow`, or set HOPMESH_OLDEST_BIN"
+        ))
+    })?;
     // A target directory from the environment would replace the binaries under test.
-    run(cargo(["build", "--locked", "--workspace", "--bins", "--target-dir", "target"]).current_dir(folder))
+    run(cargo([
+        "build",
+        "--locked",
+        "--workspace",
+        "--bins",
+        "--target-dir",
+        "target",
+    ])
+    .current_dir(folder))
 }
 
 /// Returns the fingerprint of the files that define formats, if the tests of mixed networks have not passed with it.
@@ -80,8 +92,14 @@ mod tests {
         let hash = |files| fingerprint::hash(files, defines_format);
         let matters = |path, text: &str| hash(vec![(path, text.into())]) != hash(vec![]);
         assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
-        assert!(matters("addons/work/src/new.rs", "#[derive(Deserialize)] struct New;"));
-        assert!(matters("addons/share/src/location.rs", "const TAG: u8 = 1;"));
+        assert!(matters(
+            "addons/work/src/new.rs",
+            "#[derive(Deserialize)] struct New;"
+        ));
+        assert!(matters(
+            "addons/share/src/location.rs",
+            "const TAG: u8 = 1;"
+        ));
         assert!(!matters("wire/src/invite.rs", "/// A comment."));
         assert!(!matters("wire/src/record/tests.rs", "fn test() {}"));
         assert!(!matters("cli/src/top.rs", "fn draw() {}"));

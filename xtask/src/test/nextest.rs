@@ -23,8 +23,15 @@ const PROGRAMS: &str = "programs.json";
 /// If the build fails.
 pub(super) fn build() -> Result<(), Failure> {
     // nextest's own build would omit the binaries of packages without integration tests.
-    run_step("build", workspace("build", ["--profile=test", "--bins", "--tests", "--examples"]), |_| {})
-        .map_err(|_| Failure::Failed("cannot build the tests".into()))
+    run_step(
+        "build",
+        workspace(
+            "build",
+            ["--profile=test", "--bins", "--tests", "--examples"],
+        ),
+        |_| {},
+    )
+    .map_err(|_| Failure::Failed("cannot build the tests".into()))
 }
 
 /// Whether the tests that `cargo test` ignores run too.
@@ -56,23 +63,47 @@ impl<'a> Nextest<'a> {
     pub(super) fn new(filters: &'a [String]) -> Result<Self, Failure> {
         let folder = checkout().join("target/nextest");
         fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
-        let create = |name| File::create(folder.join(name)).map_err(|error| unusable(&folder, &error));
-        run(cargo(["metadata", "--format-version=1", "--locked", "--features=hopmesh-daemon/rego"])
-            .stdout(create(PACKAGES)?))?;
+        let create =
+            |name| File::create(folder.join(name)).map_err(|error| unusable(&folder, &error));
+        run(cargo([
+            "metadata",
+            "--format-version=1",
+            "--locked",
+            "--features=hopmesh-daemon/rego",
+        ])
+        .stdout(create(PACKAGES)?))?;
         let mut list = tools::command("cargo-nextest");
-        list.args(["nextest", "list", "--locked", "--workspace", "--features=hopmesh-daemon/rego"]);
-        run(list.args(["--list-type=binaries-only", "--message-format=json"]).stdout(create(PROGRAMS)?))?;
+        list.args([
+            "nextest",
+            "list",
+            "--locked",
+            "--workspace",
+            "--features=hopmesh-daemon/rego",
+        ]);
+        run(list
+            .args(["--list-type=binaries-only", "--message-format=json"])
+            .stdout(create(PROGRAMS)?))?;
         Ok(Self { folder, filters })
     }
 
     /// Creates the command that runs a profile of `.config/nextest.toml`. `filter` selects some of its tests. With
     /// `root`, they run as root.
-    pub(super) fn command(&self, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
+    pub(super) fn command(
+        &self,
+        profile: &str,
+        filter: Option<&str>,
+        root: Option<Privilege>,
+    ) -> Command {
         self.create(profile, filter, root, Ignored::Run, IfEmpty::Fail)
     }
 
     /// Like [`Nextest::command`], but the command succeeds if it selects no test.
-    pub(super) fn optional(&self, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
+    pub(super) fn optional(
+        &self,
+        profile: &str,
+        filter: Option<&str>,
+        root: Option<Privilege>,
+    ) -> Command {
         self.create(profile, filter, root, Ignored::Run, IfEmpty::Pass)
     }
 
@@ -106,9 +137,21 @@ impl<'a> Nextest<'a> {
         };
 
         let mut command = tools::command("cargo-nextest");
-        command.args(["nextest", "run", "--color=never", "--profile", profile, run_ignored, no_tests]);
-        command.arg("--cargo-metadata").arg(self.folder.join(PACKAGES));
-        command.arg("--binaries-metadata").arg(self.folder.join(PROGRAMS));
+        command.args([
+            "nextest",
+            "run",
+            "--color=never",
+            "--profile",
+            profile,
+            run_ignored,
+            no_tests,
+        ]);
+        command
+            .arg("--cargo-metadata")
+            .arg(self.folder.join(PACKAGES));
+        command
+            .arg("--binaries-metadata")
+            .arg(self.folder.join(PROGRAMS));
         command.args(filter.map(|filter| format!("--filterset={filter}")));
         command.args(self.filters);
 

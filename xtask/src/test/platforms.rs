@@ -14,7 +14,11 @@ use crate::setup::tools;
 type Step = fn() -> Result<Command, Failure>;
 
 /// The steps before the tests. Their Debian packages are listed in `setup/packages.rs`.
-const STEPS: &[(&str, Step)] = &[("dist", dist), ("Windows tests", windows_tests), ("workflows", workflows)];
+const STEPS: &[(&str, Step)] = &[
+    ("dist", dist),
+    ("Windows tests", windows_tests),
+    ("workflows", workflows),
+];
 
 /// Runs all steps, even if one fails, and then the tests.
 pub(super) fn run(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
@@ -39,7 +43,15 @@ fn dist() -> Result<Command, Failure> {
 
 /// Builds the unit tests of `platform`, some of which run under Wine.
 fn windows_tests() -> Result<Command, Failure> {
-    Ok(cargo(["test", "--locked", "--no-run", "--lib", "--package=hopmesh-platform", "--target", WINDOWS]))
+    Ok(cargo([
+        "test",
+        "--locked",
+        "--no-run",
+        "--lib",
+        "--package=hopmesh-platform",
+        "--target",
+        WINDOWS,
+    ]))
 }
 
 fn workflows() -> Result<Command, Failure> {

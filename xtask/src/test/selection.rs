@@ -50,7 +50,13 @@ impl<'a> Selection<'a> {
     pub(super) fn parse(names: &[String], filters: &'a [String]) -> Result<Self, Failure> {
         let (options, names): (Vec<_>, Vec<_>) = names.iter().partition(|word| *word == IF_CHANGED);
         let is_default = names.is_empty();
-        let mut selection = Self { is_default, groups: vec![], add_ons: vec![], unchanged: vec![], filters };
+        let mut selection = Self {
+            is_default,
+            groups: vec![],
+            add_ons: vec![],
+            unchanged: vec![],
+            filters,
+        };
 
         if is_default {
             selection.groups.extend(VPN);
@@ -62,7 +68,9 @@ impl<'a> Selection<'a> {
                 selection.add_ons.push(add_on);
             } else {
                 let groups = GROUPS.iter().map(|(name, _)| *name);
-                let known: Vec<&str> = groups.chain(add_on::ALL.iter().map(|add_on| add_on.name)).collect();
+                let known: Vec<&str> = groups
+                    .chain(add_on::ALL.iter().map(|add_on| add_on.name))
+                    .collect();
                 return Err(Failure::Usage(format!(
                     "there is no test group `{name}`: use {}",
                     known.join(", ")
@@ -70,8 +78,10 @@ impl<'a> Selection<'a> {
             }
         }
         if !options.is_empty() {
-            (selection.add_ons, selection.unchanged) =
-                selection.add_ons.iter().partition(|add_on| add_on.untested().is_some());
+            (selection.add_ons, selection.unchanged) = selection
+                .add_ons
+                .iter()
+                .partition(|add_on| add_on.untested().is_some());
         }
         Ok(selection)
     }
@@ -93,7 +103,10 @@ impl<'a> Selection<'a> {
     }
 
     pub(super) fn needs_nextest(&self) -> bool {
-        self.needs_root() || !self.unchanged.is_empty() || self.has(Group::Unit) || self.has(Group::Sim)
+        self.needs_root()
+            || !self.unchanged.is_empty()
+            || self.has(Group::Unit)
+            || self.has(Group::Sim)
     }
 
     /// The filter of nextest for one kind of tests: `Unit`, `Sim` or `Netns`. It selects those of the VPN if that group
@@ -115,7 +128,13 @@ mod tests {
     use super::*;
 
     fn parse(names: &str) -> Result<Selection<'static>, Failure> {
-        Selection::parse(&names.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &[])
+        Selection::parse(
+            &names
+                .split_whitespace()
+                .map(str::to_owned)
+                .collect::<Vec<_>>(),
+            &[],
+        )
     }
 
     #[test]
@@ -144,15 +163,24 @@ mod tests {
 
     #[test]
     fn an_unchanged_add_on_keeps_only_its_unit_tests() {
-        let selection = Selection { unchanged: vec![&add_on::ALL[0]], ..parse("lint").unwrap() };
+        let selection = Selection {
+            unchanged: vec![&add_on::ALL[0]],
+            ..parse("lint").unwrap()
+        };
         assert_eq!(selection.filter(Group::Unit), Some(add_on::ALL[0].filter()));
-        assert_eq!([Group::Sim, Group::Netns].map(|kind| selection.filter(kind)), [None, None]);
+        assert_eq!(
+            [Group::Sim, Group::Netns].map(|kind| selection.filter(kind)),
+            [None, None]
+        );
     }
 
     #[test]
     fn an_unknown_group_is_refused_with_the_known_ones() {
         let error = parse("unit hbu").err().unwrap().to_string();
-        assert!(error.contains("`hbu`") && error.contains("quick, hub, nsm"), "{error}");
+        assert!(
+            error.contains("`hbu`") && error.contains("quick, hub, nsm"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -66,7 +66,11 @@ impl Summary {
         println!();
         self.notes.iter().for_each(|note| println!("{note}"));
         println!("{} passed, {} failed", self.passed, self.failed);
-        if self.is_success() { Ok(()) } else { Err(Failure::Reported) }
+        if self.is_success() {
+            Ok(())
+        } else {
+            Err(Failure::Reported)
+        }
     }
 
     fn run(&mut self, step: &str, command: Command, read: fn(&mut Self, &str)) -> bool {
@@ -94,7 +98,11 @@ impl Summary {
         if line.starts_with("Summary [") {
             let run = number_before("test", line);
             let passed = number_before("passed", line);
-            *self = Self { passed, failed: run.saturating_sub(passed), notes: vec![] };
+            *self = Self {
+                passed,
+                failed: run.saturating_sub(passed),
+                notes: vec![],
+            };
         } else if !self.is_empty() && line.contains("s] ") {
             self.notes.push(line.to_owned());
         }
@@ -104,8 +112,14 @@ impl Summary {
 /// The number before the first word that starts with `word`, or 0. Of `3/13`, it is the first part.
 fn number_before(word: &str, line: &str) -> u64 {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let number =
-        |pair: &[&str]| pair[0].split('/').next()?.parse().ok().filter(|_| pair[1].starts_with(word));
+    let number = |pair: &[&str]| {
+        pair[0]
+            .split('/')
+            .next()?
+            .parse()
+            .ok()
+            .filter(|_| pair[1].starts_with(word))
+    };
     words.windows(2).find_map(number).unwrap_or(0)
 }
 

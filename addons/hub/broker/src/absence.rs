@@ -16,14 +16,19 @@ impl Broker {
     /// Sets the name of another hub's machine, for the log. Call it before the link opens.
     pub fn name_hub(&mut self, node: &str, name: &str, now: Instant) {
         self.set_clock(now);
-        let id = self.find_peer(node).unwrap_or_else(|| self.add_peer(node.into()));
+        let id = self
+            .find_peer(node)
+            .unwrap_or_else(|| self.add_peer(node.into()));
         self.peer(id).0.record.name = name.into();
     }
 
     /// The hubs that have been without a link for over ten minutes.
     #[must_use]
     pub fn absent_hubs(&self) -> Vec<NodeId> {
-        let absent = self.peers.values().filter(|peer| matches!(peer.absence, Some((_, Absence::Gone))));
+        let absent = self
+            .peers
+            .values()
+            .filter(|peer| matches!(peer.absence, Some((_, Absence::Gone))));
         absent.map(|peer| peer.record.node.clone()).collect()
     }
 
@@ -61,7 +66,10 @@ impl Broker {
     /// Removes the filters that no persistent session has.
     fn remove_transient_filters(&mut self, id: PeerId) {
         let is_transient = |filter: &&String| {
-            let interest = self.index.get(filter).and_then(|subscribers| subscribers.peers.get(&id));
+            let interest = self
+                .index
+                .get(filter)
+                .and_then(|subscribers| subscribers.peers.get(&id));
             interest.is_none_or(|interest| interest.expiry_s == 0)
         };
         let peer = &self.peers[&id];
@@ -74,7 +82,9 @@ impl Broker {
             );
             self.context.inform(text, String::new());
         }
-        transient.iter().for_each(|filter| self.remove_interest(id, filter));
+        transient
+            .iter()
+            .for_each(|filter| self.remove_interest(id, filter));
         let remaining: BTreeSet<_> = self.peers[&id].filters.keys().cloned().collect();
         self.abandon_jobs(id, |_, group| !remaining.contains(group));
     }
@@ -96,7 +106,11 @@ impl Broker {
 
     fn remove_peer(&mut self, id: PeerId) {
         self.close_link(id);
-        self.peers[&id].filters.clone().keys().for_each(|filter| self.remove_interest(id, filter));
+        self.peers[&id]
+            .filters
+            .clone()
+            .keys()
+            .for_each(|filter| self.remove_interest(id, filter));
         self.abandon_jobs(id, |_, _| true);
         self.keep_wills(id, &BTreeSet::new());
         let (peer, context) = self.peer(id);

@@ -41,7 +41,10 @@ enum State {
 
 impl Backlog {
     pub(crate) fn of(owner: &str) -> Self {
-        Self { owner: Some(owner.into()), ..Self::default() }
+        Self {
+            owner: Some(owner.into()),
+            ..Self::default()
+        }
     }
 
     /// Whether a message of this size fits within the limit for all queues.
@@ -52,7 +55,11 @@ impl Backlog {
 
     /// Whether the queue may grow within the share of its owner.
     pub(crate) fn fits_owner(&self, is_connected: bool, context: &Context) -> bool {
-        let owned = self.owner.as_ref().and_then(|owner| context.owner_queued.get(owner)).unwrap_or(&0);
+        let owned = self
+            .owner
+            .as_ref()
+            .and_then(|owner| context.owner_queued.get(owner))
+            .unwrap_or(&0);
         *owned <= free(context).saturating_mul(OWNER_QUEUES_SHARE)
             || (is_connected && self.size < OWNER_RESERVE)
     }
@@ -74,17 +81,31 @@ impl Backlog {
     pub(crate) fn add(&mut self, size: usize, context: &mut Context) {
         self.size += size;
         context.queued += size;
-        if let Some(owned) = self.owner.as_ref().and_then(|owner| context.owner_queued.get_mut(owner)) {
+        if let Some(owned) = self
+            .owner
+            .as_ref()
+            .and_then(|owner| context.owner_queued.get_mut(owner))
+        {
             *owned += size;
         } else {
-            context.owner_queued.extend(self.owner.clone().zip(Some(size)));
+            context
+                .owner_queued
+                .extend(self.owner.clone().zip(Some(size)));
         }
     }
 
     /// Pauses the current publisher if the queue for `receiver` is long.
-    pub(crate) fn push_back(&mut self, receiver: ConnectionId, drain_timeout: Time, context: &mut Context) {
+    pub(crate) fn push_back(
+        &mut self,
+        receiver: ConnectionId,
+        drain_timeout: Time,
+        context: &mut Context,
+    ) {
         // A paused receiver could not acknowledge anything.
-        let Some(source) = context.source.filter(|id| self.size >= QUEUE_PAUSE && *id != receiver) else {
+        let Some(source) = context
+            .source
+            .filter(|id| self.size >= QUEUE_PAUSE && *id != receiver)
+        else {
             return;
         };
         if matches!(self.state, State::Flowing) {
@@ -92,14 +113,15 @@ impl Backlog {
                 self.delay = 0;
             }
             let delays_others = context.fast_receivers > 1;
-            self.state = match drain_timeout.saturating_sub(if delays_others { self.delay } else { 0 }) {
-                0 => State::Slow,
-                left => State::Draining {
-                    deadline: context.wake_after(left),
-                    delays_others,
-                    paused: BTreeSet::new(),
-                },
-            };
+            self.state =
+                match drain_timeout.saturating_sub(if delays_others { self.delay } else { 0 }) {
+                    0 => State::Slow,
+                    left => State::Draining {
+                        deadline: context.wake_after(left),
+                        delays_others,
+                        paused: BTreeSet::new(),
+                    },
+                };
         }
         if let State::Draining { paused, .. } = &mut self.state
             && let Some(socket) = context.sockets.get_mut(&source)
@@ -107,17 +129,25 @@ impl Backlog {
         {
             socket.pauses += 1;
             socket.pauses_changed = context.now;
-            context.outputs.extend((socket.pauses == 1).then_some(Output::Pause(source)));
+            context
+                .outputs
+                .extend((socket.pauses == 1).then_some(Output::Pause(source)));
         }
     }
 
     pub(crate) fn remove(&mut self, size: usize, context: &mut Context) {
         self.size -= size;
         context.queued -= size;
-        if let Some(owned) = self.owner.as_ref().and_then(|owner| context.owner_queued.get_mut(owner)) {
+        if let Some(owned) = self
+            .owner
+            .as_ref()
+            .and_then(|owner| context.owner_queued.get_mut(owner))
+        {
             *owned -= size;
         }
-        if self.size == 0 || (self.size <= QUEUE_RESUME && matches!(self.state, State::Draining { .. })) {
+        if self.size == 0
+            || (self.size <= QUEUE_RESUME && matches!(self.state, State::Draining { .. }))
+        {
             self.resume(State::Flowing, context);
         }
     }
@@ -129,18 +159,27 @@ impl Backlog {
     }
 
     fn resume(&mut self, next: State, context: &mut Context) {
-        let State::Draining { paused, delays_others, .. } = std::mem::replace(&mut self.state, next) else {
+        let State::Draining {
+            paused,
+            delays_others,
+            ..
+        } = std::mem::replace(&mut self.state, next)
+        else {
             return;
         };
         let mut delay = 0;
         for id in paused {
-            let Some(socket) = context.sockets.get_mut(&id) else { continue };
+            let Some(socket) = context.sockets.get_mut(&id) else {
+                continue;
+            };
             socket.pauses -= 1;
             if delays_others && socket.pauses == 0 {
                 delay = delay.max(context.now - socket.pauses_changed);
             }
             socket.pauses_changed = context.now;
-            context.outputs.extend((socket.pauses == 0).then_some(Output::Resume(id)));
+            context
+                .outputs
+                .extend((socket.pauses == 0).then_some(Output::Resume(id)));
         }
         if self.delay == 0 {
             self.renewal = context.now + DELAY_RESET_INTERVAL;
@@ -151,5 +190,9 @@ impl Backlog {
 
 /// The size by which all queues together may still grow.
 fn free(context: &Context) -> usize {
-    context.settings.disk_limit.min(context.disk_room.unwrap_or(usize::MAX)).saturating_sub(context.queued)
+    context
+        .settings
+        .disk_limit
+        .min(context.disk_room.unwrap_or(usize::MAX))
+        .saturating_sub(context.queued)
 }

@@ -44,9 +44,21 @@ pub(crate) struct Owner {
 }
 
 impl Client {
-    pub(crate) fn new(id: ConnectionId, owner: String, grants: Grants, context: &mut Context) -> Self {
+    pub(crate) fn new(
+        id: ConnectionId,
+        owner: String,
+        grants: Grants,
+        context: &mut Context,
+    ) -> Self {
         context.wake_after(CONNECT_TIMEOUT);
-        Self { id, owner, grants, last_packet: context.now, timeout: CONNECT_TIMEOUT, ..Self::default() }
+        Self {
+            id,
+            owner,
+            grants,
+            last_packet: context.now,
+            timeout: CONNECT_TIMEOUT,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn is_timed_out(&mut self, context: &mut Context) -> bool {
@@ -58,25 +70,39 @@ impl Client {
 
     fn resolve(&mut self, alias: Option<u16>, mut content: Content) -> Result<Message, Reason> {
         match alias {
-            Some(alias) if alias == 0 || alias > ALIASES_MAX => return Err(Reason::TopicAliasInvalid),
+            Some(alias) if alias == 0 || alias > ALIASES_MAX => {
+                return Err(Reason::TopicAliasInvalid);
+            }
             Some(alias) if content.topic.is_empty() => {
-                content.topic.clone_from(self.aliases.get(&alias).ok_or(Reason::ProtocolError)?);
+                content
+                    .topic
+                    .clone_from(self.aliases.get(&alias).ok_or(Reason::ProtocolError)?);
             }
             Some(alias) => drop(self.aliases.insert(alias, content.topic.clone())),
             None => {}
         }
-        if content.is_valid() { Ok(Message::new(content)) } else { Err(Reason::ProtocolError) }
+        if content.is_valid() {
+            Ok(Message::new(content))
+        } else {
+            Err(Reason::ProtocolError)
+        }
     }
 }
 
 impl Broker {
     pub(crate) fn read_client(&mut self, id: ConnectionId, bytes: &[u8]) {
-        let Some(mut client) = self.clients.remove(&id) else { return };
+        let Some(mut client) = self.clients.remove(&id) else {
+            return;
+        };
         self.context.received.bytes += bytes.len() as u64;
         let result = self.read_packets(&mut client, bytes);
-        if let Some(reason) = result.err().filter(|reason| *reason != Reason::NormalDisconnection) {
+        if let Some(reason) = result
+            .err()
+            .filter(|reason| *reason != Reason::NormalDisconnection)
+        {
             let detail = client.session.map(|id| self.sessions[&id].record.detail());
-            self.context.report_violation(&client.owner, reason, detail.unwrap_or_default());
+            self.context
+                .report_violation(&client.owner, reason, detail.unwrap_or_default());
         }
         self.clients.insert(id, client);
         if let Err(reason) = result {
@@ -99,12 +125,22 @@ impl Broker {
             self.handle_packet(client, packet)?;
         }
         // A large packet arrives in many pieces, and must not be copied again for each piece.
-        client.partial = if stream.len() == length && !joined.is_empty() { joined } else { stream.to_vec() };
-        if self.context.unsent(client.id) > CLIENT_UNSENT_MAX { Err(Reason::QuotaExceeded) } else { Ok(()) }
+        client.partial = if stream.len() == length && !joined.is_empty() {
+            joined
+        } else {
+            stream.to_vec()
+        };
+        if self.context.unsent(client.id) > CLIENT_UNSENT_MAX {
+            Err(Reason::QuotaExceeded)
+        } else {
+            Ok(())
+        }
     }
 
     fn handle_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
-        let Some(session_id) = client.session else { return self.handle_first_packet(client, packet) };
+        let Some(session_id) = client.session else {
+            return self.handle_first_packet(client, packet);
+        };
         let (session, context) = self.session(session_id);
         match packet {
             Packet::Connect(_) | Packet::UnknownVersion => return Err(Reason::ProtocolError),
@@ -119,22 +155,44 @@ impl Broker {
             Packet::Release(id) => {
                 session.delete(Key::Unreleased(session_id, id), context);
                 let is_known = session.unreleased.remove(&id);
-                let code = if is_known { SUCCESS } else { PubcompReasonCode::PacketIdentifierNotFound as u8 };
-                client.dialect.acknowledge(context.buffer(client.id), FixedHeader::Pubcomp, id, code);
+                let code = if is_known {
+                    SUCCESS
+                } else {
+                    PubcompReasonCode::PacketIdentifierNotFound as u8
+                };
+                client.dialect.acknowledge(
+                    context.buffer(client.id),
+                    FixedHeader::Pubcomp,
+                    id,
+                    code,
+                );
             }
-            Packet::Subscribe { id, entries, identifier } => {
-                self.subscribe(client, session_id, id, &entries, identifier)?
-            }
+            Packet::Subscribe {
+                id,
+                entries,
+                identifier,
+            } => self.subscribe(client, session_id, id, &entries, identifier)?,
             Packet::Unsubscribe { id, filters } => {
-                let unsubscribe = |filter: &MqttString| self.unsubscribe(session_id, filter.as_str()) as u8;
+                let unsubscribe =
+                    |filter: &MqttString| self.unsubscribe(session_id, filter.as_str()) as u8;
                 let codes: Vec<_> = filters.iter().map(unsubscribe).collect();
-                client.dialect.unsubscribed(self.context.buffer(client.id), id, &codes);
+                client
+                    .dialect
+                    .unsubscribed(self.context.buffer(client.id), id, &codes);
             }
-            Packet::Ping => reply::write(context.buffer(client.id), FixedHeader::Pingresp as u8, &[]),
-            Packet::Disconnect { expiry_s: Some(1..), .. } if session.record.expiry_s == 0 => {
+            Packet::Ping => {
+                reply::write(context.buffer(client.id), FixedHeader::Pingresp as u8, &[])
+            }
+            Packet::Disconnect {
+                expiry_s: Some(1..),
+                ..
+            } if session.record.expiry_s == 0 => {
                 return Err(Reason::ProtocolError);
             }
-            Packet::Disconnect { keeps_will, expiry_s } => {
+            Packet::Disconnect {
+                keeps_will,
+                expiry_s,
+            } => {
                 let earlier_expiry_s = session.record.expiry_s;
                 session.record.expiry_s = expiry_s.unwrap_or(earlier_expiry_s);
                 if let Some(will) = session.record.will.take_if(|_| !keeps_will) {
@@ -173,16 +231,28 @@ impl Broker {
         if qos > 0 {
             // A client may take an acknowledgement as a receipt for its earlier messages too.
             context.needs_sync |= take(&mut session.has_unsynced_retained);
-            let header = if qos == 1 { FixedHeader::Puback } else { FixedHeader::Pubrec };
-            client.dialect.acknowledge(context.buffer(client.id), header, id, code as u8);
+            let header = if qos == 1 {
+                FixedHeader::Puback
+            } else {
+                FixedHeader::Pubrec
+            };
+            client
+                .dialect
+                .acknowledge(context.buffer(client.id), header, id, code as u8);
         }
         Ok(())
     }
 
     pub(crate) fn close_client(&mut self, id: ConnectionId, reason: Reason) {
-        let Some(client) = self.clients.remove(&id) else { return };
+        let Some(client) = self.clients.remove(&id) else {
+            return;
+        };
         if client.dialect.is_v5() && reason != Reason::NormalDisconnection {
-            reply::write(self.context.buffer(id), FixedHeader::Disconnect as u8, &[&[reason as u8, 0]]);
+            reply::write(
+                self.context.buffer(id),
+                FixedHeader::Disconnect as u8,
+                &[&[reason as u8, 0]],
+            );
         }
         self.context.close(id);
         if let Some(id) = client.session {
@@ -197,11 +267,19 @@ impl Broker {
     /// Publishes the will of a disconnected session when the will is due, and ends the session when it
     /// expires.
     pub(crate) fn expire_session(&mut self, id: SessionId) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
-        let Some(since) = session.record.disconnected else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
+        let Some(since) = session.record.disconnected else {
+            return;
+        };
         let mut is_due = |seconds| self.context.is_due(since + Time::from(seconds) * SECOND);
         let is_expired = is_due(session.record.expiry_s);
-        if let Some(will) = session.record.will.take_if(|will| is_expired || is_due(will.delay_s)) {
+        if let Some(will) = session
+            .record
+            .will
+            .take_if(|will| is_expired || is_due(will.delay_s))
+        {
             session.store_record(&mut self.context);
             self.publish(id, will.message.clone(), false);
             self.cancel_will(&will);
@@ -214,7 +292,11 @@ impl Broker {
     /// Disconnects the clients of an owner, and ends its sessions. Their wills are published.
     pub fn remove_owner(&mut self, owner: &str, now: Instant) {
         self.set_clock(now);
-        let sessions = self.owners.get(owner).map(|owner| owner.sessions.clone()).unwrap_or_default();
+        let sessions = self
+            .owners
+            .get(owner)
+            .map(|owner| owner.sessions.clone())
+            .unwrap_or_default();
         for client_id in sessions.keys() {
             self.take_over(owner, client_id, true);
         }
@@ -224,10 +306,13 @@ impl Broker {
         for filter in self.sessions[&id].filters.clone() {
             self.unsubscribe(id, &filter);
         }
-        let Some(mut session) = self.sessions.remove(&id) else { return };
+        let Some(mut session) = self.sessions.remove(&id) else {
+            return;
+        };
         for delivery in session.extract(|_| true, &mut self.context) {
             if (delivery.job.is_none() || shared::is_bound(&delivery)) && !delivery.is_received {
-                self.context.lose(&delivery.message, Loss::SessionEnded, &session.record);
+                self.context
+                    .lose(&delivery.message, Loss::SessionEnded, &session.record);
             }
             self.reassign(delivery);
         }
@@ -235,8 +320,14 @@ impl Broker {
             session.delete(Key::Unreleased(id, *packet_id), &mut self.context);
         }
         session.delete(Key::Session(id), &mut self.context);
-        self.owners.entry(session.record.owner).or_default().sessions.remove(&session.record.client_id);
+        self.owners
+            .entry(session.record.owner)
+            .or_default()
+            .sessions
+            .remove(&session.record.client_id);
         self.owners.retain(|_, owner| !owner.sessions.is_empty());
-        self.context.owner_queued.retain(|owner, _| self.owners.contains_key(owner));
+        self.context
+            .owner_queued
+            .retain(|owner, _| self.owners.contains_key(owner));
     }
 }

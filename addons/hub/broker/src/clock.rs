@@ -45,12 +45,23 @@ pub(crate) struct Readings {
 impl Clock {
     /// Continues from the readings of the last run, if there are any. Also returns `now`.
     pub(crate) fn start(stored: Option<Readings>, wall: Time) -> (Self, Time) {
-        let stored = stored.unwrap_or(Readings { now: wall, wall, mesh: wall });
+        let stored = stored.unwrap_or(Readings {
+            now: wall,
+            wall,
+            mesh: wall,
+        });
         // A wall clock that was behind the mesh clock, and is now near it, has been corrected. No time has passed by that.
         let is_corrected = wall.abs_diff(stored.mesh) < wall.abs_diff(stored.wall);
-        let elapsed = wall.saturating_sub(if is_corrected { stored.mesh } else { stored.wall });
+        let elapsed = wall.saturating_sub(if is_corrected {
+            stored.mesh
+        } else {
+            stored.wall
+        });
         let now = stored.now + elapsed;
-        let mut clock = Self { stored, ..Self::default() };
+        let mut clock = Self {
+            stored,
+            ..Self::default()
+        };
         clock.observe(stored.mesh + elapsed.min(DOWNTIME_MAX), now);
         clock.set_wall(wall, now);
         (clock, now)
@@ -99,7 +110,11 @@ impl Clock {
 
     /// The readings, which the caller stores.
     pub(crate) fn take_readings(&mut self, now: Time) -> Readings {
-        self.stored = Readings { now, wall: self.wall(now), mesh: self.mesh(now) };
+        self.stored = Readings {
+            now,
+            wall: self.wall(now),
+            mesh: self.mesh(now),
+        };
         self.stored
     }
 }

@@ -101,7 +101,10 @@ impl Context {
     /// Sets the timer, and returns the deadline.
     pub(crate) fn wake_after(&mut self, delay: Time) -> Time {
         let rounded = (self.now + delay).next_multiple_of(TIMER_STEP);
-        self.deadline = Some(self.deadline.map_or(rounded, |earlier| earlier.min(rounded)));
+        self.deadline = Some(
+            self.deadline
+                .map_or(rounded, |earlier| earlier.min(rounded)),
+        );
         self.now + delay
     }
 
@@ -134,7 +137,10 @@ impl Context {
 
     /// Stores a value that a crash may lose.
     pub(crate) fn store_later(&mut self, key: Key<'_>, value: impl Encode<()>) {
-        self.outputs.push_back(Output::Store { key: encode(key), value: Some(encode(value)) });
+        self.outputs.push_back(Output::Store {
+            key: encode(key),
+            value: Some(encode(value)),
+        });
     }
 
     pub(crate) fn store_clock(&mut self) {
@@ -150,7 +156,10 @@ impl Context {
 
     /// Deletes a value that a crash may bring back.
     pub(crate) fn delete_later(&mut self, key: Key<'_>) {
-        self.outputs.push_back(Output::Store { key: encode(key), value: None });
+        self.outputs.push_back(Output::Store {
+            key: encode(key),
+            value: None,
+        });
     }
 
     pub(crate) fn has_room(&self, id: ConnectionId) -> bool {
@@ -158,13 +167,17 @@ impl Context {
     }
 
     pub(crate) fn unsent(&self, id: ConnectionId) -> usize {
-        self.sockets.get(&id).map_or(0, |socket| socket.unsent + socket.buffer.len())
+        self.sockets
+            .get(&id)
+            .map_or(0, |socket| socket.unsent + socket.buffer.len())
     }
 
     /// The next write to an open connection. The caller adds one packet or frame.
     pub(crate) fn buffer(&mut self, id: ConnectionId) -> &mut Vec<u8> {
-        let socket =
-            self.sockets.get_mut(&id).expect("sessions and peers are detached before their socket closes");
+        let socket = self
+            .sockets
+            .get_mut(&id)
+            .expect("sessions and peers are detached before their socket closes");
         self.sent.packets += u64::from(!matches!(socket.receiver, Some(Receiver::Peer(_))));
         if socket.buffer.len() >= BATCH {
             self.outputs.extend(socket.flush(id));
@@ -178,14 +191,21 @@ impl Context {
         if self.clock.needs_storing(self.now) {
             self.store_clock();
         }
-        self.outputs.extend(take(&mut self.reports).into_values().map(Output::Report));
-        self.outputs.extend(take(&mut self.needs_sync).then_some(Output::Sync));
-        self.outputs.extend(self.written.drain(..).filter_map(|id| self.sockets.get_mut(&id)?.flush(id)));
+        self.outputs
+            .extend(take(&mut self.reports).into_values().map(Output::Report));
+        self.outputs
+            .extend(take(&mut self.needs_sync).then_some(Output::Sync));
+        self.outputs.extend(
+            self.written
+                .drain(..)
+                .filter_map(|id| self.sockets.get_mut(&id)?.flush(id)),
+        );
     }
 
     pub(crate) fn close(&mut self, id: ConnectionId) {
         if let Some(mut socket) = self.sockets.remove(&id) {
-            self.outputs.extend(socket.flush(id).into_iter().chain([Output::Close(id)]));
+            self.outputs
+                .extend(socket.flush(id).into_iter().chain([Output::Close(id)]));
         }
     }
 }

@@ -28,7 +28,11 @@ impl Index {
     }
 
     /// Changes the subscribers of a filter. The index drops filters without subscribers.
-    pub(crate) fn update<T>(&mut self, filter: &str, change: impl FnOnce(&mut Subscribers) -> T) -> T {
+    pub(crate) fn update<T>(
+        &mut self,
+        filter: &str,
+        change: impl FnOnce(&mut Subscribers) -> T,
+    ) -> T {
         let filters = self.0.entry(prefix(filter).into()).or_default();
         let subscribers = filters.entry(filter.into()).or_default();
         let result = change(subscribers);
@@ -46,8 +50,11 @@ impl Index {
     }
 
     pub(crate) fn matching(&self, topic: &str) -> impl Iterator<Item = (&String, &Subscribers)> {
-        let ends =
-            topic.match_indices('/').map(|(end, _)| end).filter(|end| *end > 0).chain([0, topic.len()]);
+        let ends = topic
+            .match_indices('/')
+            .map(|(end, _)| end)
+            .filter(|end| *end > 0)
+            .chain([0, topic.len()]);
         ends.filter_map(|end| self.0.get(&topic[..end]))
             .flatten()
             .filter(|(filter, _)| matches(filter, topic))
@@ -61,13 +68,19 @@ pub(crate) fn matches(filter: &str, topic: &str) -> bool {
 
 /// Whether the action is allowed for any topic that the filter matches.
 pub(crate) fn overlaps(grants: &Grants, action: Action, filter: &str) -> bool {
-    !Grants(vec![(action, pattern(filter).into())]).within(grants).0.is_empty()
+    !Grants(vec![(action, pattern(filter).into())])
+        .within(grants)
+        .0
+        .is_empty()
 }
 
 /// The levels before the first wildcard. Every matching topic starts with them.
 pub(crate) fn prefix(filter: &str) -> &str {
     let pattern = pattern(filter);
-    pattern.find(['+', '#']).and_then(|wildcard| pattern.get(..wildcard.saturating_sub(1))).unwrap_or(pattern)
+    pattern
+        .find(['+', '#'])
+        .and_then(|wildcard| pattern.get(..wildcard.saturating_sub(1)))
+        .unwrap_or(pattern)
 }
 
 /// A filter without its `$share/GROUP/`.
@@ -103,9 +116,9 @@ pub fn is_filter(filter: &str) -> bool {
 
 /// Whether a string has no control characters or noncharacters. Subscribers may disconnect when they receive one.
 pub(crate) fn is_text(text: &str) -> bool {
-    !text
-        .chars()
-        .any(|c| c.is_control() || ('\u{fdd0}'..='\u{fdef}').contains(&c) || u32::from(c) & 0xfffe == 0xfffe)
+    !text.chars().any(|c| {
+        c.is_control() || ('\u{fdd0}'..='\u{fdef}').contains(&c) || u32::from(c) & 0xfffe == 0xfffe
+    })
 }
 
 #[cfg(test)]
@@ -114,22 +127,50 @@ mod tests {
 
     #[test]
     fn the_index_finds_each_matching_filter_once() {
-        let filters =
-            ["#", "+", "/", "/#", "/+", "//+", "a", "a/", "a/#", "a//#", "+/b", "$a/#", "$share/g/a/+"];
+        let filters = [
+            "#",
+            "+",
+            "/",
+            "/#",
+            "/+",
+            "//+",
+            "a",
+            "a/",
+            "a/#",
+            "a//#",
+            "+/b",
+            "$a/#",
+            "$share/g/a/+",
+        ];
         let mut index = Index::default();
         for filter in filters {
             assert!(is_filter(filter), "{filter}");
-            index.update(filter, |subscribers| subscribers.peers.insert(0, Interest::default()));
+            index.update(filter, |subscribers| {
+                subscribers.peers.insert(0, Interest::default())
+            });
         }
         for topic in ["a", "/", "/b", "//b", "a/", "a/b", "a//b", "ab", "$a/b"] {
-            let expected = filters.iter().filter(|filter| matches(filter, topic)).count();
+            let expected = filters
+                .iter()
+                .filter(|filter| matches(filter, topic))
+                .count();
             assert_eq!(index.matching(topic).count(), expected, "{topic}");
         }
     }
 
     #[test]
     fn malformed_filters_are_rejected() {
-        for filter in ["", "a#", "#/a", "a/+b", "a\0", "$share/g", "$share/g/", "$share//a", "$share/+/a"] {
+        for filter in [
+            "",
+            "a#",
+            "#/a",
+            "a/+b",
+            "a\0",
+            "$share/g",
+            "$share/g/",
+            "$share//a",
+            "$share/+/a",
+        ] {
             assert!(!is_filter(filter), "{filter}");
         }
     }

@@ -149,7 +149,8 @@ impl Item {
 
     /// The message of a `Publish` or `Job`. Dropping it is a loss, whereas retained copies are offered again.
     pub(crate) fn publication(&self) -> Option<&Message> {
-        self.message().filter(|_| matches!(self, Self::Publish(..) | Self::Job(..)))
+        self.message()
+            .filter(|_| matches!(self, Self::Publish(..) | Self::Job(..)))
     }
 
     /// See [`Message::rebase`].
@@ -166,7 +167,10 @@ impl Item {
     }
 
     /// Whether the item is stored, acknowledged, and resent on the next link if necessary.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "each link starts the other exchanges again")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "each link starts the other exchanges again"
+    )]
     pub(crate) fn is_reliable(&self) -> bool {
         match self {
             Self::Publish(message, _) => message.qos > 0 || message.will.is_some(),
@@ -177,13 +181,18 @@ impl Item {
     }
 
     /// The memory that the item needs, in bytes.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other items have a message or a few numbers")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other items have a message or a few numbers"
+    )]
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Offer(topic, _) => MESSAGE_OVERHEAD + topic.len(),
             Self::Will(will) => will.message.size(),
             Self::Wills(numbers) => MESSAGE_OVERHEAD + size_of_val(numbers.as_slice()),
-            _ => self.message().map_or(MESSAGE_OVERHEAD, |message| message.size()),
+            _ => self
+                .message()
+                .map_or(MESSAGE_OVERHEAD, |message| message.size()),
         }
     }
 }

@@ -89,7 +89,10 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { size_limit: limits::SIZE_LIMIT_DEFAULT, disk_limit: limits::DISK_LIMIT_DEFAULT }
+        Self {
+            size_limit: limits::SIZE_LIMIT_DEFAULT,
+            disk_limit: limits::DISK_LIMIT_DEFAULT,
+        }
     }
 }
 
@@ -108,7 +111,10 @@ impl Broker {
     /// Starts a broker with the retained messages, persistent sessions and queues of its last run.
     #[must_use]
     pub fn new(start: Start, settings: Settings, now: Instant) -> Self {
-        let (clock, time) = Clock::start(store::readings(&start.stored), start.unix.as_micros() as Time);
+        let (clock, time) = Clock::start(
+            store::readings(&start.stored),
+            start.unix.as_micros() as Time,
+        );
         let mut broker = Self {
             started: (now, time),
             seed: start.seed,
@@ -136,26 +142,44 @@ impl Broker {
     #[must_use]
     pub fn topics(&self, filter: &str, grants: &Grants) -> Vec<TopicSummary> {
         let is_listed = |name: &str| covers(filter, name) && grants.allows(Action::Subscribe, name);
-        let filters = self.index.iter().filter(|(name, _)| is_listed(filter::pattern(name)));
+        let filters = self
+            .index
+            .iter()
+            .filter(|(name, _)| is_listed(filter::pattern(name)));
         let mut names: BTreeMap<_, _> = filters.map(|(name, _)| (name, None)).collect();
-        let retained = self.retained.iter().filter(|entry| entry.is_current(self.context.now));
-        let messages = retained.map(|entry| &entry.message).filter(|message| is_listed(&message.topic));
+        let retained = self
+            .retained
+            .iter()
+            .filter(|entry| entry.is_current(self.context.now));
+        let messages = retained
+            .map(|entry| &entry.message)
+            .filter(|message| is_listed(&message.topic));
         names.extend(messages.map(|message| (&message.topic, Some(message.payload.len()))));
         let count = |subscribers: &Subscribers| {
-            let reachable = subscribers.peers.iter().filter(|(id, _)| self.peers[id].link.is_some());
+            let reachable = subscribers
+                .peers
+                .iter()
+                .filter(|(id, _)| self.peers[id].link.is_some());
             subscribers.sessions.len()
-                + reachable.map(|(_, interest)| usize::from(interest.sessions)).sum::<usize>()
+                + reachable
+                    .map(|(_, interest)| usize::from(interest.sessions))
+                    .sum::<usize>()
         };
-        let summaries = names.into_iter().map(|(name, retained_bytes)| TopicSummary {
-            name: name.clone(),
-            retained_bytes,
-            subscribers: self.index.get(name).map_or(0, count),
-        });
-        summaries.filter(|topic| topic.retained_bytes.is_some() || topic.subscribers > 0).collect()
+        let summaries = names
+            .into_iter()
+            .map(|(name, retained_bytes)| TopicSummary {
+                name: name.clone(),
+                retained_bytes,
+                subscribers: self.index.get(name).map_or(0, count),
+            });
+        summaries
+            .filter(|topic| topic.retained_bytes.is_some() || topic.subscribers > 0)
+            .collect()
     }
 
     fn set_clock(&mut self, now: Instant) {
-        self.context.now = self.started.1 + now.saturating_duration_since(self.started.0).as_micros() as Time;
+        self.context.now =
+            self.started.1 + now.saturating_duration_since(self.started.0).as_micros() as Time;
     }
 
     /// Handles all deadlines that have passed, and sets the timer for the next one.
@@ -163,8 +187,10 @@ impl Broker {
         let context = &mut self.context;
         context.deadline = None;
         self.retained.start_round(context);
-        let silent =
-            self.clients.iter_mut().filter_map(|(id, client)| client.is_timed_out(context).then_some(*id));
+        let silent = self
+            .clients
+            .iter_mut()
+            .filter_map(|(id, client)| client.is_timed_out(context).then_some(*id));
         for id in silent.collect::<Vec<_>>() {
             self.close_client(id, Reason::KeepAliveTimeout);
         }
@@ -198,7 +224,9 @@ impl Broker {
             match receiver {
                 Receiver::Peer(id) => self.flush_link(id),
                 Receiver::Session(id) => {
-                    let Some(session) = self.sessions.get_mut(&id) else { continue };
+                    let Some(session) = self.sessions.get_mut(&id) else {
+                        continue;
+                    };
                     for ticket in session.flush(&self.retained, &mut self.context) {
                         self.settle(Some(ticket), Outcome::Finished);
                     }
@@ -214,11 +242,19 @@ impl Broker {
 
     fn session(&mut self, id: SessionId) -> (&mut Session, &mut Context) {
         let session = self.sessions.get_mut(&id);
-        (session.expect("a session outlives its client and its subscriptions"), &mut self.context)
+        (
+            session.expect("a session outlives its client and its subscriptions"),
+            &mut self.context,
+        )
     }
 
     fn peer(&mut self, id: PeerId) -> (&mut Peer, &mut Context) {
-        (self.peers.get_mut(&id).expect("a peer outlives its link and its filters"), &mut self.context)
+        (
+            self.peers
+                .get_mut(&id)
+                .expect("a peer outlives its link and its filters"),
+            &mut self.context,
+        )
     }
 }
 
@@ -229,7 +265,8 @@ impl Engine for Broker {
         match remote {
             Identity::Hub(node) => self.open_link(id, node, grants),
             Identity::Program(owner) => {
-                self.clients.insert(id, Client::new(id, owner, grants, &mut self.context));
+                self.clients
+                    .insert(id, Client::new(id, owner, grants, &mut self.context));
             }
         }
     }
@@ -265,7 +302,11 @@ impl Engine for Broker {
                 session.record.grants = grants;
                 session.store_record(context);
             }
-            None => drop(self.clients.entry(id).and_modify(|client| client.grants = grants)),
+            None => drop(
+                self.clients
+                    .entry(id)
+                    .and_modify(|client| client.grants = grants),
+            ),
         }
     }
 
@@ -284,7 +325,9 @@ impl Engine for Broker {
 
     fn set_wall_clock(&mut self, unix: Duration, now: Instant) {
         self.set_clock(now);
-        self.context.clock.set_wall(unix.as_micros() as Time, self.context.now);
+        self.context
+            .clock
+            .set_wall(unix.as_micros() as Time, self.context.now);
     }
 
     fn handle_commit_start(&mut self) {
@@ -310,7 +353,13 @@ impl Engine for Broker {
             ("clients", self.clients.len()),
             ("sessions", self.sessions.len()),
             ("subscriptions", self.subscriptions()),
-            ("retained", self.retained.iter().filter(|entry| entry.is_current(self.context.now)).count()),
+            (
+                "retained",
+                self.retained
+                    .iter()
+                    .filter(|entry| entry.is_current(self.context.now))
+                    .count(),
+            ),
             ("queued_bytes", self.context.queued),
         ];
         let mut statistics = self.context.counters.clone();

@@ -98,7 +98,8 @@ pub(crate) const SOCKET_WINDOW: usize = 4 * BATCH;
 /// Unsent data at which a client is disconnected: it sends requests and does not read the replies.
 pub(crate) const CLIENT_UNSENT_MAX: usize = hub_engine::PACKET_MAX + (1 << 20);
 /// Unsent data at which a link is closed. All filters fit, because a new link sends them at once.
-pub(crate) const LINK_UNSENT_MAX: usize = SUBSCRIPTIONS_MAX * NAME_MAX + hub_engine::LINK_MESSAGE_MAX;
+pub(crate) const LINK_UNSENT_MAX: usize =
+    SUBSCRIPTIONS_MAX * NAME_MAX + hub_engine::LINK_MESSAGE_MAX;
 /// Topics that wait for their offer or copy on one link: as many as a hub can hold.
 pub(crate) const LINK_TOPICS_MAX: usize = RETAINED_MAX / MESSAGE_OVERHEAD;
 /// Size of a node ID from another hub. Real ones have 52 characters.

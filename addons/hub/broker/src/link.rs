@@ -8,8 +8,8 @@ use minicbor::{Decoder, decode};
 use crate::context::Receiver;
 use crate::frame::{Frame, Interest, Item, Outcome};
 use crate::limits::{
-    GREETING_INTERVAL, JOB_GRACE, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX,
-    Time,
+    GREETING_INTERVAL, JOB_GRACE, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, PEER_FILTERS_MAX,
+    SUBSCRIPTIONS_MAX, Time,
 };
 use crate::loss::Loss;
 use crate::peer::{Absence, Generation, Link, Peer, PeerId, Record};
@@ -23,7 +23,10 @@ impl Broker {
         let id = self.find_peer(&node).unwrap_or_else(|| self.add_peer(node));
         self.close_link(id);
         let (peer, context) = self.peer(id);
-        peer.link = Some(Link { connection, ..Link::default() });
+        peer.link = Some(Link {
+            connection,
+            ..Link::default()
+        });
         peer.absence = None;
         peer.next_probe = context.wake_after(JOB_PROBE_INTERVAL);
         context.sockets.entry(connection).or_default().receiver = Some(Receiver::Peer(id));
@@ -31,13 +34,26 @@ impl Broker {
     }
 
     pub(crate) fn find_peer(&self, node: &str) -> Option<PeerId> {
-        self.peers.values().find(|peer| peer.record.node == node).map(|peer| peer.id)
+        self.peers
+            .values()
+            .find(|peer| peer.record.node == node)
+            .map(|peer| peer.id)
     }
 
     pub(crate) fn add_peer(&mut self, node: NodeId) -> PeerId {
         let id = self.context.next_serial();
-        self.peers
-            .insert(id, Peer::new(id, Record { node, ..Record::default() }, self.seed, self.context.now));
+        self.peers.insert(
+            id,
+            Peer::new(
+                id,
+                Record {
+                    node,
+                    ..Record::default()
+                },
+                self.seed,
+                self.context.now,
+            ),
+        );
         id
     }
 
@@ -48,8 +64,15 @@ impl Broker {
         peer.store(context);
 
         let peer = &self.peers[&id];
-        peer.send(&Frame::Hello(peer.record.own_epoch, Some(peer.sequence)), &mut self.context);
-        for (filter, _) in self.index.iter().filter(|(_, subscribers)| !subscribers.sessions.is_empty()) {
+        peer.send(
+            &Frame::Hello(peer.record.own_epoch, Some(peer.sequence)),
+            &mut self.context,
+        );
+        for (filter, _) in self
+            .index
+            .iter()
+            .filter(|(_, subscribers)| !subscribers.sessions.is_empty())
+        {
             peer.advertise(filter, self.interest(filter), &mut self.context);
         }
         let barrier = self.context.next_serial();
@@ -66,7 +89,11 @@ impl Broker {
 
     pub(crate) fn greet_if_due(&mut self, id: PeerId) {
         let (peer, context) = self.peer(id);
-        if peer.link.as_mut().is_some_and(|link| link.greet_at.take_if(|at| context.is_due(*at)).is_some()) {
+        if peer
+            .link
+            .as_mut()
+            .is_some_and(|link| link.greet_at.take_if(|at| context.is_due(*at)).is_some())
+        {
             self.resynchronise(id);
         }
     }
@@ -80,13 +107,17 @@ impl Broker {
     fn remove_denied(&mut self, id: PeerId) {
         self.withdraw_presumed_wills(id);
         let record = &self.peers[&id].record;
-        let is_denied =
-            |entry: &Entry| entry.is_from(&record.node) && !record.may_publish(&entry.message.topic);
+        let is_denied = |entry: &Entry| {
+            entry.is_from(&record.node) && !record.may_publish(&entry.message.topic)
+        };
         if self.retained.remove_where(is_denied, &mut self.context) {
             // One change of the policy may affect many hubs, so the greetings wait a moment and are combined.
             let deadline = self.context.wake_after(GREETING_INTERVAL);
-            for link in
-                self.peers.values_mut().filter(|peer| peer.id != id).filter_map(|peer| peer.link.as_mut())
+            for link in self
+                .peers
+                .values_mut()
+                .filter(|peer| peer.id != id)
+                .filter_map(|peer| peer.link.as_mut())
             {
                 link.greet_at.get_or_insert(deadline);
             }
@@ -96,7 +127,9 @@ impl Broker {
     /// Lists the wills and offers the retained messages that the peer may receive.
     fn send_state(&mut self, id: PeerId) {
         self.send_wills(id);
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
         peer.offer_all(&self.retained, &mut self.context);
     }
 
@@ -110,8 +143,10 @@ impl Broker {
         }
         if let Err(error) = result {
             context.count("protocol_errors");
-            let text =
-                format!("{} has sent an invalid message: update hopmesh-hub on both machines", peer.record);
+            let text = format!(
+                "{} has sent an invalid message: update hopmesh-hub on both machines",
+                peer.record
+            );
             context.warn(text, error.to_string());
             self.close_link(id);
         }
@@ -123,7 +158,11 @@ impl Broker {
         let (peer, context) = self.peer(id);
         peer.record.clock = context.clock.observe(sent, context.now);
         peer.wills.heard = context.now;
-        if peer.link.as_mut().is_some_and(|link| take(&mut link.was_silent)) {
+        if peer
+            .link
+            .as_mut()
+            .is_some_and(|link| take(&mut link.was_silent))
+        {
             self.resynchronise(id);
         }
         let mut ack = None;
@@ -131,7 +170,12 @@ impl Broker {
             let (peer, context) = self.peer(id);
             let frame = decoder.decode()?;
             let is_costly = matches!(frame, Frame::Hello(..) | Frame::Item(_, Item::Wills(_)));
-            if is_costly && !peer.link.as_mut().is_some_and(|link| link.admits_greeting(context.now)) {
+            if is_costly
+                && !peer
+                    .link
+                    .as_mut()
+                    .is_some_and(|link| link.admits_greeting(context.now))
+            {
                 return Err(decode::Error::message("too many greetings"));
             }
             match frame {
@@ -151,7 +195,8 @@ impl Broker {
                 }
             }
         }
-        ack.iter().for_each(|ack| self.peers[&id].send(ack, &mut self.context));
+        ack.iter()
+            .for_each(|ack| self.peers[&id].send(ack, &mut self.context));
         self.context.ready.insert(Receiver::Peer(id));
         Ok(())
     }
@@ -160,7 +205,11 @@ impl Broker {
         let (peer, context) = self.peer(id);
         let Some(link) = &mut peer.link else { return };
         link.is_listing = true;
-        link.generation = Some(if sequence.is_some() { Generation::Current } else { Generation::Old });
+        link.generation = Some(if sequence.is_some() {
+            Generation::Current
+        } else {
+            Generation::Old
+        });
         peer.hellos += 1;
         let is_from_backup = sequence.is_some_and(|sequence| sequence < peer.record.received);
         if peer.record.epoch != epoch || is_from_backup {
@@ -175,7 +224,13 @@ impl Broker {
     }
 
     pub(crate) fn handle_interest(&mut self, id: PeerId, filter: &str, interest: Interest) {
-        let Some(peer) = self.peers.get_mut(&id).filter(|_| filter::is_filter(filter)) else { return };
+        let Some(peer) = self
+            .peers
+            .get_mut(&id)
+            .filter(|_| filter::is_filter(filter))
+        else {
+            return;
+        };
         if interest.sessions == 0 {
             return self.remove_interest(id, filter);
         }
@@ -183,14 +238,21 @@ impl Broker {
         let bytes = peer.filter_bytes + if is_new { filter.len() } else { 0 };
         if is_new && (peer.filters.len() >= SUBSCRIPTIONS_MAX || bytes > PEER_FILTERS_MAX) {
             self.context.count("subscriptions_refused");
-            let text = format!("ignored a filter of {}: it has too many; use wildcards there", peer.record);
+            let text = format!(
+                "ignored a filter of {}: it has too many; use wildcards there",
+                peer.record
+            );
             return self.context.warn(text, format!("filter {filter:?}"));
         }
         peer.filter_bytes = bytes;
         let is_repeated = peer.filters.insert(filter.into(), peer.hellos) == Some(peer.hellos);
-        let earlier = self.index.update(filter, |subscribers| subscribers.peers.insert(id, interest));
+        let earlier = self
+            .index
+            .update(filter, |subscribers| subscribers.peers.insert(id, interest));
         self.have_groups_changed |= filter::is_shared(filter);
-        if peer.link.is_some() && earlier.is_none_or(|earlier| earlier.expiry_s != interest.expiry_s) {
+        if peer.link.is_some()
+            && earlier.is_none_or(|earlier| earlier.expiry_s != interest.expiry_s)
+        {
             self.context.store(Key::Interest(id, filter), interest);
         }
         if !is_repeated {
@@ -202,18 +264,32 @@ impl Broker {
         let (peer, context) = self.peer(id);
         if peer.filters.remove(filter).is_some() {
             peer.filter_bytes -= filter.len();
-            peer.link.iter_mut().for_each(|link| link.replication.cancel_scan(filter));
+            peer.link
+                .iter_mut()
+                .for_each(|link| link.replication.cancel_scan(filter));
             context.delete_later(Key::Interest(id, filter));
-            self.index.update(filter, |subscribers| subscribers.peers.remove(&id));
+            self.index
+                .update(filter, |subscribers| subscribers.peers.remove(&id));
         }
     }
 
     fn handle_barrier(&mut self, id: PeerId, barrier: u64) {
-        let Peer { link: Some(link), filters, hellos, .. } = self.peer(id).0 else { return };
+        let Peer {
+            link: Some(link),
+            filters,
+            hellos,
+            ..
+        } = self.peer(id).0
+        else {
+            return;
+        };
         link.barrier = Some(barrier);
         if take(&mut link.is_listing) {
             let outdated = filters.iter().filter(|(_, hello)| **hello != *hellos);
-            for filter in outdated.map(|(filter, _)| filter.clone()).collect::<Vec<_>>() {
+            for filter in outdated
+                .map(|(filter, _)| filter.clone())
+                .collect::<Vec<_>>()
+            {
                 self.remove_interest(id, &filter);
             }
         }
@@ -221,11 +297,17 @@ impl Broker {
 
     fn handle_item(&mut self, id: PeerId, sequence: u64, item: Item, sent: Time) {
         let record = &self.peers[&id].record;
-        let ticket =
-            matches!(item, Item::Job(..)).then(|| Ticket(id, item.is_reliable().then_some(sequence)));
-        if let Some(message) = item.message().filter(|message| !record.may_publish(&message.topic)) {
-            let loss =
-                if system::is_system(&message.topic) { Loss::SystemTopic } else { Loss::PublishDenied };
+        let ticket = matches!(item, Item::Job(..))
+            .then(|| Ticket(id, item.is_reliable().then_some(sequence)));
+        if let Some(message) = item
+            .message()
+            .filter(|message| !record.may_publish(&message.topic))
+        {
+            let loss = if system::is_system(&message.topic) {
+                Loss::SystemTopic
+            } else {
+                Loss::PublishDenied
+            };
             self.context.lose(message, loss, record);
             return self.settle(ticket, Outcome::Refused);
         }
@@ -240,7 +322,13 @@ impl Broker {
                     && filter::is_filter(&group)
                     && filter::matches(&group, &message.topic) =>
             {
-                self.dispatch(&message, Job { may_wait, ..Job::new(group, ticket) });
+                self.dispatch(
+                    &message,
+                    Job {
+                        may_wait,
+                        ..Job::new(group, ticket)
+                    },
+                );
             }
             Item::Job(..) => self.context.count("protocol_errors"),
             Item::Outcome(sequence, outcome) => self.handle_outcome(id, sequence, outcome),
@@ -268,7 +356,9 @@ impl Broker {
     }
 
     pub(crate) fn flush_link(&mut self, id: PeerId) {
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
         let is_stuck = |link: &Link| {
             self.context.unsent(link.connection) > LINK_UNSENT_MAX || link.replication.is_overrun()
         };

@@ -26,15 +26,24 @@ impl Login {
     /// # Errors
     /// If no further bytes can make them a CONNECT.
     pub fn parse(mut stream: &[u8]) -> Result<Option<Self>, NotMqtt> {
-        if stream.first().is_some_and(|header| *header != FixedHeader::Connect as u8) {
+        if stream
+            .first()
+            .is_some_and(|header| *header != FixedHeader::Connect as u8)
+        {
             return Err(NotMqtt);
         }
         match packet::take(&mut stream, Version::default(), LOGIN_MAX) {
             Ok(None) => Ok(None),
             Ok(Some(Packet::Connect(connect))) => {
                 let mut refusal = vec![];
-                connect.dialect.refuse(&mut refusal, ConnectReasonCode::BadUserNameOrPassword);
-                Ok(Some(Self { name: connect.user_name, password: connect.password, refusal }))
+                connect
+                    .dialect
+                    .refuse(&mut refusal, ConnectReasonCode::BadUserNameOrPassword);
+                Ok(Some(Self {
+                    name: connect.user_name,
+                    password: connect.password,
+                    refusal,
+                }))
             }
             Ok(Some(_)) | Err(_) => Err(NotMqtt),
         }

@@ -42,7 +42,9 @@ pub(crate) enum Loss {
 impl Loss {
     fn counter(self) -> &'static str {
         match self {
-            Self::PublishDenied | Self::SubscribeDenied | Self::SystemTopic => "dropped_not_authorized",
+            Self::PublishDenied | Self::SubscribeDenied | Self::SystemTopic => {
+                "dropped_not_authorized"
+            }
             Self::RetainedFull => "dropped_retained_full",
             Self::Slow => "dropped_queue_full",
             Self::DiskLimit => "dropped_disk_limit",
@@ -74,15 +76,22 @@ impl Loss {
             Self::TooLargeForOldHub => "that version takes only 1 MiB; update hopmesh-hub there",
             Self::SessionEnded => "its session has ended",
             Self::NoMember => "no member can take it; give a member a persistent session",
-            Self::Unreachable => "it has been unreachable for longer than its subscribers' sessions last",
+            Self::Unreachable => {
+                "it has been unreachable for longer than its subscribers' sessions last"
+            }
             Self::HubRemoved => "its machine is no longer a member",
-            Self::Unconfirmed => "a member may have received it with QoS 2, so no other member can get it",
+            Self::Unconfirmed => {
+                "a member may have received it with QoS 2, so no other member can get it"
+            }
         }
     }
 
     /// Whether a client or an admin has asked for the loss, or must expect it.
     fn is_expected(self) -> bool {
-        matches!(self, Self::SubscribeDenied | Self::Expired | Self::SessionEnded | Self::HubRemoved)
+        matches!(
+            self,
+            Self::SubscribeDenied | Self::Expired | Self::SessionEnded | Self::HubRemoved
+        )
     }
 }
 
@@ -94,26 +103,51 @@ impl Context {
         if loss == Loss::DiskLimit && self.now >= self.next_disk_probe {
             // Only a commit finds out that the disk has room again.
             self.next_disk_probe = self.now + DISK_PROBE_INTERVAL;
-            self.needs_sync |= self.disk_room.is_some_and(|room| room < self.settings.disk_limit);
+            self.needs_sync |= self
+                .disk_room
+                .is_some_and(|room| room < self.settings.disk_limit);
         }
         // QoS 0 promises nothing to a receiver that is not there.
-        if message.qos == 0 && matches!(loss, Loss::SessionEnded | Loss::NoMember | Loss::Unreachable) {
+        if message.qos == 0
+            && matches!(
+                loss,
+                Loss::SessionEnded | Loss::NoMember | Loss::Unreachable
+            )
+        {
             return;
         }
-        let is_sender = matches!(loss, Loss::PublishDenied | Loss::SystemTopic | Loss::RetainedFull);
+        let is_sender = matches!(
+            loss,
+            Loss::PublishDenied | Loss::SystemTopic | Loss::RetainedFull
+        );
         let direction = if is_sender { "from" } else { "for" };
-        let text = format!("dropped a message {direction} {}: {}", party.name(), loss.explanation());
-        let detail = format!("topic {:?} {}", message.topic, party.detail()).trim_end().to_owned();
-        if loss.is_expected() { self.inform(text, detail) } else { self.warn(text, detail) }
+        let text = format!(
+            "dropped a message {direction} {}: {}",
+            party.name(),
+            loss.explanation()
+        );
+        let detail = format!("topic {:?} {}", message.topic, party.detail())
+            .trim_end()
+            .to_owned();
+        if loss.is_expected() {
+            self.inform(text, detail)
+        } else {
+            self.warn(text, detail)
+        }
     }
 
     /// Counts and reports a CONNECT that is refused.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the broker uses only these codes")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the broker uses only these codes"
+    )]
     pub(crate) fn report_refusal(&mut self, owner: &str, code: ConnectReasonCode, detail: String) {
         let reason = match code {
             ConnectReasonCode::UnsupportedProtocolVersion => "set it to MQTT 3.1, 3.1.1 or 5",
             ConnectReasonCode::BadAuthenticationMethod => "switch its enhanced authentication off",
-            ConnectReasonCode::ClientIdentifierNotValid => "give it a client ID of 1 to 1,024 bytes",
+            ConnectReasonCode::ClientIdentifierNotValid => {
+                "give it a client ID of 1 to 1,024 bytes"
+            }
             ConnectReasonCode::TopicNameInvalid => "its will has an invalid topic",
             ConnectReasonCode::NotAuthorized => {
                 "the topic of its will is not allowed; see `hopmesh policy show` or `hopmesh hub device list`"
@@ -125,7 +159,10 @@ impl Context {
     }
 
     /// Counts and reports a client that is disconnected for its behaviour.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the names of the other reasons explain them")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the names of the other reasons explain them"
+    )]
     pub(crate) fn report_violation(&mut self, owner: &str, reason: Reason, detail: String) {
         let reason = match reason {
             Reason::PacketTooLarge => format!(
@@ -133,9 +170,14 @@ impl Context {
                 self.settings.size_limit
             ),
             Reason::QuotaExceeded => "it does not read the hub's replies".to_owned(),
-            other => format!("it violates the MQTT protocol ({other}); check its topics and its library"),
+            other => {
+                format!("it violates the MQTT protocol ({other}); check its topics and its library")
+            }
         };
         self.count("protocol_errors");
-        self.warn(format!("disconnected a client of {owner}: {reason}"), detail);
+        self.warn(
+            format!("disconnected a client of {owner}: {reason}"),
+            detail,
+        );
     }
 }

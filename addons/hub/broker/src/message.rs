@@ -68,7 +68,8 @@ impl Message {
     /// Converts the expiry from a clock that reads `then` to a clock that reads `now`.
     pub(crate) fn rebase(mut self, then: Time, now: Time) -> Self {
         if let Some(expires) = self.expires {
-            Arc::make_mut(&mut self.0).expires = Some(expires.saturating_add(now).saturating_sub(then));
+            Arc::make_mut(&mut self.0).expires =
+                Some(expires.saturating_add(now).saturating_sub(then));
         }
         self
     }
@@ -138,16 +139,21 @@ impl Broker {
             return PubackReasonCode::NotAuthorized;
         }
         let message = message.rebase(0, self.context.now);
-        let clock =
-            if message.retain { self.retained.publish(&message, record, &mut self.context) } else { None };
+        let clock = if message.retain {
+            self.retained.publish(&message, record, &mut self.context)
+        } else {
+            None
+        };
         if message.retain && clock.is_none() && learns_result {
             return PubackReasonCode::QuotaExceeded;
         }
         self.context.count("messages_published");
         self.route(&message, Source::Client(session, clock));
-        if let Some(newer) =
-            clock.and_then(|clock| self.retained.get(&message.topic).filter(|held| held.clock > clock))
-        {
+        if let Some(newer) = clock.and_then(|clock| {
+            self.retained
+                .get(&message.topic)
+                .filter(|held| held.clock > clock)
+        }) {
             self.route(&newer.message.clone(), Source::Correction);
         }
         PubackReasonCode::Success
@@ -168,11 +174,18 @@ impl Broker {
                 let expiry_s = peers.entry(*id).or_default();
                 *expiry_s = interest.expiry_s.max(*expiry_s);
             }
-            matched.extend(subscribers.sessions.iter().filter(|(id, subscription)| match source {
-                Source::Client(publisher, _) => !subscription.no_local || publisher != **id,
-                Source::Hub | Source::Correction => true,
-                Source::Retained => subscription.wants_retained && !subscription.awaits_replay,
-            }));
+            matched.extend(
+                subscribers
+                    .sessions
+                    .iter()
+                    .filter(|(id, subscription)| match source {
+                        Source::Client(publisher, _) => !subscription.no_local || publisher != **id,
+                        Source::Hub | Source::Correction => true,
+                        Source::Retained => {
+                            subscription.wants_retained && !subscription.awaits_replay
+                        }
+                    }),
+            );
         }
         matched.sort_by_key(|(id, _)| **id);
         peers.retain(|id, _| self.peers[id].may_receive(message));
@@ -180,17 +193,27 @@ impl Broker {
         let sessions = by_session.clone().map(|same| &self.sessions[same[0].0]);
         let sessions =
             sessions.filter(|session| session.connection.is_some() && session.may_receive(message));
-        let hubs = peers.keys().map(|id| &self.peers[id]).filter(|peer| peer.link.is_some());
-        let backlogs = sessions.map(|session| &session.backlog).chain(hubs.map(|peer| &peer.backlog));
+        let hubs = peers
+            .keys()
+            .map(|id| &self.peers[id])
+            .filter(|peer| peer.link.is_some());
+        let backlogs = sessions
+            .map(|session| &session.backlog)
+            .chain(hubs.map(|peer| &peer.backlog));
         self.context.fast_receivers = backlogs.filter(|backlog| !backlog.is_slow()).count();
         for overlapping in by_session {
             let (id, first) = overlapping[0];
-            let Some(session) = self.sessions.get_mut(id).filter(|session| session.may_receive(message))
+            let Some(session) = self
+                .sessions
+                .get_mut(id)
+                .filter(|session| session.may_receive(message))
             else {
                 continue;
             };
             let mut delivery = Delivery::new(message, first);
-            overlapping[1..].iter().for_each(|(_, subscription)| delivery.merge(subscription));
+            overlapping[1..]
+                .iter()
+                .for_each(|(_, subscription)| delivery.merge(subscription));
             if matches!(source, Source::Retained | Source::Correction) {
                 // The publication itself may arrive as well, so this cannot promise "exactly once".
                 delivery.qos = delivery.qos.min(1);
@@ -204,7 +227,11 @@ impl Broker {
             for peer in self.peers.values_mut() {
                 let id = peer.id;
                 let publish = |expiry_s: &u32| {
-                    peer.queue_message(Item::Publish(message.clone(), clock), *expiry_s, &mut self.context)
+                    peer.queue_message(
+                        Item::Publish(message.clone(), clock),
+                        *expiry_s,
+                        &mut self.context,
+                    )
                 };
                 let is_queued = peers.get(&id).is_some_and(publish);
                 if clock.is_some() && !is_queued && peer.may_receive(message) {

@@ -5,7 +5,8 @@
 
 use mqtt_protocol_core::mqtt::packet::prelude::PropertyValueAccess;
 use mqtt_protocol_core::mqtt::packet::{
-    DecodeResult, MqttString, PacketType, Property, PropertyId, SubEntry, VariableByteInteger, v3_1_1, v5_0,
+    DecodeResult, MqttString, PacketType, Property, PropertyId, SubEntry, VariableByteInteger,
+    v3_1_1, v5_0,
 };
 use mqtt_protocol_core::mqtt::result_code::{DisconnectReasonCode, MqttError};
 
@@ -114,18 +115,30 @@ pub(crate) fn take(
     version: Version,
     size_limit: usize,
 ) -> Result<Option<Packet>, Reason> {
-    let Some((&header, rest)) = stream.split_first() else { return Ok(None) };
+    let Some((&header, rest)) = stream.split_first() else {
+        return Ok(None);
+    };
     let DecodeResult::Ok(length, used) = VariableByteInteger::decode_stream(rest) else {
-        return if rest.len() < size_of::<u32>() { Ok(None) } else { Err(Reason::MalformedPacket) };
+        return if rest.len() < size_of::<u32>() {
+            Ok(None)
+        } else {
+            Err(Reason::MalformedPacket)
+        };
     };
     let length = length.to_u32() as usize;
     if 1 + used + length > size_limit {
         return Err(Reason::PacketTooLarge);
     }
-    let Some((body, rest)) = rest[used..].split_at_checked(length) else { return Ok(None) };
+    let Some((body, rest)) = rest[used..].split_at_checked(length) else {
+        return Ok(None);
+    };
     *stream = rest;
     parse(header, body, version).map(Some).map_err(|error| {
-        if error == MqttError::ProtocolError { Reason::ProtocolError } else { Reason::MalformedPacket }
+        if error == MqttError::ProtocolError {
+            Reason::ProtocolError
+        } else {
+            Reason::MalformedPacket
+        }
     })
 }
 
@@ -133,7 +146,11 @@ fn parse(header: u8, body: &[u8], version: Version) -> Result<Packet, MqttError>
     let kind = PacketType::try_from(header >> 4).map_err(|_| MqttError::MalformedPacket)?;
     let is_v5 = version == Version::V5;
     // MQTT 3.1 may set DUP in every packet that it repeats.
-    let flags = if version == Version::V3_1 { header & 0xf & !DUP } else { header & 0xf };
+    let flags = if version == Version::V3_1 {
+        header & 0xf & !DUP
+    } else {
+        header & 0xf
+    };
     // Acknowledgements and DISCONNECT of MQTT 3 are the short forms of those of MQTT 5.
     let is_short = |length| is_v5 || body.len() == length;
     Ok(match (kind, flags) {
@@ -146,12 +163,16 @@ fn parse(header: u8, body: &[u8], version: Version) -> Result<Packet, MqttError>
         (PacketType::Pubrec, 0) if is_short(2) => {
             let packet = whole(v5_0::Pubrec::parse(body)?, body)?;
             let has_failed = packet.reason_code().is_some_and(|code| code.is_failure());
-            let kind = if has_failed { Acknowledgement::FailedPubrec } else { Acknowledgement::Pubrec };
+            let kind = if has_failed {
+                Acknowledgement::FailedPubrec
+            } else {
+                Acknowledgement::Pubrec
+            };
             Packet::Acknowledgement(kind, nonzero(packet.packet_id())?)
         }
-        (PacketType::Pubrel, 2) if is_short(2) => {
-            Packet::Release(nonzero(whole(v5_0::Pubrel::parse(body)?, body)?.packet_id())?)
-        }
+        (PacketType::Pubrel, 2) if is_short(2) => Packet::Release(nonzero(
+            whole(v5_0::Pubrel::parse(body)?, body)?.packet_id(),
+        )?),
         (PacketType::Pubcomp, 0) if is_short(2) => {
             let packet = whole(v5_0::Pubcomp::parse(body)?, body)?;
             Packet::Acknowledgement(Acknowledgement::Pubcomp, nonzero(packet.packet_id())?)
@@ -163,17 +184,32 @@ fn parse(header: u8, body: &[u8], version: Version) -> Result<Packet, MqttError>
                 return Err(MqttError::MalformedPacket);
             }
             let identifier = number(properties, PropertyId::SubscriptionIdentifier);
-            Packet::Subscribe { id: nonzero(packet.packet_id())?, entries, identifier }
+            Packet::Subscribe {
+                id: nonzero(packet.packet_id())?,
+                entries,
+                identifier,
+            }
         }),
         (PacketType::Unsubscribe, 2) => either!(is_v5, Unsubscribe(body), |packet, _| {
-            Packet::Unsubscribe { id: nonzero(packet.packet_id())?, filters: packet.entries().clone() }
+            Packet::Unsubscribe {
+                id: nonzero(packet.packet_id())?,
+                filters: packet.entries().clone(),
+            }
         }),
         (PacketType::Pingreq, 0) if body.is_empty() => Packet::Ping,
         (PacketType::Disconnect, 0) if is_short(0) => {
             let packet = whole(v5_0::Disconnect::parse(body)?, body)?;
-            let keeps_will = packet.reason_code().is_some_and(|code| code != Reason::NormalDisconnection);
-            let expiry_s = number(&packet.props.unwrap_or_default(), PropertyId::SessionExpiryInterval);
-            Packet::Disconnect { keeps_will, expiry_s }
+            let keeps_will = packet
+                .reason_code()
+                .is_some_and(|code| code != Reason::NormalDisconnection);
+            let expiry_s = number(
+                &packet.props.unwrap_or_default(),
+                PropertyId::SessionExpiryInterval,
+            );
+            Packet::Disconnect {
+                keeps_will,
+                expiry_s,
+            }
         }
         _ => return Err(MqttError::ProtocolError),
     })
@@ -187,15 +223,25 @@ fn parse_publish(flags: u8, body: &[u8], is_v5: bool) -> Result<Packet, MqttErro
             None => 0,
         };
         let payload = packet.payload().as_slice();
-        let content = content(packet.topic_name(), payload, packet.qos() as u8, packet.retain(), properties);
+        let content = content(
+            packet.topic_name(),
+            payload,
+            packet.qos() as u8,
+            packet.retain(),
+            properties,
+        );
         let alias = find(properties, PropertyId::TopicAlias).and_then(Property::as_u16);
         Ok(Packet::Publish { id, alias, content })
     })
 }
 
 fn parse_connect(body: &[u8]) -> Result<Packet, MqttError> {
-    let named = body.strip_prefix(b"\0\x04MQTT").or_else(|| body.strip_prefix(b"\0\x06MQIsdp"));
-    let Some([level, rest @ ..]) = named else { return Err(MqttError::ProtocolError) };
+    let named = body
+        .strip_prefix(b"\0\x04MQTT")
+        .or_else(|| body.strip_prefix(b"\0\x06MQIsdp"));
+    let Some([level, rest @ ..]) = named else {
+        return Err(MqttError::ProtocolError);
+    };
     let is_bridge = level & BRIDGE != 0;
     let (version, parsed_level) = match (body[1], level & !BRIDGE) {
         (6, 3) => (Version::V3_1, 4),
@@ -203,7 +249,10 @@ fn parse_connect(body: &[u8]) -> Result<Packet, MqttError> {
         (4, 5) => (Version::V5, 5),
         _ => return Ok(Packet::UnknownVersion),
     };
-    if !rest.first().is_some_and(|flags| are_connect_flags(*flags, version)) {
+    if !rest
+        .first()
+        .is_some_and(|flags| are_connect_flags(*flags, version))
+    {
         return Err(MqttError::MalformedPacket);
     }
     // The library knows neither bridges nor MQTT 3.1, whose fields are those of 3.1.1.
@@ -214,23 +263,49 @@ fn parse_connect(body: &[u8]) -> Result<Packet, MqttError> {
         body[FLAGS] ^= USER_NAME | PASSWORD;
     }
     let body = &body[..];
-    let of_will = if is_v5 { v5_0::Connect::parse(body)?.0.will_props } else { vec![] };
+    let of_will = if is_v5 {
+        v5_0::Connect::parse(body)?.0.will_props
+    } else {
+        vec![]
+    };
     either!(is_v5, Connect(body), |packet, properties| {
-        let will = packet.will_topic().zip(packet.will_payload()).map(|(topic, payload)| {
-            let content = content(topic, payload, packet.will_qos() as u8, packet.will_retain(), &of_will);
-            let delay_s = number(&of_will, PropertyId::WillDelayInterval).unwrap_or(0);
-            Will { message: Message::new(content), delay_s }
-        });
+        let will = packet
+            .will_topic()
+            .zip(packet.will_payload())
+            .map(|(topic, payload)| {
+                let content = content(
+                    topic,
+                    payload,
+                    packet.will_qos() as u8,
+                    packet.will_retain(),
+                    &of_will,
+                );
+                let delay_s = number(&of_will, PropertyId::WillDelayInterval).unwrap_or(0);
+                Will {
+                    message: Message::new(content),
+                    delay_s,
+                }
+            });
         let packet_max = number(properties, PropertyId::MaximumPacketSize);
         let in_flight_max = find(properties, PropertyId::ReceiveMaximum).and_then(Property::as_u16);
         let in_flight_max = in_flight_max.unwrap_or(u16::MAX).min(IN_FLIGHT_MAX);
-        let default_expiry_s = if is_v5 || packet.clean_start() { 0 } else { u32::MAX };
+        let default_expiry_s = if is_v5 || packet.clean_start() {
+            0
+        } else {
+            u32::MAX
+        };
         Ok(Packet::Connect(Connect {
-            dialect: Dialect { version, is_bridge, in_flight_max, packet_max },
+            dialect: Dialect {
+                version,
+                is_bridge,
+                in_flight_max,
+                packet_max,
+            },
             client_id: packet.client_id().into(),
             is_clean: packet.clean_start(),
             keepalive_s: packet.keep_alive(),
-            expiry_s: number(properties, PropertyId::SessionExpiryInterval).unwrap_or(default_expiry_s),
+            expiry_s: number(properties, PropertyId::SessionExpiryInterval)
+                .unwrap_or(default_expiry_s),
             will,
             wants_authentication: find(properties, PropertyId::AuthenticationMethod).is_some(),
             user_name: packet.user_name().unwrap_or_default().into(),
@@ -251,20 +326,42 @@ fn are_connect_flags(flags: u8, version: Version) -> bool {
 
 /// The packet that the library has parsed, unless the body has more bytes.
 fn whole<T>((packet, used): (T, usize), body: &[u8]) -> Result<T, MqttError> {
-    if used == body.len() { Ok(packet) } else { Err(MqttError::MalformedPacket) }
+    if used == body.len() {
+        Ok(packet)
+    } else {
+        Err(MqttError::MalformedPacket)
+    }
 }
 
 fn nonzero(packet_id: u16) -> Result<u16, MqttError> {
-    if packet_id == 0 { Err(MqttError::ProtocolError) } else { Ok(packet_id) }
+    if packet_id == 0 {
+        Err(MqttError::ProtocolError)
+    } else {
+        Ok(packet_id)
+    }
 }
 
 fn content(topic: &str, payload: &[u8], qos: u8, retain: bool, properties: &[Property]) -> Content {
-    let expires =
-        number(properties, PropertyId::MessageExpiryInterval).map(|seconds| Time::from(seconds) * SECOND);
-    let consumed = [PropertyId::MessageExpiryInterval, PropertyId::TopicAlias, PropertyId::WillDelayInterval];
-    let forwarded = properties.iter().filter(|property| !consumed.contains(&property.id()));
+    let expires = number(properties, PropertyId::MessageExpiryInterval)
+        .map(|seconds| Time::from(seconds) * SECOND);
+    let consumed = [
+        PropertyId::MessageExpiryInterval,
+        PropertyId::TopicAlias,
+        PropertyId::WillDelayInterval,
+    ];
+    let forwarded = properties
+        .iter()
+        .filter(|property| !consumed.contains(&property.id()));
     let properties = forwarded.flat_map(Property::to_continuous_buffer).collect();
-    Content { topic: topic.into(), payload: payload.into(), properties, qos, retain, expires, will: None }
+    Content {
+        topic: topic.into(),
+        payload: payload.into(),
+        properties,
+        qos,
+        retain,
+        expires,
+        will: None,
+    }
 }
 
 fn number(properties: &[Property], id: PropertyId) -> Option<u32> {
@@ -281,7 +378,9 @@ pub(crate) fn are_forwardable(mut properties: &[u8]) -> bool {
     while let Ok((property, used)) = Property::parse(properties) {
         properties = &properties[used..];
         match (&property, seen.contains(&property.id())) {
-            (Property::UserProperty(pair), _) if is_text(pair.key()) && is_text(pair.val()) => continue,
+            (Property::UserProperty(pair), _) if is_text(pair.key()) && is_text(pair.val()) => {
+                continue;
+            }
             (Property::ResponseTopic(topic), false) if is_topic(topic.val()) => {}
             (Property::ContentType(name), false) if is_text(name.val()) => {}
             (Property::CorrelationData(_) | Property::PayloadFormatIndicator(_), false) => {}

@@ -11,7 +11,8 @@ use crate::context::{Context, Receiver};
 use crate::filter;
 use crate::frame::{Frame, Interest};
 use crate::limits::{
-    GREETING_BURST, GREETING_INTERVAL, HEARTBEAT_INTERVAL, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, Time,
+    GREETING_BURST, GREETING_INTERVAL, HEARTBEAT_INTERVAL, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX,
+    Time,
 };
 use crate::loss::Party;
 use crate::message::Message;
@@ -133,7 +134,15 @@ impl Link {
 
 impl fmt::Display for Record {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "the hub of {}", if self.name.is_empty() { &self.node } else { &self.name })
+        write!(
+            to,
+            "the hub of {}",
+            if self.name.is_empty() {
+                &self.node
+            } else {
+                &self.name
+            }
+        )
     }
 }
 
@@ -156,7 +165,15 @@ impl Peer {
         let sequence = record.reserved + u64::from(random as u32);
         let absence = Some((now, Absence::Short));
         let wills = HeldWills::new(now);
-        Self { id, record, absence, sequence, first_fresh: sequence + 1, wills, ..Self::default() }
+        Self {
+            id,
+            record,
+            absence,
+            sequence,
+            first_fresh: sequence + 1,
+            wills,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn store(&self, context: &mut Context) {
@@ -165,7 +182,9 @@ impl Peer {
 
     /// Whether the peer is linked and understands all messages.
     pub(crate) fn is_current(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.generation == Some(Generation::Current))
+        self.link
+            .as_ref()
+            .is_some_and(|link| link.generation == Some(Generation::Current))
     }
 
     pub(crate) fn may_receive(&self, message: &Message) -> bool {
@@ -188,8 +207,14 @@ impl Peer {
             context.ready.insert(Receiver::Peer(self.id));
         }
         let buffer = context.buffer(link.connection);
-        let header = if buffer.is_empty() { minicbor::encode(now, &mut *buffer) } else { Ok(()) };
-        header.and_then(|()| minicbor::encode(frame, buffer)).expect("writing to a vector cannot fail");
+        let header = if buffer.is_empty() {
+            minicbor::encode(now, &mut *buffer)
+        } else {
+            Ok(())
+        };
+        header
+            .and_then(|()| minicbor::encode(frame, buffer))
+            .expect("writing to a vector cannot fail");
     }
 
     pub(crate) fn handle_timeout(&mut self, context: &mut Context) {

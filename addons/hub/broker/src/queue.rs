@@ -53,7 +53,12 @@ impl Queue {
 
 impl Peer {
     /// Queues a message for sessions with this expiry interval. Returns false if it is dropped and counted.
-    pub(crate) fn queue_message(&mut self, item: Item, expiry_s: u32, context: &mut Context) -> bool {
+    pub(crate) fn queue_message(
+        &mut self,
+        item: Item,
+        expiry_s: u32,
+        context: &mut Context,
+    ) -> bool {
         let loss = if self.link.is_none() && !item.is_reliable() {
             Loss::Unreachable
         } else if self.fits(item.size(), item.is_reliable(), context) {
@@ -64,7 +69,9 @@ impl Peer {
         } else {
             Loss::DiskLimit
         };
-        item.message().iter().for_each(|message| context.lose(message, loss, &self.record));
+        item.message()
+            .iter()
+            .for_each(|message| context.lose(message, loss, &self.record));
         false
     }
 
@@ -76,7 +83,8 @@ impl Peer {
 
     fn fits(&self, size: usize, is_stored: bool, context: &Context) -> bool {
         let may_grow = is_stored || !self.backlog.is_long();
-        (may_grow && self.backlog.fits(size, context)) || (self.link.is_some() && self.backlog.is_short())
+        (may_grow && self.backlog.fits(size, context))
+            || (self.link.is_some() && self.backlog.is_short())
     }
 
     /// Queues the item of a job for a peer that [takes it](Peer::takes_job).
@@ -98,7 +106,11 @@ impl Peer {
     }
 
     /// Takes a job back. It is not sent if it is still in the queue.
-    pub(crate) fn recall(&mut self, sequence: u64, context: &mut Context) -> Option<(Message, Job)> {
+    pub(crate) fn recall(
+        &mut self,
+        sequence: u64,
+        context: &mut Context,
+    ) -> Option<(Message, Job)> {
         let (message, job) = self.jobs.remove(&sequence)?;
         self.job_backlog.remove(message.size(), context);
         context.delete(Key::Queued(self.id, sequence));
@@ -117,13 +129,18 @@ impl Peer {
             self.store(context);
         }
         let deadline = context.now + LINK_GRACE + Time::from(expiry_s) * SECOND;
-        let queued = Queued { sequence: self.sequence, item, deadline };
+        let queued = Queued {
+            sequence: self.sequence,
+            item,
+            deadline,
+        };
         if queued.item.is_reliable() {
             context.store(Key::Queued(self.id, self.sequence), &queued);
         }
         self.add(queued, context);
         if let Some(link) = &self.link {
-            self.backlog.push_back(link.connection, LINK_DRAIN_TIMEOUT, context);
+            self.backlog
+                .push_back(link.connection, LINK_DRAIN_TIMEOUT, context);
             context.ready.insert(Receiver::Peer(self.id));
         }
     }
@@ -131,7 +148,12 @@ impl Peer {
     /// Adds an item from the store.
     pub(crate) fn restore(&mut self, queued: Queued, context: &mut Context) {
         if let Item::Job(message, group, _) = &queued.item {
-            self.await_outcome(queued.sequence, message.clone(), Job::new(group.clone(), None), context);
+            self.await_outcome(
+                queued.sequence,
+                message.clone(),
+                Job::new(group.clone(), None),
+                context,
+            );
         }
         self.add(queued, context);
     }
@@ -160,13 +182,16 @@ impl Peer {
             let message = queued.item.message();
             match message.and_then(|message| Some((message, self.obstacle(message)?))) {
                 _ if self.is_recalled(&queued) => {}
-                Some(_) if self.jobs.contains_key(&queued.sequence) => refused.push(queued.sequence),
+                Some(_) if self.jobs.contains_key(&queued.sequence) => {
+                    refused.push(queued.sequence)
+                }
                 Some((message, loss)) => context.lose(message, loss, &self.record),
                 None => {
                     let rebased = queued.item.clone().rebase(context.now, context.mesh_time());
                     self.send(&Frame::Item(queued.sequence, rebased), context);
                     // An old hub does not acknowledge a will with QoS 0.
-                    let is_ignored = !self.is_current() && message.is_some_and(|message| message.qos == 0);
+                    let is_ignored =
+                        !self.is_current() && message.is_some_and(|message| message.qos == 0);
                     if queued.item.is_reliable() && !is_ignored {
                         self.queue.unacknowledged.push_back(queued);
                         continue;
@@ -195,8 +220,10 @@ impl Peer {
     }
 
     pub(crate) fn handle_ack(&mut self, acknowledged: u64, context: &mut Context) {
-        while let Some(queued) =
-            self.queue.unacknowledged.pop_front_if(|queued| queued.sequence <= acknowledged)
+        while let Some(queued) = self
+            .queue
+            .unacknowledged
+            .pop_front_if(|queued| queued.sequence <= acknowledged)
         {
             self.release(&queued, context);
         }
@@ -204,15 +231,24 @@ impl Peer {
 
     /// Prepares the queue for the next link, which gets the reliable items again.
     pub(crate) fn rewind(&mut self, context: &mut Context) {
-        self.first_fresh = self.first_fresh.max(self.queue.next().unwrap_or(self.sequence + 1));
+        self.first_fresh = self
+            .first_fresh
+            .max(self.queue.next().unwrap_or(self.sequence + 1));
         let mut unsent = take(&mut self.queue.unsent);
         self.queue.unsent = take(&mut self.queue.unacknowledged);
         self.queue.unsent.append(&mut unsent);
-        self.give_up(|queued| (!queued.item.is_reliable()).then_some(Loss::Unreachable), context);
+        self.give_up(
+            |queued| (!queued.item.is_reliable()).then_some(Loss::Unreachable),
+            context,
+        );
     }
 
     /// Drops the unsent items for which `judge` returns a reason, and counts the messages among them.
-    pub(crate) fn give_up(&mut self, judge: impl Fn(&Queued) -> Option<Loss>, context: &mut Context) {
+    pub(crate) fn give_up(
+        &mut self,
+        judge: impl Fn(&Queued) -> Option<Loss>,
+        context: &mut Context,
+    ) {
         for queued in take(&mut self.queue.unsent) {
             if !self.is_recalled(&queued) {
                 let Some(loss) = judge(&queued) else {

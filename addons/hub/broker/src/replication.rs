@@ -44,7 +44,9 @@ pub(crate) struct Replication {
 impl Replication {
     /// Returns whether delayed offers have become due.
     pub(crate) fn handle_timeout(&mut self, context: &mut Context) -> bool {
-        let due = self.delayed.take_if(|(deadline, _)| context.is_due(*deadline));
+        let due = self
+            .delayed
+            .take_if(|(deadline, _)| context.is_due(*deadline));
         due.map(|(_, topics)| self.offers.extend(topics)).is_some()
     }
 
@@ -81,7 +83,9 @@ impl Peer {
         let Some(link) = &mut self.link else { return };
         match link.generation {
             Some(Generation::Current) => {
-                link.replication.offers.extend(retained.iter().map(|entry| entry.message.topic.clone()));
+                link.replication
+                    .offers
+                    .extend(retained.iter().map(|entry| entry.message.topic.clone()));
             }
             // The filters that follow a `Hello` start their own scans.
             Some(Generation::Old) => link.replication.needs_scan |= !link.is_listing,
@@ -91,15 +95,28 @@ impl Peer {
     }
 
     pub(crate) fn offer_later(&mut self, topic: &str, context: &mut Context) {
-        if let Some(Link { generation: Some(Generation::Current), replication, .. }) = &mut self.link {
+        if let Some(Link {
+            generation: Some(Generation::Current),
+            replication,
+            ..
+        }) = &mut self.link
+        {
             let first = || (context.wake_after(OFFER_DELAY), BTreeSet::new());
-            replication.delayed.get_or_insert_with(first).1.insert(topic.into());
+            replication
+                .delayed
+                .get_or_insert_with(first)
+                .1
+                .insert(topic.into());
         }
     }
 
     /// Starts the search for the retained messages of a filter, if the peer is an old hub.
     pub(crate) fn request_scan(&mut self, filter: &str) {
-        if let Some(Link { generation: Some(Generation::Old), replication, .. }) = &mut self.link
+        if let Some(Link {
+            generation: Some(Generation::Old),
+            replication,
+            ..
+        }) = &mut self.link
             && !filter::is_shared(filter)
             && filter::overlaps(&self.record.grants, Action::Subscribe, filter)
         {
@@ -111,9 +128,18 @@ impl Peer {
     /// one. Using the queue keeps retained messages from overtaking older values.
     pub(crate) fn replicate(&mut self, retained: &Retained, context: &mut Context) {
         let next = self.queue.next().unwrap_or(u64::MAX);
-        let Some(link) = self.link.as_mut().filter(|link| link.replication.batch_end < next) else { return };
+        let Some(link) = self
+            .link
+            .as_mut()
+            .filter(|link| link.replication.batch_end < next)
+        else {
+            return;
+        };
         if link.replication.scans.is_empty() && take(&mut link.replication.needs_scan) {
-            self.filters.clone().keys().for_each(|filter| self.request_scan(filter));
+            self.filters
+                .clone()
+                .keys()
+                .for_each(|filter| self.request_scan(filter));
         }
         let mut size = 0;
         while size < BATCH
@@ -122,19 +148,29 @@ impl Peer {
             size += item.size();
             self.enqueue_in_batch(item, context);
         }
-        let barrier =
-            self.link.as_mut().and_then(|link| link.barrier.take_if(|_| link.replication.is_idle()));
-        barrier.into_iter().for_each(|barrier| self.enqueue_in_batch(Item::Confirm(barrier), context));
+        let barrier = self
+            .link
+            .as_mut()
+            .and_then(|link| link.barrier.take_if(|_| link.replication.is_idle()));
+        barrier
+            .into_iter()
+            .for_each(|barrier| self.enqueue_in_batch(Item::Confirm(barrier), context));
     }
 
     fn enqueue_in_batch(&mut self, item: Item, context: &mut Context) {
         self.enqueue_unlimited(item, context);
-        self.link.iter_mut().for_each(|link| link.replication.batch_end = self.sequence);
+        self.link
+            .iter_mut()
+            .for_each(|link| link.replication.batch_end = self.sequence);
     }
 
     fn next_retained(&mut self, retained: &Retained, context: &mut Context) -> Option<Item> {
         let replication = &mut self.link.as_mut()?.replication;
-        let is_allowed = |entry: &&Entry| self.record.grants.allows(Action::Subscribe, &entry.message.topic);
+        let is_allowed = |entry: &&Entry| {
+            self.record
+                .grants
+                .allows(Action::Subscribe, &entry.message.topic)
+        };
         while let Some(topic) = replication.copies.pop_first() {
             if let Some(entry) = retained.get(&topic).filter(is_allowed) {
                 return Some(Item::Copy(entry.message.clone(), entry.provenance()));
@@ -152,11 +188,14 @@ impl Peer {
                 return None;
             }
             let mut matching = retained.matching(&filter, &last_topic);
-            let Some(entry) = matching.find(|entry| retained.is_own(entry) && is_allowed(entry)) else {
+            let Some(entry) = matching.find(|entry| retained.is_own(entry) && is_allowed(entry))
+            else {
                 continue;
             };
             drop(matching);
-            replication.scans.insert(filter, entry.message.topic.clone());
+            replication
+                .scans
+                .insert(filter, entry.message.topic.clone());
             return Some(Item::Retained(entry.message.clone(), entry.clock));
         }
         None
@@ -165,11 +204,20 @@ impl Peer {
 
 impl Broker {
     pub(crate) fn handle_offer(&mut self, id: PeerId, topic: &str, rank: Rank) {
-        let is_held = self.retained.get(topic).is_some_and(|held| held.rank() == rank);
-        let is_newer = !is_held && self.retained.real(topic).is_none_or(|held| held.rank() < rank);
+        let is_held = self
+            .retained
+            .get(topic)
+            .is_some_and(|held| held.rank() == rank);
+        let is_newer = !is_held
+            && self
+                .retained
+                .real(topic)
+                .is_none_or(|held| held.rank() < rank);
         let (peer, context) = self.peer(id);
         if is_newer && filter::is_topic(topic) && peer.record.may_publish(topic) {
-            peer.link.iter_mut().for_each(|link| link.replication.has_requested = true);
+            peer.link
+                .iter_mut()
+                .for_each(|link| link.replication.has_requested = true);
             peer.send(&Frame::Want(topic), context);
         }
     }
@@ -194,11 +242,20 @@ impl Broker {
             self.route(&message, Source::Hub);
         }
         let Some(version) = version else { return };
-        let entry =
-            self.entry_of(id, message.clone(), version, self.context.mesh_time().saturating_sub(sent));
-        let is_outdated = self.retained.get(&message.topic).is_some_and(|held| entry.compare(held).is_lt());
+        let entry = self.entry_of(
+            id,
+            message.clone(),
+            version,
+            self.context.mesh_time().saturating_sub(sent),
+        );
+        let is_outdated = self
+            .retained
+            .get(&message.topic)
+            .is_some_and(|held| entry.compare(held).is_lt());
         self.merge(entry, id);
-        let Some(link) = self.peer(id).0.link.as_mut().filter(|_| !is_repeated_will) else { return };
+        let Some(link) = self.peer(id).0.link.as_mut().filter(|_| !is_repeated_will) else {
+            return;
+        };
         if is_outdated {
             link.replication.outdated.insert(message.topic.clone());
         } else {
@@ -208,7 +265,9 @@ impl Broker {
 
     /// Sends the newest values again to subscribers that have just received outdated ones from a peer.
     pub(crate) fn correct_outdated(&mut self, id: PeerId) {
-        let Some(link) = &mut self.peer(id).0.link else { return };
+        let Some(link) = &mut self.peer(id).0.link else {
+            return;
+        };
         for topic in take(&mut link.replication.outdated) {
             if let Some(newest) = self.retained.get(&topic) {
                 self.route(&newest.message.clone(), Source::Correction);
@@ -217,15 +276,30 @@ impl Broker {
     }
 
     /// Retains a message that an old hub has sent for one of our filters.
-    pub(crate) fn merge_scanned(&mut self, id: PeerId, message: Message, version: Time, sent: Time) {
+    pub(crate) fn merge_scanned(
+        &mut self,
+        id: PeerId,
+        message: Message,
+        version: Time,
+        sent: Time,
+    ) {
         // The mesh clock may have jumped since this message was published. That must not make it newer.
         let entry = self.entry_of(
             id,
             message,
             version,
-            self.context.clock.wall(self.context.now).saturating_sub(sent),
+            self.context
+                .clock
+                .wall(self.context.now)
+                .saturating_sub(sent),
         );
-        self.merge(Entry { is_fetched: true, ..entry }, id);
+        self.merge(
+            Entry {
+                is_fetched: true,
+                ..entry
+            },
+            id,
+        );
     }
 
     /// The entry for a message that was published at a peer, whose clock is behind ours by `lag`.
@@ -233,15 +307,31 @@ impl Broker {
         let (peer, context) = self.peer(id);
         // An old hub does not follow the mesh clock. If its own clock is far behind, only the message's age counts.
         let is_behind = !peer.is_current() && lag > CLOCK_SKEW_MAX;
-        let clock = if is_behind { version.saturating_add(lag) } else { version };
-        Entry { version, ..Entry::new(message, &peer.record.node, context.clock.observe(clock, context.now)) }
+        let clock = if is_behind {
+            version.saturating_add(lag)
+        } else {
+            version
+        };
+        Entry {
+            version,
+            ..Entry::new(
+                message,
+                &peer.record.node,
+                context.clock.observe(clock, context.now),
+            )
+        }
     }
 
     /// Retains a copy from a peer that may publish its topic. The origin is only that peer's claim.
     pub(crate) fn merge_copy(&mut self, id: PeerId, message: Message, provenance: Provenance) {
-        let Provenance { origin, clock, is_presumed } = provenance;
+        let Provenance {
+            origin,
+            clock,
+            is_presumed,
+        } = provenance;
         let at_origin = self.find_peer(&origin).map(|id| &self.peers[&id]);
-        let is_alive = origin == self.retained.node || at_origin.is_some_and(|peer| peer.link.is_some());
+        let is_alive =
+            origin == self.retained.node || at_origin.is_some_and(|peer| peer.link.is_some());
         let is_denied = at_origin.is_some_and(|peer| !peer.record.may_publish(&message.topic));
         if origin.len() > NODE_ID_MAX || is_denied || (is_presumed && is_alive) {
             return;
@@ -249,7 +339,12 @@ impl Broker {
         let clock = self.context.clock.observe(clock, self.context.now);
         let supplier = Some(self.peers[&id].record.node.clone()).filter(|sender| *sender != origin);
         self.merge(
-            Entry { supplier, is_presumed, is_fetched: true, ..Entry::new(message, &origin, clock) },
+            Entry {
+                supplier,
+                is_presumed,
+                is_fetched: true,
+                ..Entry::new(message, &origin, clock)
+            },
             id,
         );
     }
@@ -260,7 +355,8 @@ impl Broker {
         let held = self.retained.get(&entry.message.topic);
         let beats = |held: Option<&Entry>| held.is_none_or(|held| entry.compare(held).is_gt());
         let is_visible = beats(held);
-        let is_hidden_by_will = !entry.is_presumed && beats(self.retained.real(&entry.message.topic));
+        let is_hidden_by_will =
+            !entry.is_presumed && beats(self.retained.real(&entry.message.topic));
         if !is_visible && !is_hidden_by_will {
             return;
         }
@@ -272,7 +368,10 @@ impl Broker {
         };
         let message = entry.message.clone();
         let is_update = entry.is_fetched && is_visible && is_change;
-        if self.retained.replace(entry, &self.peers[&sender].record, &mut self.context) {
+        if self
+            .retained
+            .replace(entry, &self.peers[&sender].record, &mut self.context)
+        {
             let others = self.peers.values_mut().filter(|peer| peer.id != sender);
             others.for_each(|peer| peer.offer_later(&message.topic, &mut self.context));
         }

@@ -1,7 +1,9 @@
 //! The packets to clients. They are written straight into the connection's buffer, so a delivery allocates nothing.
 
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, PropertyId, VariableByteInteger};
-use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, ConnectReturnCode, SubackReturnCode};
+use mqtt_protocol_core::mqtt::result_code::{
+    ConnectReasonCode, ConnectReturnCode, SubackReturnCode,
+};
 
 use crate::delivery::Delivery;
 use crate::limits::{ALIASES_MAX, IN_FLIGHT_MAX, SECOND, Time};
@@ -19,17 +21,37 @@ impl Dialect {
         size_limit: usize,
     ) {
         let mut properties = vec![];
-        property(&mut properties, PropertyId::ReceiveMaximum, &IN_FLIGHT_MAX.to_be_bytes());
-        property(&mut properties, PropertyId::TopicAliasMaximum, &ALIASES_MAX.to_be_bytes());
-        property(&mut properties, PropertyId::MaximumPacketSize, &(size_limit as u32).to_be_bytes());
+        property(
+            &mut properties,
+            PropertyId::ReceiveMaximum,
+            &IN_FLIGHT_MAX.to_be_bytes(),
+        );
+        property(
+            &mut properties,
+            PropertyId::TopicAliasMaximum,
+            &ALIASES_MAX.to_be_bytes(),
+        );
+        property(
+            &mut properties,
+            PropertyId::MaximumPacketSize,
+            &(size_limit as u32).to_be_bytes(),
+        );
         if let Some(id) = assigned_id {
-            property(&mut properties, PropertyId::AssignedClientIdentifier, &(id.len() as u16).to_be_bytes());
+            property(
+                &mut properties,
+                PropertyId::AssignedClientIdentifier,
+                &(id.len() as u16).to_be_bytes(),
+            );
             properties.extend(id.as_bytes());
         }
         let length = integer(properties.len());
         // MQTT 3.1 has no flag for a resumed session.
         let is_present = is_present && self.version != Version::V3_1;
-        let parts = [&[is_present.into(), SUCCESS], self.v5(length.as_bytes()), self.v5(&properties)];
+        let parts = [
+            &[is_present.into(), SUCCESS],
+            self.v5(length.as_bytes()),
+            self.v5(&properties),
+        ];
         write(to, FixedHeader::Connack as u8, &parts);
     }
 
@@ -39,9 +61,13 @@ impl Dialect {
             (_, ConnectReasonCode::UnsupportedProtocolVersion) => {
                 ConnectReturnCode::UnacceptableProtocolVersion as u8
             }
-            (_, ConnectReasonCode::ClientIdentifierNotValid) => ConnectReturnCode::IdentifierRejected as u8,
+            (_, ConnectReasonCode::ClientIdentifierNotValid) => {
+                ConnectReturnCode::IdentifierRejected as u8
+            }
             (_, ConnectReasonCode::NotAuthorized) => ConnectReturnCode::NotAuthorized as u8,
-            (_, ConnectReasonCode::BadUserNameOrPassword) => ConnectReturnCode::BadUserNameOrPassword as u8,
+            (_, ConnectReasonCode::BadUserNameOrPassword) => {
+                ConnectReturnCode::BadUserNameOrPassword as u8
+            }
             _ => ConnectReturnCode::ServerUnavailable as u8,
         };
         write(to, FixedHeader::Connack as u8, &[&[0, code], self.v5(&[0])]);
@@ -59,12 +85,21 @@ impl Dialect {
         let start = to.len();
         let mut properties = vec![];
         if let Some(expires) = message.expires {
-            let seconds = u32::try_from(expires.saturating_sub(now).div_ceil(SECOND)).unwrap_or(u32::MAX);
-            property(&mut properties, PropertyId::MessageExpiryInterval, &seconds.to_be_bytes());
+            let seconds =
+                u32::try_from(expires.saturating_sub(now).div_ceil(SECOND)).unwrap_or(u32::MAX);
+            property(
+                &mut properties,
+                PropertyId::MessageExpiryInterval,
+                &seconds.to_be_bytes(),
+            );
         }
         for identifier in &delivery.identifiers {
             let identifier = integer(*identifier as usize);
-            property(&mut properties, PropertyId::SubscriptionIdentifier, identifier.as_bytes());
+            property(
+                &mut properties,
+                PropertyId::SubscriptionIdentifier,
+                identifier.as_bytes(),
+            );
         }
         let id = delivery.packet_id.to_be_bytes();
         let length = integer(properties.len() + message.properties.len());
@@ -79,7 +114,10 @@ impl Dialect {
         ];
         let flags = (u8::from(is_duplicate) << 3) | (delivery.qos << 1) | u8::from(delivery.retain);
         write(to, FixedHeader::Publish as u8 | flags, &parts);
-        if self.packet_max.is_some_and(|max| to.len() - start > max as usize) {
+        if self
+            .packet_max
+            .is_some_and(|max| to.len() - start > max as usize)
+        {
             to.truncate(start);
         }
         to.len() > start
@@ -88,17 +126,40 @@ impl Dialect {
     /// Writes a PUBACK, PUBREC, PUBREL or PUBCOMP.
     pub(crate) fn acknowledge(self, to: &mut Vec<u8>, header: FixedHeader, id: u16, code: u8) {
         let codes = [code];
-        write(to, header as u8, &[&id.to_be_bytes(), if code == SUCCESS { &[] } else { self.v5(&codes) }]);
+        write(
+            to,
+            header as u8,
+            &[
+                &id.to_be_bytes(),
+                if code == SUCCESS {
+                    &[]
+                } else {
+                    self.v5(&codes)
+                },
+            ],
+        );
     }
 
     pub(crate) fn subscribed(self, to: &mut Vec<u8>, id: u16, codes: &[u8]) {
-        let highest = if self.is_v5() { u8::MAX } else { SubackReturnCode::Failure as u8 };
+        let highest = if self.is_v5() {
+            u8::MAX
+        } else {
+            SubackReturnCode::Failure as u8
+        };
         let codes: Vec<_> = codes.iter().map(|code| highest.min(*code)).collect();
-        write(to, FixedHeader::Suback as u8, &[&id.to_be_bytes(), self.v5(&[0]), &codes]);
+        write(
+            to,
+            FixedHeader::Suback as u8,
+            &[&id.to_be_bytes(), self.v5(&[0]), &codes],
+        );
     }
 
     pub(crate) fn unsubscribed(self, to: &mut Vec<u8>, id: u16, codes: &[u8]) {
-        write(to, FixedHeader::Unsuback as u8, &[&id.to_be_bytes(), self.v5(&[0]), self.v5(codes)]);
+        write(
+            to,
+            FixedHeader::Unsuback as u8,
+            &[&id.to_be_bytes(), self.v5(&[0]), self.v5(codes)],
+        );
     }
 
     pub(crate) fn is_v5(self) -> bool {

@@ -36,7 +36,10 @@ pub(crate) struct Retained {
 
 impl Retained {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { node, ..Self::default() }
+        Self {
+            node,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn is_own(&self, entry: &Entry) -> bool {
@@ -62,9 +65,17 @@ impl Retained {
     }
 
     /// The entries that match a filter, in the order of their topics, starting after a topic.
-    pub(crate) fn matching<'a>(&'a self, filter: &str, after: &str) -> impl Iterator<Item = &'a Entry> {
+    pub(crate) fn matching<'a>(
+        &'a self,
+        filter: &str,
+        after: &str,
+    ) -> impl Iterator<Item = &'a Entry> {
         let prefix = filter::prefix(filter);
-        let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let start = if after < prefix {
+            Bound::Included(prefix)
+        } else {
+            Bound::Excluded(after)
+        };
         let entries = self.entries.range::<str, _>((start, Bound::Unbounded));
         let near = entries.take_while(move |(topic, _)| topic.starts_with(prefix));
         near.inspect(|_| self.visited.set(self.visited.get() + 1))
@@ -96,16 +107,28 @@ impl Retained {
         let held = self.get(&message.topic);
         let after_held = held.map_or(0, |held| held.clock + 1);
         // A will from the last run follows the values of that run. It must not replace any that has arrived since.
-        let earlier_will = message.will.filter(|number| *number <= context.clock.at_start);
+        let earlier_will = message
+            .will
+            .filter(|number| *number <= context.clock.at_start);
         let has_arrived_since = |held: &Entry| held.serial > 0 && held.message.will.is_none();
-        if let Some((number, held)) = earlier_will.zip(held).filter(|(_, held)| has_arrived_since(held)) {
+        if let Some((number, held)) = earlier_will
+            .zip(held)
+            .filter(|(_, held)| has_arrived_since(held))
+        {
             return Some(number.min(held.clock.saturating_sub(1)));
         }
-        let clock = earlier_will.unwrap_or_else(|| context.clock.tick(context.now)).max(after_held);
+        let clock = earlier_will
+            .unwrap_or_else(|| context.clock.tick(context.now))
+            .max(after_held);
         // The will would lose against a value that other hubs have, and that a crash has taken from this one.
-        context.needs_sync |= client.will.as_ref().is_some_and(|will| will.message.topic == message.topic);
-        let entry =
-            Entry { owner: Some(client.owner.clone()), ..Entry::new(message.clone(), &self.node, clock) };
+        context.needs_sync |= client
+            .will
+            .as_ref()
+            .is_some_and(|will| will.message.topic == message.topic);
+        let entry = Entry {
+            owner: Some(client.owner.clone()),
+            ..Entry::new(message.clone(), &self.node, clock)
+        };
         if !self.insert(entry, context) {
             context.lose(message, Loss::RetainedFull, client);
             return None;
@@ -115,10 +138,19 @@ impl Retained {
 
     /// Retains a newer entry from another hub. If there is no room, it still removes the outdated one, and returns
     /// false.
-    pub(crate) fn replace(&mut self, entry: Entry, sender: &peer::Record, context: &mut Context) -> bool {
+    pub(crate) fn replace(
+        &mut self,
+        entry: Entry,
+        sender: &peer::Record,
+        context: &mut Context,
+    ) -> bool {
         let message = entry.message.clone();
         let is_presumed = entry.is_presumed;
-        let is_kept = if is_presumed { self.presume(entry, context) } else { self.insert(entry, context) };
+        let is_kept = if is_presumed {
+            self.presume(entry, context)
+        } else {
+            self.insert(entry, context)
+        };
         if !is_kept {
             context.lose(&message, Loss::RetainedFull, sender);
         }
@@ -136,7 +168,11 @@ impl Retained {
         if !self.fits(&entry) {
             return false;
         }
-        if self.presumed.get(&entry.message.topic).is_some_and(|will| entry.compare(will).is_gt()) {
+        if self
+            .presumed
+            .get(&entry.message.topic)
+            .is_some_and(|will| entry.compare(will).is_gt())
+        {
             self.remove_presumed(&entry.message.topic, context);
         }
         entry.serial = context.next_serial();
@@ -155,35 +191,58 @@ impl Retained {
     /// ones are more likely to be needed against a hub that returns with an outdated value.
     fn evict(&mut self, new: &Entry, context: &mut Context) {
         let fits_owner = self.fits_owner(new);
-        let shares_quota =
-            |held: &&Entry| held.account() == new.account() && (fits_owner || held.owner == new.owner);
+        let shares_quota = |held: &&Entry| {
+            held.account() == new.account() && (fits_owner || held.owner == new.owner)
+        };
         let spent = self
             .iter()
             .filter(|entry| !entry.is_presumed)
             .filter(shares_quota)
             .filter(|entry| !entry.is_current(context.now));
-        let mut spent: Vec<_> = spent.map(|entry| (entry.clock, entry.message.clone())).collect();
+        let mut spent: Vec<_> = spent
+            .map(|entry| (entry.clock, entry.message.clone()))
+            .collect();
         spent.sort_by_key(|(clock, _)| *clock);
         spent.truncate(spent.len().div_ceil(2));
-        spent.iter().for_each(|(_, message)| self.remove(&message.topic, context));
+        spent
+            .iter()
+            .for_each(|(_, message)| self.remove(&message.topic, context));
     }
 
     /// Whether there is room for an entry. Our own messages keep their share regardless of other hubs'
     /// messages.
     fn fits(&self, entry: &Entry) -> bool {
-        let replaced =
-            self.entries.get(&entry.message.topic).filter(|held| held.account() == entry.account());
-        let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
-        let copies = self.sizes.iter().filter(|(origin, _)| **origin != self.node).map(|(_, size)| size);
+        let replaced = self
+            .entries
+            .get(&entry.message.topic)
+            .filter(|held| held.account() == entry.account());
+        let growth = entry
+            .message
+            .size()
+            .saturating_sub(replaced.map_or(0, |held| held.message.size()));
+        let copies = self
+            .sizes
+            .iter()
+            .filter(|(origin, _)| **origin != self.node)
+            .map(|(_, size)| size);
         self.fits_owner(entry)
             && self.sizes.get(entry.account()).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
-            && (self.is_own(entry) || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
+            && (self.is_own(entry)
+                || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
     }
 
     fn fits_owner(&self, entry: &Entry) -> bool {
-        let owned = entry.owner.as_ref().and_then(|owner| self.owner_sizes.get(owner)).unwrap_or(&0);
-        let replaced = self.entries.get(&entry.message.topic).filter(|held| held.owner == entry.owner);
-        owned + entry.message.size() <= OWNER_RETAINED_MAX + replaced.map_or(0, |held| held.message.size())
+        let owned = entry
+            .owner
+            .as_ref()
+            .and_then(|owner| self.owner_sizes.get(owner))
+            .unwrap_or(&0);
+        let replaced = self
+            .entries
+            .get(&entry.message.topic)
+            .filter(|held| held.owner == entry.owner);
+        owned + entry.message.size()
+            <= OWNER_RETAINED_MAX + replaced.map_or(0, |held| held.message.size())
     }
 
     pub(crate) fn restore(&mut self, entry: Entry) {
@@ -197,12 +256,28 @@ impl Retained {
     }
 
     /// Returns whether any entry was selected.
-    pub(crate) fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) -> bool {
-        let wills = self.presumed.values().filter(|will| select(will)).map(|will| will.message.clone());
-        wills.collect::<Vec<_>>().iter().for_each(|will| self.remove_presumed(&will.topic, context));
+    pub(crate) fn remove_where(
+        &mut self,
+        select: impl Fn(&Entry) -> bool,
+        context: &mut Context,
+    ) -> bool {
+        let wills = self
+            .presumed
+            .values()
+            .filter(|will| select(will))
+            .map(|will| will.message.clone());
+        wills
+            .collect::<Vec<_>>()
+            .iter()
+            .for_each(|will| self.remove_presumed(&will.topic, context));
         let all = self.entries.values();
-        let selected: Vec<_> = all.filter(|entry| select(entry)).map(|entry| entry.message.clone()).collect();
-        selected.iter().for_each(|message| self.remove(&message.topic, context));
+        let selected: Vec<_> = all
+            .filter(|entry| select(entry))
+            .map(|entry| entry.message.clone())
+            .collect();
+        selected
+            .iter()
+            .for_each(|message| self.remove(&message.topic, context));
         !selected.is_empty()
     }
 

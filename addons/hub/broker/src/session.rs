@@ -80,7 +80,13 @@ impl Party for Record {
 
 impl Session {
     pub(crate) fn new(id: SessionId, record: Record, is_persistent: bool) -> Self {
-        Self { id, backlog: Backlog::of(&record.owner), record, is_persistent, ..Self::default() }
+        Self {
+            id,
+            backlog: Backlog::of(&record.owner),
+            record,
+            is_persistent,
+            ..Self::default()
+        }
     }
 
     /// Brings the stored record up to date.
@@ -111,7 +117,8 @@ impl Session {
     }
 
     pub(crate) fn fits(&self, delivery: &Delivery, context: &Context) -> bool {
-        let may_grow = !self.backlog.is_long() || (self.is_persistent && delivery.is_kept_while_offline());
+        let may_grow =
+            !self.backlog.is_long() || (self.is_persistent && delivery.is_kept_while_offline());
         let fits_owner = self.backlog.fits_owner(self.connection.is_some(), context);
         (may_grow && fits_owner && self.backlog.fits(delivery.size(), context))
             || (self.connection.is_some() && self.backlog.is_short())
@@ -128,8 +135,9 @@ impl Session {
             let now = context.now;
             self.next_eviction = now + EVICTION_INTERVAL;
             // Expired messages stay if the client or another hub waits to complete them.
-            let is_useless =
-                |held: &Delivery| held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none();
+            let is_useless = |held: &Delivery| {
+                held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none()
+            };
             if self.queue.iter().any(is_useless) {
                 for expired in self.extract(is_useless, context) {
                     context.lose(&expired.message, Loss::Expired, &self.record);
@@ -138,7 +146,11 @@ impl Session {
         }
         if !self.fits(&delivery, context) {
             let is_stored = self.is_persistent && delivery.is_kept_while_offline();
-            let loss = if self.backlog.is_long() && !is_stored { Loss::Slow } else { Loss::DiskLimit };
+            let loss = if self.backlog.is_long() && !is_stored {
+                Loss::Slow
+            } else {
+                Loss::DiskLimit
+            };
             return context.lose(&delivery.message, loss, &self.record);
         }
         if self.connection.is_none() && delivery.message.will.is_some() {
@@ -155,7 +167,8 @@ impl Session {
         }
         self.queue.push_back(delivery);
         if let Some((connection, _)) = self.connection {
-            self.backlog.push_back(connection, SESSION_DRAIN_TIMEOUT, context);
+            self.backlog
+                .push_back(connection, SESSION_DRAIN_TIMEOUT, context);
             context.ready.insert(Receiver::Session(self.id));
         }
     }
@@ -164,11 +177,14 @@ impl Session {
     /// finished.
     pub(crate) fn flush(&mut self, retained: &Retained, context: &mut Context) -> Vec<Ticket> {
         let mut finished = vec![];
-        let Some((connection, dialect)) = self.connection else { return finished };
+        let Some((connection, dialect)) = self.connection else {
+            return finished;
+        };
         while context.has_room(connection) {
             self.replay(retained, context);
             let has_window = self.in_flight.len() < dialect.in_flight_max.into();
-            let Some(mut delivery) = self.queue.pop_front_if(|next| has_window || next.qos == 0) else {
+            let Some(mut delivery) = self.queue.pop_front_if(|next| has_window || next.qos == 0)
+            else {
                 break;
             };
             let is_bound = shared::is_bound(&delivery);
@@ -198,7 +214,8 @@ impl Session {
     /// Refills an empty queue with one retained message, so that a replay of any length fits.
     fn replay(&mut self, retained: &Retained, context: &mut Context) {
         while self.queue.is_empty()
-            && (self.backlog.is_short() || (!self.backlog.is_long() && self.backlog.fits(0, context)))
+            && (self.backlog.is_short()
+                || (!self.backlog.is_long() && self.backlog.fits(0, context)))
             && let Some((filter, mut replay)) = self.replays.pop_first()
         {
             if !retained.may_scan(context) {
@@ -206,7 +223,9 @@ impl Session {
                 context.deferred.insert(Receiver::Session(self.id));
                 break;
             }
-            let Some(delivery) = replay.next(&filter, retained, context.now) else { continue };
+            let Some(delivery) = replay.next(&filter, retained, context.now) else {
+                continue;
+            };
             self.replays.insert(filter, replay);
             if self.may_receive(&delivery.message) {
                 self.push(delivery, context);
@@ -220,7 +239,12 @@ impl Session {
         let is_duplicate = delivery.packet_id != 0;
         let now = context.now;
         if delivery.is_received {
-            dialect.acknowledge(context.buffer(to), FixedHeader::Pubrel, delivery.packet_id, SUCCESS);
+            dialect.acknowledge(
+                context.buffer(to),
+                FixedHeader::Pubrel,
+                delivery.packet_id,
+                SUCCESS,
+            );
             return Ok(());
         }
         if !self.may_receive(&delivery.message) {
@@ -248,12 +272,19 @@ impl Session {
         context: &mut Context,
     ) -> Result<Option<Ticket>, Reason> {
         let delivery = self.in_flight.get_mut(&packet_id);
-        let Some((delivery, (connection, dialect))) = delivery.zip(self.connection) else { return Ok(None) };
+        let Some((delivery, (connection, dialect))) = delivery.zip(self.connection) else {
+            return Ok(None);
+        };
         match (kind, delivery.qos, delivery.is_received) {
             (Acknowledgement::Pubrec, 2, _) => {
                 delivery.is_received = true;
                 self.store_progress(&self.in_flight[&packet_id], context);
-                dialect.acknowledge(context.buffer(connection), FixedHeader::Pubrel, packet_id, SUCCESS);
+                dialect.acknowledge(
+                    context.buffer(connection),
+                    FixedHeader::Pubrel,
+                    packet_id,
+                    SUCCESS,
+                );
                 Ok(None)
             }
             (Acknowledgement::Puback, 1, _)
@@ -276,7 +307,9 @@ impl Session {
         self.record.disconnected.get_or_insert(context.now);
         self.store_record(context);
         self.queue.extend(take(&mut self.in_flight).into_values());
-        self.queue.make_contiguous().sort_by_key(|delivery| delivery.serial);
+        self.queue
+            .make_contiguous()
+            .sort_by_key(|delivery| delivery.serial);
         self.will_topics.clear();
         for message in self.queue.iter().map(|delivery| &delivery.message) {
             if message.will.is_some() {
@@ -295,7 +328,9 @@ impl Session {
     ) -> VecDeque<Delivery> {
         let (selected, rest) = take(&mut self.queue).into_iter().partition(select);
         self.queue = rest;
-        selected.iter().for_each(|delivery| self.forget(delivery, context));
+        selected
+            .iter()
+            .for_each(|delivery| self.forget(delivery, context));
         selected
     }
 

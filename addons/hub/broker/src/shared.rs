@@ -39,7 +39,12 @@ pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
 
 impl Job {
     pub(crate) fn new(group: String, ticket: Option<Ticket>) -> Self {
-        Self { group, ticket, may_wait: true, refusals: BTreeMap::new() }
+        Self {
+            group,
+            ticket,
+            may_wait: true,
+            refusals: BTreeMap::new(),
+        }
     }
 }
 
@@ -64,14 +69,21 @@ impl Broker {
         match self.select(&job.group, &members) {
             Some(Receiver::Session(id)) => {
                 job.refusals.clear();
-                let Some(subscribers) = self.index.get(&job.group) else { return };
-                let delivery =
-                    Delivery { job: Some(job.into()), ..Delivery::new(message, &subscribers.sessions[&id]) };
+                let Some(subscribers) = self.index.get(&job.group) else {
+                    return;
+                };
+                let delivery = Delivery {
+                    job: Some(job.into()),
+                    ..Delivery::new(message, &subscribers.sessions[&id])
+                };
                 let (session, context) = self.session(id);
                 session.enqueue(delivery, context);
             }
             Some(Receiver::Peer(id)) => {
-                let interest = self.index.get(&job.group).and_then(|subscribers| subscribers.peers.get(&id));
+                let interest = self
+                    .index
+                    .get(&job.group)
+                    .and_then(|subscribers| subscribers.peers.get(&id));
                 let expiry_s = interest.map_or(0, |interest| interest.expiry_s);
                 let (peer, context) = self.peer(id);
                 if peer.link.is_none() {
@@ -88,16 +100,35 @@ impl Broker {
     }
 
     /// The receivers that can take a job, each with the number of members that it stands for.
-    fn members(&self, message: &Message, job: &Job, must_be_connected: bool) -> Vec<(Receiver, usize)> {
-        let Some(subscribers) = self.index.get(&job.group) else { return vec![] };
-        let sessions = subscribers.sessions.iter().filter_map(|(id, subscription)| {
-            let session = &self.sessions[id];
-            let is_there = session.connection.is_some() || (!must_be_connected && subscription.qos > 0);
-            let fits = || session.fits(&Delivery::new(message, subscription), &self.context);
-            (is_there && session.may_receive(message) && fits()).then_some((Receiver::Session(*id), 1))
-        });
-        let has_refused = |id| job.refusals.get(id).is_some_and(|count| must_be_connected || *count > 1);
-        let peers = subscribers.peers.iter().filter(|(id, _)| job.ticket.is_none() && !has_refused(*id));
+    fn members(
+        &self,
+        message: &Message,
+        job: &Job,
+        must_be_connected: bool,
+    ) -> Vec<(Receiver, usize)> {
+        let Some(subscribers) = self.index.get(&job.group) else {
+            return vec![];
+        };
+        let sessions = subscribers
+            .sessions
+            .iter()
+            .filter_map(|(id, subscription)| {
+                let session = &self.sessions[id];
+                let is_there =
+                    session.connection.is_some() || (!must_be_connected && subscription.qos > 0);
+                let fits = || session.fits(&Delivery::new(message, subscription), &self.context);
+                (is_there && session.may_receive(message) && fits())
+                    .then_some((Receiver::Session(*id), 1))
+            });
+        let has_refused = |id| {
+            job.refusals
+                .get(id)
+                .is_some_and(|count| must_be_connected || *count > 1)
+        };
+        let peers = subscribers
+            .peers
+            .iter()
+            .filter(|(id, _)| job.ticket.is_none() && !has_refused(*id));
         let peers = peers.filter_map(|(id, interest)| {
             let peer = &self.peers[id];
             let is_there = !must_be_connected || (peer.link.is_some() && interest.connected > 0);
@@ -113,7 +144,10 @@ impl Broker {
             subscribers.turn
         });
         let position = turn.checked_rem(members.iter().map(|(_, count)| count).sum())?;
-        members.iter().flat_map(|(receiver, count)| std::iter::repeat_n(*receiver, *count)).nth(position)
+        members
+            .iter()
+            .flat_map(|(receiver, count)| std::iter::repeat_n(*receiver, *count))
+            .nth(position)
     }
 
     /// Reports the outcome of a job to the hub that it came from.
@@ -127,44 +161,68 @@ impl Broker {
 
     /// Moves jobs from disconnected sessions and lost hubs to connected members.
     pub(crate) fn rebalance(&mut self) {
-        let away = self.sessions.values().filter(|session| session.connection.is_none());
+        let away = self
+            .sessions
+            .values()
+            .filter(|session| session.connection.is_none());
         for id in away.map(|session| session.id).collect::<Vec<_>>() {
-            let movable = self.sessions[&id].queue.iter().filter(|delivery| self.can_move(delivery));
+            let movable = self.sessions[&id]
+                .queue
+                .iter()
+                .filter(|delivery| self.can_move(delivery));
             let serials: BTreeSet<_> = movable.map(|delivery| delivery.serial).collect();
             if !serials.is_empty() {
                 let (session, context) = self.session(id);
-                let deliveries = session.extract(|delivery| serials.contains(&delivery.serial), context);
-                deliveries.into_iter().for_each(|delivery| self.reassign(delivery));
+                let deliveries =
+                    session.extract(|delivery| serials.contains(&delivery.serial), context);
+                deliveries
+                    .into_iter()
+                    .for_each(|delivery| self.reassign(delivery));
             }
         }
         let lost = self
             .peers
             .values()
             .filter(|peer| matches!(peer.absence, Some((_, Absence::Long | Absence::Gone))));
-        let jobs = lost.flat_map(|peer| peer.jobs.iter().map(|(sequence, job)| (peer.id, *sequence, job)));
+        let jobs = lost.flat_map(|peer| {
+            peer.jobs
+                .iter()
+                .map(|(sequence, job)| (peer.id, *sequence, job))
+        });
         let movable = jobs.filter(|(_, _, (message, job))| {
             message.qos == 1 && !self.members(message, job, true).is_empty()
         });
-        for (id, sequence) in movable.map(|(id, sequence, _)| (id, sequence)).collect::<Vec<_>>() {
+        for (id, sequence) in movable
+            .map(|(id, sequence, _)| (id, sequence))
+            .collect::<Vec<_>>()
+        {
             self.handle_outcome(id, sequence, Outcome::Returned);
         }
     }
 
     fn can_move(&self, delivery: &Delivery) -> bool {
-        let Some(job) = delivery.job.as_ref().filter(|_| !is_bound(delivery)) else { return false };
+        let Some(job) = delivery.job.as_ref().filter(|_| !is_bound(delivery)) else {
+            return false;
+        };
         let is_returnable = self.is_held_by_origin(job) && self.has_connected_member(&job.group);
         is_returnable || !self.members(&delivery.message, job, true).is_empty()
     }
 
     /// Whether the hub that a job came from is reachable and still has the job.
     fn is_held_by_origin(&self, job: &Job) -> bool {
-        let Some(Ticket(id, Some(sequence))) = job.ticket else { return false };
+        let Some(Ticket(id, Some(sequence))) = job.ticket else {
+            return false;
+        };
         let peer = self.peers.get(&id).filter(|peer| peer.link.is_some());
         peer.is_some_and(|peer| (peer.record.epoch..=peer.record.received).contains(&sequence))
     }
 
     fn has_connected_member(&self, group: &str) -> bool {
-        let mut peers = self.index.get(group).into_iter().flat_map(|subscribers| &subscribers.peers);
+        let mut peers = self
+            .index
+            .get(group)
+            .into_iter()
+            .flat_map(|subscribers| &subscribers.peers);
         peers.any(|(id, interest)| interest.connected > 0 && self.peers[id].link.is_some())
     }
 
@@ -174,17 +232,26 @@ impl Broker {
             None => {}
             Some(job) if is_bound(&delivery) => self.settle(job.ticket, Outcome::Finished),
             Some(job)
-                if self.is_held_by_origin(&job) && self.members(&delivery.message, &job, true).is_empty() =>
+                if self.is_held_by_origin(&job)
+                    && self.members(&delivery.message, &job, true).is_empty() =>
             {
                 self.settle(job.ticket, Outcome::Returned);
             }
-            Some(job) => self.dispatch(&delivery.message, Job { may_wait: true, ..*job }),
+            Some(job) => self.dispatch(
+                &delivery.message,
+                Job {
+                    may_wait: true,
+                    ..*job
+                },
+            ),
         }
     }
 
     pub(crate) fn handle_outcome(&mut self, id: PeerId, sequence: u64, outcome: Outcome) {
         let (peer, context) = self.peer(id);
-        let Some((message, mut job)) = peer.recall(sequence, context) else { return };
+        let Some((message, mut job)) = peer.recall(sequence, context) else {
+            return;
+        };
         match outcome {
             Outcome::Finished => return,
             Outcome::Returned => job.refusals.clear(),
@@ -196,8 +263,13 @@ impl Broker {
     /// Takes jobs back from a hub that will never report their outcome. `select` gets the sequence number and the
     /// group of each job.
     pub(crate) fn abandon_jobs(&mut self, id: PeerId, select: impl Fn(u64, &str) -> bool) {
-        let jobs = self.peers[&id].jobs.iter().filter(|(sequence, (_, job))| select(**sequence, &job.group));
-        let jobs: Vec<_> = jobs.map(|(sequence, (message, _))| (*sequence, message.clone())).collect();
+        let jobs = self.peers[&id]
+            .jobs
+            .iter()
+            .filter(|(sequence, (_, job))| select(**sequence, &job.group));
+        let jobs: Vec<_> = jobs
+            .map(|(sequence, (message, _))| (*sequence, message.clone()))
+            .collect();
         for (sequence, message) in jobs {
             let (peer, context) = self.peer(id);
             if message.qos == 2 && sequence < peer.first_fresh {

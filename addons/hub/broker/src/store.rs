@@ -64,9 +64,13 @@ impl Broker {
             if self.restore_value(&key, &value).is_none() {
                 self.context.count("dropped_unreadable");
                 let text = "deleted a stored entry that this version cannot read: update hopmesh-hub if it was downgraded";
+                self.context.warn(
+                    text.into(),
+                    format!("key {:02x?}", &key[..key.len().min(size_of::<u128>())]),
+                );
                 self.context
-                    .warn(text.into(), format!("key {:02x?}", &key[..key.len().min(size_of::<u128>())]));
-                self.context.outputs.push_back(Output::Store { key, value: None });
+                    .outputs
+                    .push_back(Output::Store { key, value: None });
             }
         }
         self.context.clock.at_start = self.context.mesh_time();
@@ -87,11 +91,17 @@ impl Broker {
                 let mut record: session::Record = decode(value).ok()?;
                 // The clock may have been set back.
                 record.disconnected = record.disconnected.map(|since| since.min(self.context.now));
-                if let Some(will) = record.will.as_mut().filter(|_| record.disconnected.is_none()) {
+                if let Some(will) = record
+                    .will
+                    .as_mut()
+                    .filter(|_| record.disconnected.is_none())
+                {
                     // The connection ended with the last run, so the delay has been running since then.
                     let last_alive = self.context.clock.stored_at() + CLOCK_STORE_INTERVAL;
                     let downtime_s = self.context.now.saturating_sub(last_alive) / SECOND;
-                    will.delay_s = will.delay_s.saturating_sub(downtime_s.try_into().unwrap_or(u32::MAX));
+                    will.delay_s = will
+                        .delay_s
+                        .saturating_sub(downtime_s.try_into().unwrap_or(u32::MAX));
                 }
                 if let Some(number) = record.will.as_ref().and_then(|will| will.message.will) {
                     self.context.clock.observe(number, self.context.now);
@@ -113,13 +123,19 @@ impl Broker {
             }
             Key::Progress(id, serial) => {
                 let queue = &mut self.sessions.get_mut(&id)?.queue;
-                let index = queue.binary_search_by_key(&serial, |delivery| delivery.serial).ok()?;
+                let index = queue
+                    .binary_search_by_key(&serial, |delivery| delivery.serial)
+                    .ok()?;
                 (queue[index].packet_id, queue[index].is_received) = decode(value).ok()?;
             }
-            Key::Unreleased(id, packet_id) => self.sessions.get_mut(&id)?.unreleased.extend([packet_id]),
+            Key::Unreleased(id, packet_id) => {
+                self.sessions.get_mut(&id)?.unreleased.extend([packet_id])
+            }
             Key::Peer(id) => {
                 let peer = Peer::new(id, decode(value).ok()?, self.seed, self.context.now);
-                self.context.clock.observe(peer.record.clock, self.context.now);
+                self.context
+                    .clock
+                    .observe(peer.record.clock, self.context.now);
                 self.peers.insert(id, peer);
             }
             Key::Interest(id, filter) => {
@@ -138,12 +154,20 @@ impl Broker {
             Key::Clock => {}
             Key::Unnumbered(id, _) => {
                 self.context.delete(key);
-                self.peers.get_mut(&id)?.enqueue_unlimited(decode::<Item>(value).ok()?, &mut self.context);
+                self.peers
+                    .get_mut(&id)?
+                    .enqueue_unlimited(decode::<Item>(value).ok()?, &mut self.context);
             }
-            Key::Queued(id, _) => self.peers.get_mut(&id)?.restore(decode(value).ok()?, &mut self.context),
+            Key::Queued(id, _) => self
+                .peers
+                .get_mut(&id)?
+                .restore(decode(value).ok()?, &mut self.context),
             Key::Will(id, number) => {
                 let (will, is_published) = decode(value).ok()?;
-                self.peers.get_mut(&id)?.wills.insert(number, will, is_published);
+                self.peers
+                    .get_mut(&id)?
+                    .wills
+                    .insert(number, will, is_published);
             }
         }
         Some(())
@@ -163,11 +187,16 @@ pub(crate) mod grants {
         to: &mut Encoder<W>,
         _: &mut C,
     ) -> Result<(), encode::Error<W::Error>> {
-        to.encode(ACTIONS.map(|action| grants.patterns(action).collect::<Vec<_>>()))?.ok()
+        to.encode(ACTIONS.map(|action| grants.patterns(action).collect::<Vec<_>>()))?
+            .ok()
     }
 
     pub(crate) fn decode<C>(from: &mut Decoder<'_>, _: &mut C) -> Result<Grants, decode::Error> {
         let lists = ACTIONS.into_iter().zip(from.decode::<[Vec<String>; 2]>()?);
-        Ok(Grants(lists.flat_map(|(action, patterns)| std::iter::repeat(action).zip(patterns)).collect()))
+        Ok(Grants(
+            lists
+                .flat_map(|(action, patterns)| std::iter::repeat(action).zip(patterns))
+                .collect(),
+        ))
     }
 }

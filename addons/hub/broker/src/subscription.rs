@@ -14,7 +14,9 @@ use crate::client::Client;
 use crate::context::Receiver;
 use crate::delivery::Delivery;
 use crate::frame::{Frame, Interest};
-use crate::limits::{NAME_MAX, OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
+use crate::limits::{
+    NAME_MAX, OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time,
+};
 use crate::loss::Party;
 use crate::packet::Reason;
 use crate::retained::Retained;
@@ -61,13 +63,26 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn next(&mut self, filter: &str, retained: &Retained, now: Time) -> Option<Delivery> {
+    pub(crate) fn next(
+        &mut self,
+        filter: &str,
+        retained: &Retained,
+        now: Time,
+    ) -> Option<Delivery> {
         let entry = retained.matching(filter, &self.last_topic).find(|entry| {
             entry.is_current(now)
-                && entry.serial < if entry.is_fetched { self.started } else { self.subscribed }
+                && entry.serial
+                    < if entry.is_fetched {
+                        self.started
+                    } else {
+                        self.subscribed
+                    }
         })?;
         self.last_topic.clone_from(&entry.message.topic);
-        Some(Delivery { retain: true, ..Delivery::new(&entry.message, &self.subscription) })
+        Some(Delivery {
+            retain: true,
+            ..Delivery::new(&entry.message, &self.subscription)
+        })
     }
 }
 
@@ -80,7 +95,10 @@ impl Broker {
         entries: &[SubEntry],
         identifier: Option<u32>,
     ) -> Result<(), Reason> {
-        if entries.iter().any(|entry| entry.sub_opts().nl() && filter::is_shared(entry.topic_filter())) {
+        if entries
+            .iter()
+            .any(|entry| entry.sub_opts().nl() && filter::is_shared(entry.topic_filter()))
+        {
             return Err(Reason::ProtocolError);
         }
         let mut codes = vec![];
@@ -88,7 +106,10 @@ impl Broker {
         for entry in entries {
             let filter = entry.topic_filter();
             let options = entry.sub_opts();
-            let earlier = self.index.get(filter).and_then(|subscribers| subscribers.sessions.get(&session));
+            let earlier = self
+                .index
+                .get(filter)
+                .and_then(|subscribers| subscribers.sessions.get(&session));
             if let Some(refusal) = self.refusal(session, filter, earlier.is_none()) {
                 self.report_refusal(session, filter, refusal);
                 codes.push(refusal as u8);
@@ -97,7 +118,8 @@ impl Broker {
             let wants_retained =
                 options.rh() != RetainHandling::DoNotSendRetained && !filter::is_shared(filter);
             let is_new = earlier.is_none_or(|earlier| earlier.awaits_replay);
-            let awaits_replay = wants_retained && (is_new || options.rh() == RetainHandling::SendRetained);
+            let awaits_replay =
+                wants_retained && (is_new || options.rh() == RetainHandling::SendRetained);
             let subscription = Subscription {
                 qos: options.qos() as u8,
                 no_local: options.nl() || client.dialect.is_bridge,
@@ -114,7 +136,9 @@ impl Broker {
         }
         let barrier = self.context.next_serial();
         let deadline = self.context.now + SUBSCRIBE_TIMEOUT;
-        self.peers.values().for_each(|peer| peer.send(&Frame::Barrier(barrier), &mut self.context));
+        self.peers
+            .values()
+            .for_each(|peer| peer.send(&Frame::Barrier(barrier), &mut self.context));
         self.requested_filters += codes.len();
         self.requests.push_back(Request {
             barrier,
@@ -152,19 +176,40 @@ impl Broker {
             "the filter is not valid"
         };
         context.count("subscriptions_refused");
-        let detail = format!("filter {:?}", &filter[..filter.floor_char_boundary(NAME_MAX)]);
-        context.inform(format!("refused a subscription of {}: {reason}", session.record.name()), detail);
+        let detail = format!(
+            "filter {:?}",
+            &filter[..filter.floor_char_boundary(NAME_MAX)]
+        );
+        context.inform(
+            format!(
+                "refused a subscription of {}: {reason}",
+                session.record.name()
+            ),
+            detail,
+        );
     }
 
     pub(crate) fn subscriptions(&self) -> usize {
         self.owners.values().map(|owner| owner.subscriptions).sum()
     }
 
-    pub(crate) fn add_subscription(&mut self, id: SessionId, filter: &str, subscription: Subscription) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
-        self.index.update(filter, |subscribers| subscribers.sessions.insert(id, subscription));
+    pub(crate) fn add_subscription(
+        &mut self,
+        id: SessionId,
+        filter: &str,
+        subscription: Subscription,
+    ) {
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
+        self.index.update(filter, |subscribers| {
+            subscribers.sessions.insert(id, subscription)
+        });
         if session.filters.insert(filter.into()) {
-            self.owners.entry(session.record.owner.clone()).or_default().subscriptions += 1;
+            self.owners
+                .entry(session.record.owner.clone())
+                .or_default()
+                .subscriptions += 1;
         }
         self.advertise(filter);
         self.follow_system(filter);
@@ -172,14 +217,24 @@ impl Broker {
 
     /// Sends the SUBACKs that no longer have to wait.
     pub(crate) fn answer_requests(&mut self) {
-        while let Some(&Request { barrier, deadline, ref replays, .. }) = self.requests.front() {
+        while let Some(&Request {
+            barrier,
+            deadline,
+            ref replays,
+            ..
+        }) = self.requests.front()
+        {
             // A hub that has just started may hold outdated retained messages until its links are back.
             let awaits_links = !replays.is_empty()
                 && self.peers.values().any(|peer| peer.link.is_none())
                 && !self.context.is_due(self.started.1 + SUBSCRIBE_TIMEOUT);
-            let links = self.peers.values_mut().filter_map(|peer| peer.link.as_mut());
-            let awaited: Vec<_> =
-                links.filter(|link| (link.missed..barrier).contains(&link.confirmed)).collect();
+            let links = self
+                .peers
+                .values_mut()
+                .filter_map(|peer| peer.link.as_mut());
+            let awaited: Vec<_> = links
+                .filter(|link| (link.missed..barrier).contains(&link.confirmed))
+                .collect();
             if (awaits_links || !awaited.is_empty())
                 && self.requested_filters <= SUBSCRIPTIONS_MAX
                 && !self.context.is_due(deadline)
@@ -195,8 +250,13 @@ impl Broker {
 
     fn answer(&mut self, request: Request) {
         self.requested_filters -= request.codes.len();
-        let Some(session) = self.sessions.get_mut(&request.session) else { return };
-        if let Some((id, dialect)) = session.connection.filter(|(id, _)| *id == request.connection) {
+        let Some(session) = self.sessions.get_mut(&request.session) else {
+            return;
+        };
+        if let Some((id, dialect)) = session
+            .connection
+            .filter(|(id, _)| *id == request.connection)
+        {
             dialect.subscribed(self.context.buffer(id), request.packet_id, &request.codes);
         }
         let subscribed = request.barrier;
@@ -205,9 +265,16 @@ impl Broker {
             let replay = self.index.update(filter, |subscribers| {
                 let subscription = subscribers.sessions.get_mut(&session.id)?;
                 subscription.awaits_replay = false;
-                Some(Replay { subscription: *subscription, last_topic: String::new(), subscribed, started })
+                Some(Replay {
+                    subscription: *subscription,
+                    last_topic: String::new(),
+                    subscribed,
+                    started,
+                })
             });
-            session.replays.extend(replay.map(|replay| (filter.clone(), replay)));
+            session
+                .replays
+                .extend(replay.map(|replay| (filter.clone(), replay)));
         }
         self.context.ready.insert(Receiver::Session(session.id));
         self.replay_system(request.session, &request.replays);
@@ -222,7 +289,8 @@ impl Broker {
         session.delete(Key::Subscription(id, filter), context);
         let owner = session.record.owner.clone();
         self.owners.entry(owner).or_default().subscriptions -= 1;
-        self.index.update(filter, |subscribers| subscribers.sessions.remove(&id));
+        self.index
+            .update(filter, |subscribers| subscribers.sessions.remove(&id));
         self.advertise(filter);
         UnsubackReasonCode::Success
     }
@@ -232,7 +300,10 @@ impl Broker {
     pub(crate) fn advertise_session(&mut self, id: SessionId, earlier_expiry_s: u32) {
         let session = &self.sessions[&id];
         let has_changed = session.record.expiry_s != earlier_expiry_s;
-        let filters = session.filters.iter().filter(|filter| has_changed || filter::is_shared(filter));
+        let filters = session
+            .filters
+            .iter()
+            .filter(|filter| has_changed || filter::is_shared(filter));
         for filter in filters.cloned().collect::<Vec<_>>() {
             self.advertise(&filter);
         }
@@ -240,17 +311,31 @@ impl Broker {
 
     fn advertise(&mut self, filter: &str) {
         let interest = self.interest(filter);
-        self.peers.values().for_each(|peer| peer.advertise(filter, interest, &mut self.context));
+        self.peers
+            .values()
+            .for_each(|peer| peer.advertise(filter, interest, &mut self.context));
         self.have_groups_changed |= filter::is_shared(filter);
     }
 
     pub(crate) fn interest(&self, filter: &str) -> Interest {
-        let Some(subscribers) = self.index.get(filter) else { return Interest::default() };
+        let Some(subscribers) = self.index.get(filter) else {
+            return Interest::default();
+        };
         let is_connected =
             |id: &&SessionId| filter::is_shared(filter) && self.sessions[*id].connection.is_some();
         let connected = subscribers.sessions.keys().filter(is_connected).count() as u16;
-        let queueing = subscribers.sessions.iter().filter(|(_, subscription)| subscription.qos > 0);
-        let expiry_s = queueing.map(|(id, _)| self.sessions[id].record.expiry_s).max().unwrap_or(0);
-        Interest { sessions: subscribers.sessions.len() as u16, connected, expiry_s }
+        let queueing = subscribers
+            .sessions
+            .iter()
+            .filter(|(_, subscription)| subscription.qos > 0);
+        let expiry_s = queueing
+            .map(|(id, _)| self.sessions[id].record.expiry_s)
+            .max()
+            .unwrap_or(0);
+        Interest {
+            sessions: subscribers.sessions.len() as u16,
+            connected,
+            expiry_s,
+        }
     }
 }

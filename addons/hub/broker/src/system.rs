@@ -34,7 +34,8 @@ impl Broker {
     pub(crate) fn replay_system(&mut self, id: SessionId, filters: &[String]) {
         for filter in filters.iter().filter(|filter| is_system(filter)) {
             let subscribers = self.index.get(filter);
-            let Some(&subscription) = subscribers.and_then(|subscribers| subscribers.sessions.get(&id))
+            let Some(&subscription) =
+                subscribers.and_then(|subscribers| subscribers.sessions.get(&id))
             else {
                 continue;
             };
@@ -42,7 +43,10 @@ impl Broker {
                 let (session, context) = self.session(id);
                 if filter::matches(filter, &message.topic) && session.may_receive(&message) {
                     session.enqueue(
-                        Delivery { retain: true, ..Delivery::new(&message, &subscription) },
+                        Delivery {
+                            retain: true,
+                            ..Delivery::new(&message, &subscription)
+                        },
                         context,
                     );
                 }
@@ -54,19 +58,28 @@ impl Broker {
     pub(crate) fn follow_system(&mut self, filter: &str) {
         if is_system(filter) && self.system.next_update.is_none() {
             let values = self.system_messages().into_iter();
-            self.system.published =
-                values.map(|message| (message.topic.clone(), message.payload.clone())).collect();
+            self.system.published = values
+                .map(|message| (message.topic.clone(), message.payload.clone()))
+                .collect();
             self.system.next_update = Some(self.context.wake_after(SYSTEM_INTERVAL));
         }
     }
 
     /// Publishes the values that have changed, if an update is due.
     pub(crate) fn update_system(&mut self) {
-        if self.system.next_update.take_if(|at| self.context.is_due(*at)).is_none() {
+        if self
+            .system
+            .next_update
+            .take_if(|at| self.context.is_due(*at))
+            .is_none()
+        {
             return;
         }
         for message in self.system_messages() {
-            let earlier = self.system.published.insert(message.topic.clone(), message.payload.clone());
+            let earlier = self
+                .system
+                .published
+                .insert(message.topic.clone(), message.payload.clone());
             if earlier.as_ref() != Some(&message.payload) {
                 self.route(&message, Source::Hub);
             }
@@ -83,8 +96,14 @@ impl Broker {
     fn system_messages(&self) -> Vec<Message> {
         let statistics = self.statistics();
         let value = |name| statistics.get(name).copied().unwrap_or(0);
-        let dropped = statistics.iter().filter(|(name, _)| name.starts_with("dropped_"));
-        let connected = self.sessions.values().filter(|session| session.connection.is_some()).count() as u64;
+        let dropped = statistics
+            .iter()
+            .filter(|(name, _)| name.starts_with("dropped_"));
+        let connected = self
+            .sessions
+            .values()
+            .filter(|session| session.connection.is_some())
+            .count() as u64;
         let numbers = [
             ("clients/connected", connected),
             ("clients/disconnected", value("sessions") - connected),
@@ -98,15 +117,29 @@ impl Broker {
             ("messages/sent", self.context.sent.packets),
             ("publish/messages/received", value("messages_published")),
             ("publish/messages/sent", value("messages_delivered")),
-            ("publish/messages/dropped", dropped.map(|(_, count)| count).sum()),
+            (
+                "publish/messages/dropped",
+                dropped.map(|(_, count)| count).sum(),
+            ),
         ];
         let texts = [
-            ("version", format!("hopmesh-hub version {}", env!("CARGO_PKG_VERSION"))),
-            ("uptime", format!("{} seconds", (self.context.now - self.started.1) / SECOND)),
+            (
+                "version",
+                format!("hopmesh-hub version {}", env!("CARGO_PKG_VERSION")),
+            ),
+            (
+                "uptime",
+                format!("{} seconds", (self.context.now - self.started.1) / SECOND),
+            ),
         ];
         let message = |(name, text): (&str, String)| {
             let topic = format!("$SYS/broker/{name}");
-            Message::new(Content { topic, payload: text.into(), retain: true, ..Content::default() })
+            Message::new(Content {
+                topic,
+                payload: text.into(),
+                retain: true,
+                ..Content::default()
+            })
         };
         texts
             .into_iter()

@@ -13,8 +13,8 @@ use crate::Broker;
 use crate::context::Context;
 use crate::frame::{Frame, Item};
 use crate::limits::{
-    CLOCK_STORE_INTERVAL, HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILL_SILENCE,
-    WILLS_MAX,
+    CLOCK_STORE_INTERVAL, HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time,
+    WILL_SILENCE, WILLS_MAX,
 };
 use crate::message::{Content, Message, Source};
 use crate::peer::{Peer, PeerId};
@@ -44,12 +44,20 @@ pub(crate) struct HeldWills {
 
 impl HeldWills {
     pub(crate) fn new(now: Time) -> Self {
-        Self { heard: now, ..Self::default() }
+        Self {
+            heard: now,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn insert(&mut self, number: u64, will: Will, is_published: bool) {
         self.size += will.message.size();
-        if is_published { &mut self.published } else { &mut self.waiting }.insert(number, will);
+        if is_published {
+            &mut self.published
+        } else {
+            &mut self.waiting
+        }
+        .insert(number, will);
     }
 
     fn has_room(&self, will: &Will) -> bool {
@@ -58,7 +66,10 @@ impl HeldWills {
     }
 
     fn remove(&mut self, number: u64) -> Option<Will> {
-        let will = self.waiting.remove(&number).or_else(|| self.published.remove(&number))?;
+        let will = self
+            .waiting
+            .remove(&number)
+            .or_else(|| self.published.remove(&number))?;
         self.size -= will.message.size();
         Some(will)
     }
@@ -66,34 +77,71 @@ impl HeldWills {
 
 /// The wills of our own clients.
 impl Broker {
-    pub(crate) fn fits_will(&self, will: &Message, owner: &str, replaced: Option<SessionId>) -> bool {
-        let others = self.sessions.values().filter(|session| Some(session.id) != replaced);
-        let size = |session: &Session| session.record.will.as_ref().map_or(0, |will| will.message.size());
-        let owned: usize = others.clone().filter(|session| session.record.owner == owner).map(size).sum();
-        owned + will.size() <= OWNER_WILLS_MAX && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
+    pub(crate) fn fits_will(
+        &self,
+        will: &Message,
+        owner: &str,
+        replaced: Option<SessionId>,
+    ) -> bool {
+        let others = self
+            .sessions
+            .values()
+            .filter(|session| Some(session.id) != replaced);
+        let size = |session: &Session| {
+            session
+                .record
+                .will
+                .as_ref()
+                .map_or(0, |will| will.message.size())
+        };
+        let owned: usize = others
+            .clone()
+            .filter(|session| session.record.owner == owner)
+            .map(size)
+            .sum();
+        owned + will.size() <= OWNER_WILLS_MAX
+            && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
     }
 
     /// Gives a session the will from its CONNECT, and sends that to the other hubs.
     pub(crate) fn register_will(&mut self, id: SessionId, will: Option<Will>) {
-        let Some(Will { message, delay_s }) = will else { return };
+        let Some(Will { message, delay_s }) = will else {
+            return;
+        };
         let (session, context) = self.session(id);
         let number = context.clock.tick(context.now);
-        let message = Message::new(Content { will: Some(number), ..Content::clone(&message) });
+        let message = Message::new(Content {
+            will: Some(number),
+            ..Content::clone(&message)
+        });
         // The end of the session ends the delay too.
-        let will = Will { message, delay_s: delay_s.min(session.record.expiry_s) };
+        let will = Will {
+            message,
+            delay_s: delay_s.min(session.record.expiry_s),
+        };
         session.record.will = Some(will.clone());
         if will.delay_s > 0 {
             context.store_clock();
             context.wake_after(CLOCK_STORE_INTERVAL);
         }
-        self.peers.values_mut().for_each(|peer| peer.send_will(&will, &mut self.context));
+        self.peers
+            .values_mut()
+            .for_each(|peer| peer.send_will(&will, &mut self.context));
     }
 
     /// Records that the hub is still running, as long as a will would need to know when it has stopped.
     pub(crate) fn record_uptime(&mut self) {
-        let has_delay = |session: &Session| session.record.will.as_ref().is_some_and(|will| will.delay_s > 0);
+        let has_delay = |session: &Session| {
+            session
+                .record
+                .will
+                .as_ref()
+                .is_some_and(|will| will.delay_s > 0)
+        };
         if self.sessions.values().any(has_delay)
-            && self.context.is_due(self.context.clock.stored_at() + CLOCK_STORE_INTERVAL)
+            && self
+                .context
+                .is_due(self.context.clock.stored_at() + CLOCK_STORE_INTERVAL)
         {
             self.context.store_clock();
             self.context.wake_after(CLOCK_STORE_INTERVAL);
@@ -102,9 +150,15 @@ impl Broker {
 
     /// Tells the other hubs that a will is cancelled or has been published.
     pub(crate) fn cancel_will(&mut self, will: &Will) {
-        let Some(number) = will.message.will else { return };
+        let Some(number) = will.message.will else {
+            return;
+        };
         for peer in self.peers.values_mut() {
-            if peer.link.as_mut().is_some_and(|link| link.wills.remove(&number)) {
+            if peer
+                .link
+                .as_mut()
+                .is_some_and(|link| link.wills.remove(&number))
+            {
                 peer.enqueue_unlimited(Item::WillEnded(number), &mut self.context);
             }
         }
@@ -112,16 +166,25 @@ impl Broker {
 
     /// Replaces all of our wills at a peer.
     pub(crate) fn send_wills(&mut self, id: PeerId) {
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_current()) else { return };
-        let wills = self.sessions.values().filter_map(|session| session.record.will.as_ref());
-        let wills: Vec<_> = wills.filter(|will| peer.may_receive(&will.message)).collect();
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_current()) else {
+            return;
+        };
+        let wills = self
+            .sessions
+            .values()
+            .filter_map(|session| session.record.will.as_ref());
+        let wills: Vec<_> = wills
+            .filter(|will| peer.may_receive(&will.message))
+            .collect();
         // The list comes first, so that ended wills make room.
         peer.enqueue_unlimited(
             Item::Wills(wills.iter().filter_map(|will| will.message.will).collect()),
             &mut self.context,
         );
         peer.link.iter_mut().for_each(|link| link.wills.clear());
-        wills.into_iter().for_each(|will| peer.send_will(will, &mut self.context));
+        wills
+            .into_iter()
+            .for_each(|will| peer.send_will(will, &mut self.context));
     }
 }
 
@@ -144,7 +207,13 @@ impl Peer {
 impl Broker {
     pub(crate) fn hold_will(&mut self, id: PeerId, will: Will) {
         let waiting = &self.peers[&id].wills.waiting;
-        let Some(number) = will.message.will.filter(|number| !waiting.contains_key(number)) else { return };
+        let Some(number) = will
+            .message
+            .will
+            .filter(|number| !waiting.contains_key(number))
+        else {
+            return;
+        };
         self.release_will(id, number);
         let (peer, context) = self.peer(id);
         if peer.record.may_publish(&will.message.topic) && peer.wills.has_room(&will) {
@@ -163,19 +232,36 @@ impl Broker {
 
     /// Releases all wills of a peer but these.
     pub(crate) fn keep_wills(&mut self, id: PeerId, numbers: &BTreeSet<u64>) {
-        let HeldWills { waiting, published, .. } = &self.peers[&id].wills;
-        let ended = waiting.keys().chain(published.keys()).filter(|number| !numbers.contains(number));
-        ended.copied().collect::<Vec<_>>().into_iter().for_each(|number| self.release_will(id, number));
+        let HeldWills {
+            waiting, published, ..
+        } = &self.peers[&id].wills;
+        let ended = waiting
+            .keys()
+            .chain(published.keys())
+            .filter(|number| !numbers.contains(number));
+        ended
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|number| self.release_will(id, number));
     }
 
     /// Handles a message that a peer has published. Returns whether it is a will that our subscribers already have.
     pub(crate) fn note_publication(&mut self, id: PeerId, message: &Message) -> bool {
         let published = &self.peers[&id].wills.published;
-        let is_repeated = message.will.is_some_and(|number| published.contains_key(&number));
-        let overtaken =
-            published.iter().filter(|(_, will)| !is_repeated && will.message.topic == message.topic);
-        let ended: Vec<_> = overtaken.map(|(number, _)| *number).chain(message.will).collect();
-        ended.into_iter().for_each(|number| self.release_will(id, number));
+        let is_repeated = message
+            .will
+            .is_some_and(|number| published.contains_key(&number));
+        let overtaken = published
+            .iter()
+            .filter(|(_, will)| !is_repeated && will.message.topic == message.topic);
+        let ended: Vec<_> = overtaken
+            .map(|(number, _)| *number)
+            .chain(message.will)
+            .collect();
+        ended
+            .into_iter()
+            .for_each(|number| self.release_will(id, number));
         is_repeated
     }
 
@@ -183,15 +269,23 @@ impl Broker {
     pub(crate) fn expire_wills(&mut self, id: PeerId) {
         let (peer, context) = self.peer(id);
         let heard = peer.wills.heard;
-        let mut is_due =
-            |will: &Will| context.is_due(heard + WILL_SILENCE.max(Time::from(will.delay_s) * SECOND));
-        let due: Vec<_> = peer.wills.waiting.extract_if(.., |_, will| is_due(will)).collect();
+        let mut is_due = |will: &Will| {
+            context.is_due(heard + WILL_SILENCE.max(Time::from(will.delay_s) * SECOND))
+        };
+        let due: Vec<_> = peer
+            .wills
+            .waiting
+            .extract_if(.., |_, will| is_due(will))
+            .collect();
         for (number, will) in due {
             let (peer, context) = self.peer(id);
             context.store(Key::Will(id, number), (&will, true));
             peer.wills.published.insert(number, will.clone());
             if peer.is_current()
-                && peer.link.as_mut().is_some_and(|link| !replace(&mut link.was_silent, true))
+                && peer
+                    .link
+                    .as_mut()
+                    .is_some_and(|link| !replace(&mut link.was_silent, true))
             {
                 // TCP notices a dead machine only when it has data to send.
                 peer.send(&Frame::Heartbeat, context);
@@ -208,16 +302,23 @@ impl Broker {
         let held = self.retained.get(&message.topic).filter(|_| message.retain);
         // The will follows all that its hub has published. It precedes whatever others have published since then,
         // such as the same client at another hub.
-        let own_clock = held.filter(|held| held.origin == record.node).map_or(0, |held| held.clock);
+        let own_clock = held
+            .filter(|held| held.origin == record.node)
+            .map_or(0, |held| held.clock);
         let clock = record.clock.max(own_clock) + 1;
-        let has_real_will = held.is_some_and(|held| !held.is_presumed && held.message.will == message.will);
+        let has_real_will =
+            held.is_some_and(|held| !held.is_presumed && held.message.will == message.will);
         if has_real_will || held.is_some_and(|held| held.clock > clock) {
             return;
         }
         self.context.count("wills_of_silent_hubs");
         let text = format!("published a will on behalf of {record}, which is silent");
-        self.context.inform(text, format!("topic {:?}", message.topic));
-        let entry = Entry { is_presumed: true, ..Entry::new(message.clone(), &record.node, clock) };
+        self.context
+            .inform(text, format!("topic {:?}", message.topic));
+        let entry = Entry {
+            is_presumed: true,
+            ..Entry::new(message.clone(), &record.node, clock)
+        };
         let is_known = held.is_some_and(|held| held.message.will == message.will);
         if !is_known {
             self.route(&message, Source::Hub);
@@ -231,11 +332,20 @@ impl Broker {
     /// Removes the retained wills that were published for a peer, which has now sent its real values. Subscribers get
     /// those that differ.
     pub(crate) fn withdraw_presumed_wills(&mut self, id: PeerId) {
-        for will in self.retained.withdraw(&self.peers[&id].record.node, &mut self.context) {
-            let Some(real) = self.retained.get(&will.topic).map(|real| real.message.clone()) else {
+        for will in self
+            .retained
+            .withdraw(&self.peers[&id].record.node, &mut self.context)
+        {
+            let Some(real) = self
+                .retained
+                .get(&will.topic)
+                .map(|real| real.message.clone())
+            else {
                 continue;
             };
-            self.peers.values_mut().for_each(|peer| peer.offer_later(&real.topic, &mut self.context));
+            self.peers
+                .values_mut()
+                .for_each(|peer| peer.offer_later(&real.topic, &mut self.context));
             if real.payload != will.payload {
                 self.route(&real, Source::Correction);
             }

@@ -73,7 +73,8 @@ impl Commits {
         } else if self.next.is_some() {
             Some(self.since.unwrap_or(now))
         } else {
-            self.since.map(|since| since.max(self.next_lazy.unwrap_or(since)))
+            self.since
+                .map(|since| since.max(self.next_lazy.unwrap_or(since)))
         }
     }
 
@@ -100,7 +101,10 @@ impl Commits {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "virtual time counts from any instant"
+)]
 mod tests {
     use super::*;
     use crate::ConnectionId;

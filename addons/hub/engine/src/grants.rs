@@ -19,7 +19,11 @@ impl Grants {
     /// The grants in a network without a policy.
     #[must_use]
     pub fn all() -> Self {
-        Self([Action::Publish, Action::Subscribe, Action::Channel].map(|action| (action, "#".into())).into())
+        Self(
+            [Action::Publish, Action::Subscribe, Action::Channel]
+                .map(|action| (action, "#".into()))
+                .into(),
+        )
     }
 
     /// Whether the action is allowed for a name, or for all names that a filter matches.
@@ -30,14 +34,19 @@ impl Grants {
 
     /// The patterns of one action.
     pub fn patterns(&self, action: Action) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(granted, _)| *granted == action).map(|(_, pattern)| pattern.as_str())
+        self.0
+            .iter()
+            .filter(move |(granted, _)| *granted == action)
+            .map(|(_, pattern)| pattern.as_str())
     }
 
     /// The grants that lie within `limit`.
     #[must_use]
     pub fn within(&self, limit: &Self) -> Self {
         let pairs = self.0.iter().flat_map(|(action, ours)| {
-            limit.patterns(*action).filter_map(move |theirs| Some((*action, intersection(ours, theirs)?)))
+            limit
+                .patterns(*action)
+                .filter_map(move |theirs| Some((*action, intersection(ours, theirs)?)))
         });
         Self(pairs.collect())
     }
@@ -82,11 +91,22 @@ mod tests {
 
     #[test]
     fn a_pattern_covers_names_and_narrower_filters() {
-        for (pattern, name) in [("#", "a/b"), ("a/#", "a"), ("a/+", "a/b"), ("a/#", "a/+/#"), ("+/b", "+/b")]
-        {
+        for (pattern, name) in [
+            ("#", "a/b"),
+            ("a/#", "a"),
+            ("a/+", "a/b"),
+            ("a/#", "a/+/#"),
+            ("+/b", "+/b"),
+        ] {
             assert!(covers(pattern, name), "{pattern} {name}");
         }
-        for (pattern, name) in [("a", "a/b"), ("a/+", "a"), ("a/+", "a/#"), ("a/b", "a/+"), ("a/#", "#")] {
+        for (pattern, name) in [
+            ("a", "a/b"),
+            ("a/+", "a"),
+            ("a/+", "a/#"),
+            ("a/b", "a/+"),
+            ("a/#", "#"),
+        ] {
             assert!(!covers(pattern, name), "{pattern} {name}");
         }
     }
@@ -95,7 +115,10 @@ mod tests {
     fn intersected_grants_allow_exactly_the_names_that_both_allow() {
         let patterns = ["#", "+", "a", "a/#", "a/+", "+/b", "b/#", "+/+/#", "a/b/c"];
         let of = |pattern: &str| Grants(vec![(Action::Publish, pattern.into())]);
-        for (first, second) in patterns.iter().flat_map(|first| patterns.map(|second| (first, second))) {
+        for (first, second) in patterns
+            .iter()
+            .flat_map(|first| patterns.map(|second| (first, second)))
+        {
             for name in ["a", "b", "a/b", "b/b", "a/c", "a/b/c"] {
                 let is_allowed = of(first).within(&of(second)).allows(Action::Publish, name);
                 assert_eq!(

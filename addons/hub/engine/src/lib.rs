@@ -102,7 +102,12 @@ impl Report {
     /// The report of one occurrence.
     #[must_use]
     pub fn new(text: String, detail: String, is_problem: bool) -> Self {
-        Self { text, detail, is_problem, count: 1 }
+        Self {
+            text,
+            detail,
+            is_problem,
+            count: 1,
+        }
     }
 }
 
@@ -141,5 +146,7 @@ pub enum Identity {
 
 /// Encodes a stored key, a stored value or a message in CBOR.
 pub fn encode(value: impl minicbor::Encode<()>) -> Bytes {
-    minicbor::to_vec(value).expect("writing to a vector cannot fail").into()
+    minicbor::to_vec(value)
+        .expect("writing to a vector cannot fail")
+        .into()
 }

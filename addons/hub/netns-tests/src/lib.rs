@@ -28,7 +28,10 @@ impl<'m> Hub<'m> {
     /// If it does not start.
     #[must_use]
     pub fn start_with(machine: &'m Machine, options: &[&str]) -> Self {
-        Self { machine, service: AddOn::start(machine, &[], &[&["hub", "run"], options].concat()) }
+        Self {
+            machine,
+            service: AddOn::start(machine, &[], &[&["hub", "run"], options].concat()),
+        }
     }
 
     /// Starts a hub on each machine, and waits until all of them are linked.
@@ -46,20 +49,37 @@ impl<'m> Hub<'m> {
     #[must_use]
     pub fn mosquitto(machine: &Machine, settings: &str) -> Process {
         let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target/debian");
-        let process =
-            machine.start(&["sh", "-ec", MOSQUITTO, &machine.folder().to_string_lossy(), packages, settings]);
+        let process = machine.start(&[
+            "sh",
+            "-ec",
+            MOSQUITTO,
+            &machine.folder().to_string_lossy(),
+            packages,
+            settings,
+        ]);
         let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
-        assert!(running.is_some(), "`cargo xtask test hub` downloads mosquitto: {}", process.stderr());
+        assert!(
+            running.is_some(),
+            "`cargo xtask test hub` downloads mosquitto: {}",
+            process.stderr()
+        );
         process
     }
 
     /// Waits until the hub has links to exactly `count` others.
     pub fn await_links(&self, count: usize) {
-        wait_until(&format!("the hub of {} has {count} links", self.machine.name()), DEADLINE, || {
-            let status = self.status();
-            let linked = status["hubs"].as_array()?.iter().filter(|hub| hub["is_linked"] == true);
-            (linked.count() == count).then_some(())
-        });
+        wait_until(
+            &format!("the hub of {} has {count} links", self.machine.name()),
+            DEADLINE,
+            || {
+                let status = self.status();
+                let linked = status["hubs"]
+                    .as_array()?
+                    .iter()
+                    .filter(|hub| hub["is_linked"] == true);
+                (linked.count() == count).then_some(())
+            },
+        );
     }
 
     /// Kills the hub with SIGKILL.
@@ -89,7 +109,10 @@ impl<'m> Hub<'m> {
     /// If the name is refused.
     #[must_use]
     pub fn token(&self, name: &str) -> String {
-        self.machine.json(&["hub", "token", name])["url"].as_str().expect("a token has a URL").to_owned()
+        self.machine.json(&["hub", "token", name])["url"]
+            .as_str()
+            .expect("a token has a URL")
+            .to_owned()
     }
 
     /// The output of `hub status --json`. The engines' statistics are in `topics` and `channels`.

@@ -38,7 +38,10 @@ impl<E> Hub<E> {
     }
 
     pub(crate) fn disk_deadline(&self, now: Instant) -> Option<Instant> {
-        self.committing.as_ref().map(|(end, _)| *end).or_else(|| self.commits.due(now))
+        self.committing
+            .as_ref()
+            .map(|(end, _)| *end)
+            .or_else(|| self.commits.due(now))
     }
 
     pub(crate) fn write(&mut self, changes: Changes) {

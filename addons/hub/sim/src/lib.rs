@@ -8,7 +8,9 @@ mod hub;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Bytes, Commits, ConnectionId, Engine, Grants, Identity, NodeId, Output, Report, Start};
+use hub_engine::{
+    Bytes, Commits, ConnectionId, Engine, Grants, Identity, NodeId, Output, Report, Start,
+};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -70,8 +72,12 @@ impl<E: Engine> Mesh<E> {
     ) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let hub = |hub| {
-            let start =
-                Start { node: node(hub), seed: random.next_u64(), unix: UNIX, stored: BTreeMap::new() };
+            let start = Start {
+                node: node(hub),
+                seed: random.next_u64(),
+                unix: UNIX,
+                stored: BTreeMap::new(),
+            };
             Hub::new(create(start, now))
         };
         let hubs = (0..count).map(hub).collect();
@@ -97,14 +103,23 @@ impl<E: Engine> Mesh<E> {
     pub fn run(&mut self, duration: Duration) {
         let until = self.now + duration;
         loop {
-            let readable = self.ends.iter().filter(|(_, end)| !end.is_paused && !end.is_closed);
-            let arrivals =
-                readable.filter_map(|(id, end)| Some((end.inbound.front()?.0, Event::Arrival(*id), end.hub)));
+            let readable = self
+                .ends
+                .iter()
+                .filter(|(_, end)| !end.is_paused && !end.is_closed);
+            let arrivals = readable.filter_map(|(id, end)| {
+                Some((end.inbound.front()?.0, Event::Arrival(*id), end.hub))
+            });
             let running = self.hubs.iter().enumerate().filter(|(_, hub)| !hub.is_off);
-            let deadlines = running.clone().filter_map(|(i, hub)| Some((hub.deadline?, Event::Timeout, i)));
-            let disks = running.filter_map(|(i, hub)| Some((hub.disk_deadline(self.now)?, Event::Disk, i)));
+            let deadlines = running
+                .clone()
+                .filter_map(|(i, hub)| Some((hub.deadline?, Event::Timeout, i)));
+            let disks =
+                running.filter_map(|(i, hub)| Some((hub.disk_deadline(self.now)?, Event::Disk, i)));
             let next = arrivals.chain(deadlines).chain(disks).min();
-            let Some((at, event, hub)) = next.filter(|next| next.0 <= until) else { break };
+            let Some((at, event, hub)) = next.filter(|next| next.0 <= until) else {
+                break;
+            };
             self.now = self.now.max(at);
             match event {
                 Event::Disk => self.run_disk(hub),
@@ -118,7 +133,9 @@ impl<E: Engine> Mesh<E> {
     /// Connects a program to a hub.
     pub fn connect(&mut self, hub: usize, name: &str, grants: Grants) -> ConnectionId {
         let id = self.add_end(hub);
-        self.with(hub, |engine, now| engine.handle_open(id, Identity::Program(name.into()), grants, now));
+        self.with(hub, |engine, now| {
+            engine.handle_open(id, Identity::Program(name.into()), grants, now)
+        });
         id
     }
 
@@ -133,7 +150,9 @@ impl<E: Engine> Mesh<E> {
     pub fn receive(&mut self, id: ConnectionId) -> Vec<Bytes> {
         let messages = std::mem::take(&mut self.end(id).outbound);
         let bytes = messages.iter().map(Bytes::len).sum();
-        self.with(self.ends[&id].hub, |engine, now| engine.handle_sent(id, bytes, now));
+        self.with(self.ends[&id].hub, |engine, now| {
+            engine.handle_sent(id, bytes, now)
+        });
         self.run(Duration::ZERO);
         messages
     }
@@ -142,7 +161,9 @@ impl<E: Engine> Mesh<E> {
     pub fn close(&mut self, id: ConnectionId) {
         for id in [id].into_iter().chain(self.ends[&id].other) {
             if !std::mem::replace(&mut self.end(id).is_closed, true) {
-                self.with(self.ends[&id].hub, |engine, now| engine.handle_close(id, now));
+                self.with(self.ends[&id].hub, |engine, now| {
+                    engine.handle_close(id, now)
+                });
             }
         }
     }
@@ -162,8 +183,12 @@ impl<E: Engine> Mesh<E> {
     /// The end at `hub` of its link to `other`. Pass it to [`Mesh::send`] to forge a message from `other`.
     #[must_use]
     pub fn link(&self, hub: usize, other: usize) -> Option<ConnectionId> {
-        let mut open = self.ends.iter().filter(|(_, end)| !end.is_closed && end.hub == hub);
-        open.find(|(_, end)| end.other.is_some_and(|id| self.ends[&id].hub == other)).map(|(id, _)| *id)
+        let mut open = self
+            .ends
+            .iter()
+            .filter(|(_, end)| !end.is_closed && end.hub == hub);
+        open.find(|(_, end)| end.other.is_some_and(|id| self.ends[&id].hub == other))
+            .map(|(id, _)| *id)
     }
 
     /// Breaks the link between two hubs until [`Mesh::heal`].
@@ -193,7 +218,9 @@ impl<E: Engine> Mesh<E> {
         self.end(at_b).other = Some(at_a);
         for (hub, id, other) in [(a, at_a, b), (b, at_b, a)] {
             let grants = self.hubs[other].grants.clone();
-            self.with(hub, |engine, now| engine.handle_open(id, Identity::Hub(node(other)), grants, now));
+            self.with(hub, |engine, now| {
+                engine.handle_open(id, Identity::Hub(node(other)), grants, now)
+            });
         }
     }
 
@@ -202,7 +229,10 @@ impl<E: Engine> Mesh<E> {
         let state = &mut self.hubs[hub];
         let earlier = state.committing.take().map(|(_, changes)| changes);
         let last = state.commits.start(self.now);
-        earlier.into_iter().chain([last]).for_each(|changes| state.write(changes));
+        earlier
+            .into_iter()
+            .chain([last])
+            .for_each(|changes| state.write(changes));
         self.crash(hub);
     }
 
@@ -223,7 +253,10 @@ impl<E: Engine> Mesh<E> {
         }
         state.commits = Commits::default();
         state.is_off = true;
-        self.ends.values_mut().filter(|end| end.hub == hub).for_each(|end| end.is_closed = true);
+        self.ends
+            .values_mut()
+            .filter(|end| end.hub == hub)
+            .for_each(|end| end.is_closed = true);
     }
 
     /// Starts a hub that is off, from the content of its disk.
@@ -232,8 +265,15 @@ impl<E: Engine> Mesh<E> {
         let state = &mut self.hubs[hub];
         if std::mem::take(&mut state.is_off) {
             let unix = state.unix + (self.now - self.start);
-            state.engine =
-                (self.create)(Start { node: node(hub), seed, unix, stored: state.stored.clone() }, self.now);
+            state.engine = (self.create)(
+                Start {
+                    node: node(hub),
+                    seed,
+                    unix,
+                    stored: state.stored.clone(),
+                },
+                self.now,
+            );
             self.with(hub, |_, _| ());
         }
     }
@@ -269,7 +309,9 @@ impl<E: Engine> Mesh<E> {
         self.hubs[hub].grants = grants.clone();
         for other in 0..self.hubs.len() {
             if let Some(id) = self.link(other, hub) {
-                self.with(other, |engine, now| engine.handle_grants(id, grants.clone(), now));
+                self.with(other, |engine, now| {
+                    engine.handle_grants(id, grants.clone(), now)
+                });
             }
         }
     }
@@ -334,7 +376,9 @@ impl<E: Engine> Mesh<E> {
     }
 
     fn transmit(&mut self, id: ConnectionId, message: Bytes) {
-        let Some(other) = self.ends[&id].other else { return self.end(id).outbound.push(message) };
+        let Some(other) = self.ends[&id].other else {
+            return self.end(id).outbound.push(message);
+        };
         assert!(
             message.len() <= hub_engine::LINK_MESSAGE_MAX,
             "a link message must fit the limit, but has {} bytes",
@@ -346,16 +390,28 @@ impl<E: Engine> Mesh<E> {
     }
 
     fn deliver(&mut self, id: ConnectionId) {
-        let Some((_, message)) = self.end(id).inbound.pop_front() else { return };
+        let Some((_, message)) = self.end(id).inbound.pop_front() else {
+            return;
+        };
         if let Some(other) = self.ends[&id].other {
-            self.with(self.ends[&other].hub, |engine, now| engine.handle_sent(other, message.len(), now));
+            self.with(self.ends[&other].hub, |engine, now| {
+                engine.handle_sent(other, message.len(), now)
+            });
         }
-        self.with(self.ends[&id].hub, |engine, now| engine.handle_message(id, message, now));
+        self.with(self.ends[&id].hub, |engine, now| {
+            engine.handle_message(id, message, now)
+        });
     }
 
     fn add_end(&mut self, hub: usize) -> ConnectionId {
         let id = ConnectionId(self.ends.len() as u64);
-        self.ends.insert(id, End { hub, ..End::default() });
+        self.ends.insert(
+            id,
+            End {
+                hub,
+                ..End::default()
+            },
+        );
         id
     }
 

@@ -62,7 +62,12 @@ impl DeviceAction {
                 Ok((json!({ "devices": devices }), list(&devices, options)))
             }
             Self::Remove { name } => {
-                call::<()>(options, PROGRAM, &Request::RemoveDevice { name: name.clone() }).await?;
+                call::<()>(
+                    options,
+                    PROGRAM,
+                    &Request::RemoveDevice { name: name.clone() },
+                )
+                .await?;
                 Ok((json!({ "removed": name }), format!("Removed {name}.")))
             }
         }
@@ -72,30 +77,67 @@ impl DeviceAction {
 impl Add {
     async fn run(self, options: &Options) -> Result<(Value, String)> {
         let password = if self.password_stdin {
-            let line = std::io::stdin().lines().next().transpose().context("cannot read the password")?;
+            let line = std::io::stdin()
+                .lines()
+                .next()
+                .transpose()
+                .context("cannot read the password")?;
             Password::Given(line.unwrap_or_default())
         } else if self.new_password {
             Password::Random
         } else {
             Password::Unchanged
         };
-        let rules = Rules { publish: self.publish, subscribe: self.subscribe, needs_tls: self.tls };
-        let (settings, _) =
-            call(options, PROGRAM, &Request::AddDevice { name: self.name, rules, password }).await?;
+        let rules = Rules {
+            publish: self.publish,
+            subscribe: self.subscribe,
+            needs_tls: self.tls,
+        };
+        let (settings, _) = call(
+            options,
+            PROGRAM,
+            &Request::AddDevice {
+                name: self.name,
+                rules,
+                password,
+            },
+        )
+        .await?;
         Ok((json!(settings), describe(&settings, self.password_stdin)))
     }
 }
 
 /// The lines are not wrapped, because people copy from them.
 fn describe(settings: &DeviceSettings, is_password_given: bool) -> String {
-    let DeviceSettings { hosts, port, user, password, rules, certificate } = settings;
+    let DeviceSettings {
+        hosts,
+        port,
+        user,
+        password,
+        rules,
+        certificate,
+    } = settings;
     let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
     let no_host = "none yet: `hopmesh hub status` says why";
-    let hidden = if is_password_given { "as given" } else { "unchanged; --new-password replaces it" };
+    let hidden = if is_password_given {
+        "as given"
+    } else {
+        "unchanged; --new-password replaces it"
+    };
     let mut lines = vec![
         "Enter these MQTT settings in the device:".to_owned(),
-        format!("  host       {}", if hosts.is_empty() { no_host.into() } else { hosts.join(" or ") }),
-        format!("  port       {port}{}", if rules.needs_tls { ", with TLS" } else { "" }),
+        format!(
+            "  host       {}",
+            if hosts.is_empty() {
+                no_host.into()
+            } else {
+                hosts.join(" or ")
+            }
+        ),
+        format!(
+            "  port       {port}{}",
+            if rules.needs_tls { ", with TLS" } else { "" }
+        ),
         format!("  user       {user}"),
         format!("  password   {}", password.as_deref().unwrap_or(hidden)),
         "Let it use only these topics, or choose others with --publish and --subscribe:".to_owned(),
@@ -103,7 +145,9 @@ fn describe(settings: &DeviceSettings, is_password_given: bool) -> String {
         format!("  subscribe  {}", filters(&rules.subscribe)),
     ];
     lines.extend(
-        certificate.iter().map(|pem| format!("It must trust this CA certificate:\n{}", pem.trim_end())),
+        certificate
+            .iter()
+            .map(|pem| format!("It must trust this CA certificate:\n{}", pem.trim_end())),
     );
     lines.join("\n")
 }
@@ -116,12 +160,31 @@ fn list(devices: &BTreeMap<String, Rules>, options: &Options) -> String {
     table.row(["NAME", "TLS", "MAY", "TOPICS"].map(str::to_owned));
     for (name, rules) in devices {
         let tls = if rules.needs_tls { "yes" } else { "no" };
-        table.row([name.clone(), tls.into(), "publish".into(), filters(&rules.publish)]);
-        table.row([name.clone(), tls.into(), "subscribe".into(), filters(&rules.subscribe)]);
+        table.row([
+            name.clone(),
+            tls.into(),
+            "publish".into(),
+            filters(&rules.publish),
+        ]);
+        table.row([
+            name.clone(),
+            tls.into(),
+            "subscribe".into(),
+            filters(&rules.subscribe),
+        ]);
     }
-    table.render(options.screen()).iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    table
+        .render(options.screen())
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn filters(filters: &[String]) -> String {
-    if filters.is_empty() { "none".into() } else { filters.join(" ") }
+    if filters.is_empty() {
+        "none".into()
+    } else {
+        filters.join(" ")
+    }
 }

@@ -68,8 +68,15 @@ impl HubCommand {
                 (json!(status), describe(&status, options.screen()))
             }
             Action::Token { name, origins } => {
-                let (url, _) =
-                    call(options, PROGRAM, &Request::Token { name: name.clone(), origins }).await?;
+                let (url, _) = call(
+                    options,
+                    PROGRAM,
+                    &Request::Token {
+                        name: name.clone(),
+                        origins,
+                    },
+                )
+                .await?;
                 (json!({ "name": name, "url": url }), url)
             }
             Action::Device(action) => action.run(options).await?,
@@ -83,32 +90,84 @@ impl HubCommand {
 }
 
 fn describe(status: &Status, screen: sdk::Screen) -> String {
-    let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
+    let list = |items: Vec<String>| {
+        if items.is_empty() {
+            "none".to_owned()
+        } else {
+            items.join(", ")
+        }
+    };
     let counters = |counters: &BTreeMap<String, u64>| {
         let used = counters.iter().filter(|(_, value)| **value > 0);
-        list(used.map(|(name, value)| format!("{} {value}", name.replace('_', " "))).collect())
+        list(
+            used.map(|(name, value)| format!("{} {value}", name.replace('_', " ")))
+                .collect(),
+        )
     };
-    let Status { mqtt_port, websocket_port, hubs, .. } = status;
-    let hubs =
-        hubs.iter().map(|hub| format!("{}{}", hub.node, if hub.is_linked { "" } else { " (no link)" }));
+    let Status {
+        mqtt_port,
+        websocket_port,
+        hubs,
+        ..
+    } = status;
+    let hubs = hubs.iter().map(|hub| {
+        format!(
+            "{}{}",
+            hub.node,
+            if hub.is_linked { "" } else { " (no link)" }
+        )
+    });
     let names = status.names.iter().map(|name| {
-        format!("{} on {}{}", name.name, name.node, if name.is_connected { " (connected)" } else { "" })
+        format!(
+            "{} on {}{}",
+            name.name,
+            name.node,
+            if name.is_connected {
+                " (connected)"
+            } else {
+                ""
+            }
+        )
     });
     let mut table = sdk::Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
-    row("listening", format!("mqtt://127.0.0.1:{mqtt_port}, ws://127.0.0.1:{websocket_port}/mqtt"));
+    row(
+        "listening",
+        format!("mqtt://127.0.0.1:{mqtt_port}, ws://127.0.0.1:{websocket_port}/mqtt"),
+    );
     if !status.device_listeners.is_empty() {
         let url = |listener: &Listener| {
-            format!("mqtt{}://{}", if listener.has_tls { "s" } else { "" }, listener.address)
+            format!(
+                "mqtt{}://{}",
+                if listener.has_tls { "s" } else { "" },
+                listener.address
+            )
         };
-        row("for devices", list(status.device_listeners.iter().map(url).collect()));
+        row(
+            "for devices",
+            list(status.device_listeners.iter().map(url).collect()),
+        );
     }
     row("other hubs", list(hubs.collect()));
     row("names", list(names.collect()));
     row("topics", counters(&status.topics));
     row("channels", counters(&status.channels));
-    status.refused.iter().for_each(|(refusal, count)| row("refused", format!("{count} × {refusal}")));
-    status.hints.iter().for_each(|hint| row("hint", hint.clone()));
-    status.problems.iter().for_each(|problem| row("problem", problem.clone()));
-    table.render(screen).iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    status
+        .refused
+        .iter()
+        .for_each(|(refusal, count)| row("refused", format!("{count} × {refusal}")));
+    status
+        .hints
+        .iter()
+        .for_each(|hint| row("hint", hint.clone()));
+    status
+        .problems
+        .iter()
+        .for_each(|problem| row("problem", problem.clone()));
+    table
+        .render(screen)
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
 }

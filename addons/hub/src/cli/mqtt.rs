@@ -36,20 +36,33 @@ pub struct Client {
 
 impl Client {
     pub(super) async fn connect(options: &Options) -> Result<Self> {
-        let connect = Connect::builder().clean_start(true).build().map_err(explain)?;
+        let connect = Connect::builder()
+            .clean_start(true)
+            .build()
+            .map_err(explain)?;
         let mut client = Self::open(options, connect).await?;
         client.connection.set_auto_pub_response(true);
         Ok(client)
     }
 
     /// Subscribes with QoS 1 in a persistent session. The next message arrives only after [`Client::acknowledge`].
-    pub async fn consume(options: &Options, session: &str, expiry_s: u32, filter: &str) -> Result<Self> {
+    pub async fn consume(
+        options: &Options,
+        session: &str,
+        expiry_s: u32,
+        filter: &str,
+    ) -> Result<Self> {
         let properties = vec![
-            SessionExpiryInterval::new(expiry_s).map_err(explain)?.into(),
+            SessionExpiryInterval::new(expiry_s)
+                .map_err(explain)?
+                .into(),
             ReceiveMaximum::new(1).map_err(explain)?.into(),
         ];
-        let connect =
-            Connect::builder().client_id(session).map_err(explain)?.clean_start(false).props(properties);
+        let connect = Connect::builder()
+            .client_id(session)
+            .map_err(explain)?
+            .clean_start(false)
+            .props(properties);
         let mut client = Self::open(options, connect.build().map_err(explain)?).await?;
         client.subscribe(filter, Qos::AtLeastOnce).await?;
         Ok(client)
@@ -57,15 +70,28 @@ impl Client {
 
     /// Reports that a message has been processed.
     pub async fn acknowledge(&mut self, message: &Publish) -> Result<()> {
-        let Some(id) = message.packet_id() else { return Ok(()) };
-        self.send(Puback::builder().packet_id(id).build().map_err(explain)?.into()).await
+        let Some(id) = message.packet_id() else {
+            return Ok(());
+        };
+        self.send(
+            Puback::builder()
+                .packet_id(id)
+                .build()
+                .map_err(explain)?
+                .into(),
+        )
+        .await
     }
 
     async fn open(options: &Options, connect: Connect) -> Result<Self> {
         let ((), stream) = sdk::control::call(options, PROGRAM, &Request::Mqtt).await?;
         let connection = Connection::new(Version::V5_0);
-        let mut client =
-            Self { stream: BufReader::new(stream), connection, messages: VecDeque::new(), reply: None };
+        let mut client = Self {
+            stream: BufReader::new(stream),
+            connection,
+            messages: VecDeque::new(),
+            reply: None,
+        };
         let code = client.request(connect.into()).await?;
         ensure!(
             code < FAILURE,
@@ -82,8 +108,12 @@ impl Client {
         qos: Qos,
         retain: bool,
     ) -> Result<()> {
-        let publish =
-            Publish::builder().topic_name(topic).map_err(explain)?.qos(qos).retain(retain).payload(payload);
+        let publish = Publish::builder()
+            .topic_name(topic)
+            .map_err(explain)?
+            .qos(qos)
+            .retain(retain)
+            .payload(payload);
         if qos == Qos::AtMostOnce {
             return self.send(publish.build().map_err(explain)?.into()).await;
         }
@@ -95,7 +125,11 @@ impl Client {
     pub(super) async fn subscribe(&mut self, filter: &str, qos: Qos) -> Result<()> {
         let entry = SubEntry::new(filter, SubOpts::new().set_qos(qos)).map_err(explain)?;
         let id = self.connection.acquire_packet_id().map_err(explain)?;
-        let subscribe = Subscribe::builder().packet_id(id).entries(vec![entry]).build().map_err(explain)?;
+        let subscribe = Subscribe::builder()
+            .packet_id(id)
+            .entries(vec![entry])
+            .build()
+            .map_err(explain)?;
         require_success(self.request(subscribe.into()).await?, "subscribe", filter)
     }
 
@@ -126,7 +160,10 @@ impl Client {
 
     async fn receive(&mut self) -> Result<()> {
         let bytes = self.stream.fill_buf().await?;
-        ensure!(!bytes.is_empty(), "the hub has closed the connection: see `hopmesh hub status`");
+        ensure!(
+            !bytes.is_empty(),
+            "the hub has closed the connection: see `hopmesh hub status`"
+        );
         let mut cursor = Cursor::new(bytes);
         let events = self.connection.recv(&mut cursor);
         let consumed = cursor.position() as usize;
@@ -134,14 +171,21 @@ impl Client {
         self.handle_events(events).await
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a client without keepalive needs no timers")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "a client without keepalive needs no timers"
+    )]
     async fn handle_events(&mut self, events: Vec<Event>) -> Result<()> {
         for event in events {
             match event {
                 Event::RequestSendPacket { packet, .. } => {
-                    self.stream.write_all(&packet.to_continuous_buffer()).await?
+                    self.stream
+                        .write_all(&packet.to_continuous_buffer())
+                        .await?
                 }
-                Event::NotifyPacketReceived(Packet::V5_0Publish(message)) => self.messages.push_back(message),
+                Event::NotifyPacketReceived(Packet::V5_0Publish(message)) => {
+                    self.messages.push_back(message)
+                }
                 Event::NotifyPacketReceived(packet) => self.reply = reason_code(&packet),
                 Event::NotifyError(error) => return Err(explain(error)),
                 _ => {}
@@ -151,7 +195,10 @@ impl Client {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other packets complete no request")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other packets complete no request"
+)]
 fn reason_code(packet: &Packet) -> Option<u8> {
     let failure = |code: u8| (code >= FAILURE).then_some(code);
     match packet {
@@ -172,7 +219,9 @@ fn require_success(code: u8, action: &str, topic: &str) -> Result<()> {
             "the access policy does not allow this: an admin can add \"{action}:{topic}\" with `hopmesh policy edit`"
         ),
         FILTER_INVALID => {
-            bail!("{topic:?} is not a topic filter: + replaces a whole level, and # must be the last one")
+            bail!(
+                "{topic:?} is not a topic filter: + replaces a whole level, and # must be the last one"
+            )
         }
         QUOTA_EXCEEDED => bail!("the hub has reached a limit: see `hopmesh hub status`"),
         _ => bail!("the hub refuses to {action} to {topic:?}, with MQTT reason code {code:#x}"),

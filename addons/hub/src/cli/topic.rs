@@ -99,7 +99,11 @@ impl Publish {
             hub_broker::is_topic(&self.topic),
             "name one topic, without + or # or control characters, of at most 1,024 bytes"
         );
-        let mut send = async |payload| client.publish(&self.topic, payload, self.qos, self.retain).await;
+        let mut send = async |payload| {
+            client
+                .publish(&self.topic, payload, self.qos, self.retain)
+                .await
+        };
         if let Some(message) = self.message {
             return send(message.into()).await;
         }
@@ -133,9 +137,16 @@ impl Subscribe {
                 print_line(json!({ "topic": topic, "payload": text, "payload_base64": base64, "is_retained": message.retain() }).to_string())?;
                 continue;
             }
-            let line =
-                if self.verbose { [topic.as_bytes(), b" ", payload].concat() } else { payload.to_vec() };
-            let line = if is_terminal { printable_lines(&line).into() } else { line };
+            let line = if self.verbose {
+                [topic.as_bytes(), b" ", payload].concat()
+            } else {
+                payload.to_vec()
+            };
+            let line = if is_terminal {
+                printable_lines(&line).into()
+            } else {
+                line
+            };
             print_line(line)?;
         }
         Ok(())
@@ -144,10 +155,14 @@ impl Subscribe {
 
 /// The hub fetches retained messages only for a subscription. Subscribers are counted before ours exists.
 async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()> {
-    let request = Request::Topics { filter: filter.to_owned() };
+    let request = Request::Topics {
+        filter: filter.to_owned(),
+    };
     let (before, _) = call::<Vec<TopicSummary>>(options, PROGRAM, &request).await?;
-    let subscribers: BTreeMap<_, _> =
-        before.into_iter().map(|topic| (topic.name, topic.subscribers)).collect();
+    let subscribers: BTreeMap<_, _> = before
+        .into_iter()
+        .map(|topic| (topic.name, topic.subscribers))
+        .collect();
     client.subscribe(filter, Qos::AtMostOnce).await?;
     let (mut topics, _) = call::<Vec<TopicSummary>>(options, PROGRAM, &request).await?;
     topics.retain_mut(|topic| {
@@ -159,17 +174,33 @@ async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()>
     }
     let mut table = Table::with_headings(["TOPIC", "SUBSCRIBERS", "RETAINED"]);
     for topic in topics {
-        let retained = topic.retained_bytes.map_or("-".to_owned(), |bytes| format!("{bytes} B"));
-        table.row([printable(&topic.name), topic.subscribers.to_string(), retained]);
+        let retained = topic
+            .retained_bytes
+            .map_or("-".to_owned(), |bytes| format!("{bytes} B"));
+        table.row([
+            printable(&topic.name),
+            topic.subscribers.to_string(),
+            retained,
+        ]);
     }
-    table.render(options.screen()).iter().try_for_each(|line| print_line(line.to_string()))
+    table
+        .render(options.screen())
+        .iter()
+        .try_for_each(|line| print_line(line.to_string()))
 }
 
 /// A payload keeps its line breaks.
 fn printable_lines(payload: &[u8]) -> String {
-    String::from_utf8_lossy(payload).split('\n').map(printable).collect::<Vec<_>>().join("\n")
+    String::from_utf8_lossy(payload)
+        .split('\n')
+        .map(printable)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn qos(text: &str) -> Result<Qos, &'static str> {
-    text.parse::<u8>().ok().and_then(|level| level.try_into().ok()).ok_or("use 0, 1 or 2")
+    text.parse::<u8>()
+        .ok()
+        .and_then(|level| level.try_into().ok())
+        .ok_or("use 0, 1 or 2")
 }

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Refusal {
     #[error(
@@ -17,7 +19,9 @@ pub(crate) enum Refusal {
     Origin,
     #[error("a program with this name is already connected: give each program its own token")]
     NameInUse,
-    #[error("a WebSocket message is larger than the size limit: for MQTT, raise HOPMESH_HUB_SIZE_LIMIT")]
+    #[error(
+        "a WebSocket message is larger than the size limit: for MQTT, raise HOPMESH_HUB_SIZE_LIMIT"
+    )]
     TooLarge,
     #[error("too many devices are logging in at once: they will try again")]
     Logins,
@@ -33,7 +37,9 @@ pub(crate) enum Refusal {
     NotMqtt,
     #[error("there is no device with this user name: add it with `hopmesh hub device add NAME`")]
     UnknownDevice,
-    #[error("the password is wrong: get a new one with `hopmesh hub device add NAME --new-password`")]
+    #[error(
+        "the password is wrong: get a new one with `hopmesh hub device add NAME --new-password`"
+    )]
     Password,
     #[error("the device was added with --tls: connect it to the port for TLS")]
     NeedsTls,

@@ -16,7 +16,10 @@ const NAME: &str = "Hopmesh hub";
 /// Reads the file, or creates it.
 pub(super) fn open(path: &Path) -> Result<Authority> {
     if let Some(identity) = file::read(path)? {
-        return Ok(Authority { name: NAME, identity });
+        return Ok(Authority {
+            name: NAME,
+            identity,
+        });
     }
 
     let authority = Authority::generate(NAME)?;
@@ -26,9 +29,14 @@ pub(super) fn open(path: &Path) -> Result<Authority> {
 
 /// A TLS server for an address and for the machine's host name.
 pub(super) fn acceptor(authority: &Authority, address: IpAddr) -> Result<TlsAcceptor> {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
     // Mbed TLS before 3.5 compares an address only with the DNS names.
     let dns_names = [address.to_string(), format!("{host}.local"), host];
 
-    authority.issue(&address.to_string(), address, &dns_names)?.into_acceptor()
+    authority
+        .issue(&address.to_string(), address, &dns_names)?
+        .into_acceptor()
 }

@@ -88,10 +88,25 @@ enum Phase {
 
 impl Channel {
     pub(crate) fn new(address: Address, program: &str, epoch: u64, now: Instant) -> Self {
-        let own = Party { program: program.into(), is_granted: false };
-        let record = Record { own, base: Position { epoch, number: 0 }, ..Record::default() };
+        let own = Party {
+            program: program.into(),
+            is_granted: false,
+        };
+        let record = Record {
+            own,
+            base: Position { epoch, number: 0 },
+            ..Record::default()
+        };
         let (outbound, inbound) = Default::default();
-        Self { address, record, phase: Phase::Absent, node: None, used: now, outbound, inbound }
+        Self {
+            address,
+            record,
+            phase: Phase::Absent,
+            node: None,
+            used: now,
+            outbound,
+            inbound,
+        }
     }
 
     /// Loads the channels of earlier runs, and deletes unreadable entries.
@@ -102,21 +117,35 @@ impl Channel {
     ) -> BTreeMap<Address, Self> {
         let mut channels = BTreeMap::new();
         for (key, value) in stored {
-            let restored = minicbor::decode(&key).ok().and_then(|(address, item): (Address, Item)| {
-                match item {
-                    Item::Record => {
-                        let record = minicbor::decode(&value).ok()?;
-                        let mut channel = Self { record, ..Self::new(address.clone(), "", 0, now) };
-                        channel.update(ports, |record| record.base.number += NUMBERS_PER_RUN);
-                        channels.insert(address, channel);
-                    }
-                    Item::Message(number) => channels.get_mut(&address)?.outbound.push(number, value, ports),
-                    Item::Recent(digest) => {
-                        channels.get_mut(&address)?.outbound.recent.insert(digest, Recent::new(1, None, now));
-                    }
-                }
-                Some(())
-            });
+            let restored =
+                minicbor::decode(&key)
+                    .ok()
+                    .and_then(|(address, item): (Address, Item)| {
+                        match item {
+                            Item::Record => {
+                                let record = minicbor::decode(&value).ok()?;
+                                let mut channel = Self {
+                                    record,
+                                    ..Self::new(address.clone(), "", 0, now)
+                                };
+                                channel
+                                    .update(ports, |record| record.base.number += NUMBERS_PER_RUN);
+                                channels.insert(address, channel);
+                            }
+                            Item::Message(number) => channels
+                                .get_mut(&address)?
+                                .outbound
+                                .push(number, value, ports),
+                            Item::Recent(digest) => {
+                                channels
+                                    .get_mut(&address)?
+                                    .outbound
+                                    .recent
+                                    .insert(digest, Recent::new(1, None, now));
+                            }
+                        }
+                        Some(())
+                    });
             if restored.is_none() {
                 ports.outputs.push_back(Output::Store { key, value: None });
             }
@@ -131,11 +160,23 @@ impl Channel {
     /// Applies the current names and policy, and repeats the handshake with the other hub.
     pub(crate) fn refresh(&mut self, directory: &Directory, ports: &mut Ports) {
         self.node = None;
-        let Some((program, node)) = directory.resolve(&self.address.remote) else { return };
+        let Some((program, node)) = directory.resolve(&self.address.remote) else {
+            return;
+        };
         self.node = Some(node.clone());
-        let has_moved = self.record.node.as_ref().is_some_and(|earlier| earlier != node);
+        let has_moved = self
+            .record
+            .node
+            .as_ref()
+            .is_some_and(|earlier| earlier != node);
         self.update(ports, |record| record.node = Some(node.clone()));
-        if has_moved || self.record.peer.as_ref().is_some_and(|peer| peer.program != *program) {
+        if has_moved
+            || self
+                .record
+                .peer
+                .as_ref()
+                .is_some_and(|peer| peer.program != *program)
+        {
             // Another program or machine now has this name. It must not get the messages for the earlier one.
             self.discard_queue(ports);
             self.update(ports, |record| {
@@ -149,7 +190,13 @@ impl Channel {
         self.announce(false, ports);
     }
 
-    pub(crate) fn handle_packet(&mut self, packet: Packet, reply: &Reply, ports: &mut Ports, now: Instant) {
+    pub(crate) fn handle_packet(
+        &mut self,
+        packet: Packet,
+        reply: &Reply,
+        ports: &mut Ports,
+        now: Instant,
+    ) {
         self.used = now;
         match packet {
             Packet::Request { candidate } => self.confirm(candidate, Some(reply), ports),
@@ -159,7 +206,9 @@ impl Channel {
                 }
                 self.handle_receipt(reply.request, ports);
             }
-            Packet::Payload { combined, payload } if combined == frame::combined(&self.record.candidate) => {
+            Packet::Payload { combined, payload }
+                if combined == frame::combined(&self.record.candidate) =>
+            {
                 if self.phase == Phase::Absent {
                     self.confirm(&self.record.candidate.clone(), None, ports);
                 }
@@ -168,7 +217,9 @@ impl Channel {
             Packet::Payload { combined, .. } => {
                 ports.count("dropped_outdated");
                 // The hub has forgotten this channel. The program's next attempt succeeds.
-                if let Some(candidate) = frame::candidate(combined).filter(|_| self.phase == Phase::Absent) {
+                if let Some(candidate) =
+                    frame::candidate(combined).filter(|_| self.phase == Phase::Absent)
+                {
                     self.confirm(candidate, None, ports);
                 }
             }
@@ -176,7 +227,13 @@ impl Channel {
         }
     }
 
-    pub(crate) fn handle_event(&mut self, event: Event, peer: Party, ports: &mut Ports, now: Instant) {
+    pub(crate) fn handle_event(
+        &mut self,
+        event: Event,
+        peer: Party,
+        ports: &mut Ports,
+        now: Instant,
+    ) {
         self.update(ports, |record| record.peer = Some(peer));
         if !self.is_allowed(ports) {
             return ports.count("refused_by_policy");
@@ -191,9 +248,11 @@ impl Channel {
                 }
                 self.rewind(ports);
             }
-            Event::Data { position, previous, payload } => {
-                self.handle_data(position, previous, payload, ports)
-            }
+            Event::Data {
+                position,
+                previous,
+                payload,
+            } => self.handle_data(position, previous, payload, ports),
             Event::Ack(position) => {
                 self.used = now;
                 self.handle_ack(position, ports);
@@ -233,9 +292,15 @@ impl Channel {
             self.outbound.sees_all_attempts = reply.is_some();
             self.update(ports, |record| record.candidate = candidate.into());
         }
-        let phase = if self.is_allowed(ports) { Phase::Open } else { Phase::Waiting };
+        let phase = if self.is_allowed(ports) {
+            Phase::Open
+        } else {
+            Phase::Waiting
+        };
         if let (Phase::Open, Some(reply)) = (phase, reply) {
-            ports.send_frame(self.program(), |id| frame::response(id, &self.address, candidate, reply));
+            ports.send_frame(self.program(), |id| {
+                frame::response(id, &self.address, candidate, reply)
+            });
         }
         if std::mem::replace(&mut self.phase, phase) != phase {
             self.inbound = inbound::Inbound::default();
@@ -251,10 +316,14 @@ impl Channel {
 
     /// Whether both ends exist and one of them may open the channel.
     fn is_allowed(&self, ports: &Ports) -> bool {
-        let is_credible =
-            || self.node.as_ref().is_none_or(|node| ports.hub_may(node, Action::Channel, self.program()));
+        let is_credible = || {
+            self.node
+                .as_ref()
+                .is_none_or(|node| ports.hub_may(node, Action::Channel, self.program()))
+        };
         let Record { own, peer, .. } = &self.record;
-        peer.as_ref().is_some_and(|peer| own.is_granted || (peer.is_granted && is_credible()))
+        peer.as_ref()
+            .is_some_and(|peer| own.is_granted || (peer.is_granted && is_credible()))
     }
 
     /// Whether the local end is a worker. The package drops a worker's responses and acknowledgements at the
@@ -265,10 +334,24 @@ impl Channel {
 
     fn send(&self, event: Event, ports: &mut Ports) {
         let Some(node) = &self.node else { return };
-        let Address { local, remote, name } = self.address.clone();
-        let address = Address { local: remote, remote: local, name };
-        ports
-            .send_message(node, &Message::Channel { address, is_granted: self.record.own.is_granted, event });
+        let Address {
+            local,
+            remote,
+            name,
+        } = self.address.clone();
+        let address = Address {
+            local: remote,
+            remote: local,
+            name,
+        };
+        ports.send_message(
+            node,
+            &Message::Channel {
+                address,
+                is_granted: self.record.own.is_granted,
+                event,
+            },
+        );
     }
 
     fn update(&mut self, ports: &mut Ports, change: impl FnOnce(&mut Record)) {
@@ -282,7 +365,10 @@ impl Channel {
     fn store(&self, item: Item, value: Option<Bytes>, ports: &mut Ports) {
         // A digest that a crash brings back only causes a trial.
         let may_wait = matches!(item, Item::Recent(_)) && value.is_none();
-        ports.outputs.push_back(Output::Store { key: encode((&self.address, item)), value });
+        ports.outputs.push_back(Output::Store {
+            key: encode((&self.address, item)),
+            value,
+        });
         ports.outputs.extend((!may_wait).then_some(Output::Sync));
     }
 }

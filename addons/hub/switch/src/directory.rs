@@ -22,12 +22,16 @@ pub(crate) struct Directory {
 impl Directory {
     /// The registered name of the program that a name belongs to, and its node.
     pub(crate) fn resolve(&self, name: &str) -> Option<(&String, &NodeId)> {
-        self.owners.get_key_value(name).or_else(|| self.owners.get_key_value(self.learned.get(name)?))
+        self.owners
+            .get_key_value(name)
+            .or_else(|| self.owners.get_key_value(self.learned.get(name)?))
     }
 
     /// The program that a name belongs to, if it is on this node.
     pub(crate) fn program_at(&self, node: &str, name: &str) -> Option<&String> {
-        self.resolve(name).filter(|(_, owner)| *owner == node).map(|(program, _)| program)
+        self.resolve(name)
+            .filter(|(_, owner)| *owner == node)
+            .map(|(program, _)| program)
     }
 
     /// Adds a name of a local program, if it is free and within the limits. Returns whether it was added.
@@ -49,14 +53,25 @@ impl Directory {
     /// Derives the learned names after a change of owners or claims.
     pub(crate) fn update(&mut self) {
         let is_valid = |name: &String, program: &String| {
-            let claimed = self.owners.get(program).and_then(|node| self.claims.get(node)?.get(name));
-            claimed == Some(program) && !self.owners.contains_key(name) && name != HUB && name != EVERYONE
+            let claimed = self
+                .owners
+                .get(program)
+                .and_then(|node| self.claims.get(node)?.get(name));
+            claimed == Some(program)
+                && !self.owners.contains_key(name)
+                && name != HUB
+                && name != EVERYONE
         };
         self.learned.retain(|name, program| is_valid(name, program));
-        for (name, program) in
-            self.claims.values().flatten().filter(|(name, program)| is_valid(name, program))
+        for (name, program) in self
+            .claims
+            .values()
+            .flatten()
+            .filter(|(name, program)| is_valid(name, program))
         {
-            self.learned.entry(name.clone()).or_insert_with(|| program.clone());
+            self.learned
+                .entry(name.clone())
+                .or_insert_with(|| program.clone());
         }
     }
 
@@ -68,12 +83,19 @@ impl Directory {
     ) -> BTreeMap<String, Vec<String>> {
         let mut edges = BTreeMap::<_, Vec<_>>::new();
         let mut join = |first: &str, second: &str| {
-            for (from, to) in [(first, second), (second, first)].into_iter().filter(|_| first != second) {
+            for (from, to) in [(first, second), (second, first)]
+                .into_iter()
+                .filter(|_| first != second)
+            {
                 edges.entry(from.into()).or_default().push(to.into());
             }
         };
         for node in linked.chain([own]) {
-            let hub = if node == own { HUB.into() } else { format!("hub:{node}") };
+            let hub = if node == own {
+                HUB.into()
+            } else {
+                format!("hub:{node}")
+            };
             join(HUB, &hub);
             for name in self.claims.get(node).into_iter().flat_map(Names::keys) {
                 if let Some(program) = self.program_at(node, name) {

@@ -39,9 +39,16 @@ pub(crate) enum Frame<'a> {
 /// A packet of a proxy channel.
 #[derive(Clone, Copy)]
 pub(crate) enum Packet<'a> {
-    Request { candidate: &'a str },
-    Response { candidate: &'a str },
-    Payload { combined: &'a str, payload: &'a [u8] },
+    Request {
+        candidate: &'a str,
+    },
+    Response {
+        candidate: &'a str,
+    },
+    Payload {
+        combined: &'a str,
+        payload: &'a [u8],
+    },
     Ack,
 }
 
@@ -75,17 +82,43 @@ impl<'a> Frame<'a> {
             "NetworkTopologyRequest" => {
                 return Some(Self::TopologyRequest(source, Reply::new(id, source, hops?)));
             }
-            "NetworkTopologyResponse" => return fields.text("nodeName").map(Self::TopologyResponse),
-            "BroadcastChannelPacket" => return Some(Self::Broadcast { source, channel: channel?, payload }),
-            "ProxyChannelRequest" => (Packet::Request { candidate: candidate? }, id),
-            "ProxyChannelResponseSuccess" => (Packet::Response { candidate: candidate? }, request?),
-            "ProxyChannelPayload" => {
-                (Packet::Payload { combined: fields.text("combinedChannelId")?, payload }, id)
+            "NetworkTopologyResponse" => {
+                return fields.text("nodeName").map(Self::TopologyResponse);
             }
+            "BroadcastChannelPacket" => {
+                return Some(Self::Broadcast {
+                    source,
+                    channel: channel?,
+                    payload,
+                });
+            }
+            "ProxyChannelRequest" => (
+                Packet::Request {
+                    candidate: candidate?,
+                },
+                id,
+            ),
+            "ProxyChannelResponseSuccess" => (
+                Packet::Response {
+                    candidate: candidate?,
+                },
+                request?,
+            ),
+            "ProxyChannelPayload" => (
+                Packet::Payload {
+                    combined: fields.text("combinedChannelId")?,
+                    payload,
+                },
+                id,
+            ),
             "ProxyChannelPayloadAck" => (Packet::Ack, request?),
             _ => return None,
         };
-        Some(Self::Channel(address()?, packet, Reply::new(request, source, hops?)))
+        Some(Self::Channel(
+            address()?,
+            packet,
+            Reply::new(request, source, hops?),
+        ))
     }
 }
 
@@ -96,7 +129,9 @@ pub(crate) fn combined(candidate: &str) -> String {
 
 /// The inverse of [`combined`].
 pub(crate) fn candidate(combined: &str) -> Option<&str> {
-    let after = combined.strip_prefix(CANDIDATE).and_then(|rest| rest.strip_prefix('_'));
+    let after = combined
+        .strip_prefix(CANDIDATE)
+        .and_then(|rest| rest.strip_prefix('_'));
     after.or_else(|| combined.strip_suffix(CANDIDATE)?.strip_suffix('_'))
 }
 
@@ -125,34 +160,75 @@ pub(crate) fn topology_request(id: &str) -> Bytes {
     packet("NetworkTopologyRequest", id, HUB, EVERYONE, &[])
 }
 
-pub(crate) fn topology_response(id: &str, to: &Reply, source: &str, name: &str, edges: &[String]) -> Bytes {
+pub(crate) fn topology_response(
+    id: &str,
+    to: &Reply,
+    source: &str,
+    name: &str,
+    edges: &[String],
+) -> Bytes {
     let [request, route] = to.fields();
-    let fields = [request, route, ("nodeName", Text(name)), ("edges", Texts(edges))];
+    let fields = [
+        request,
+        route,
+        ("nodeName", Text(name)),
+        ("edges", Texts(edges)),
+    ];
     packet("NetworkTopologyResponse", id, source, EVERYONE, &fields)
 }
 
 pub(crate) fn broadcast(id: &str, source: &str, channel: &str, payload: &[u8]) -> Bytes {
-    let fields = [("channelName", Text(channel)), ("payload", Encoded(payload))];
+    let fields = [
+        ("channelName", Text(channel)),
+        ("payload", Encoded(payload)),
+    ];
     packet("BroadcastChannelPacket", id, source, EVERYONE, &fields)
 }
 
 pub(crate) fn request(id: &str, address: &Address) -> Bytes {
-    let fields = [("channelName", Text(&address.name)), ("channelIdCandidate", Text(CANDIDATE))];
-    packet("ProxyChannelRequest", id, &address.remote, &address.local, &fields)
+    let fields = [
+        ("channelName", Text(&address.name)),
+        ("channelIdCandidate", Text(CANDIDATE)),
+    ];
+    packet(
+        "ProxyChannelRequest",
+        id,
+        &address.remote,
+        &address.local,
+        &fields,
+    )
 }
 
 pub(crate) fn response(id: &str, address: &Address, candidate: &str, to: &Reply) -> Bytes {
     let [request, route] = to.fields();
     let fields = [request, route, ("channelIdCandidate", Text(CANDIDATE))];
-    in_channel("ProxyChannelResponseSuccess", id, address, candidate, &fields)
+    in_channel(
+        "ProxyChannelResponseSuccess",
+        id,
+        address,
+        candidate,
+        &fields,
+    )
 }
 
 pub(crate) fn payload(id: &str, address: &Address, candidate: &str, payload: &[u8]) -> Bytes {
-    in_channel("ProxyChannelPayload", id, address, candidate, &[("payload", Encoded(payload))])
+    in_channel(
+        "ProxyChannelPayload",
+        id,
+        address,
+        candidate,
+        &[("payload", Encoded(payload))],
+    )
 }
 
 pub(crate) fn ack(id: &str, address: &Address, candidate: &str, to: &Reply) -> Bytes {
-    in_channel("ProxyChannelPayloadAck", id, address, candidate, &to.fields())
+    in_channel(
+        "ProxyChannelPayloadAck",
+        id,
+        address,
+        candidate,
+        &to.fields(),
+    )
 }
 
 /// The packet that a frame answers, and the route back to its source.
@@ -169,27 +245,58 @@ impl<'a> Reply<'a> {
         // The last hop is the program itself. An empty route would crash the program if its worker has ended.
         hops.pop();
         hops.insert(0, source.into());
-        Self { request, route: hops, is_returned }
+        Self {
+            request,
+            route: hops,
+            is_returned,
+        }
     }
 
     fn fields(&self) -> [(&str, Value<'_>); 2] {
-        [("reqId", Text(self.request)), ("remainingHops", Texts(&self.route))]
+        [
+            ("reqId", Text(self.request)),
+            ("remainingHops", Texts(&self.route)),
+        ]
     }
 }
 
-fn in_channel(tag: &str, id: &str, address: &Address, candidate: &str, fields: &[(&str, Value)]) -> Bytes {
+fn in_channel(
+    tag: &str,
+    id: &str,
+    address: &Address,
+    candidate: &str,
+    fields: &[(&str, Value)],
+) -> Bytes {
     let combined = combined(candidate);
-    let common = [("channelName", Text(&address.name)), ("combinedChannelId", Text(&combined))];
-    packet(tag, id, &address.remote, &address.local, &[&common, fields].concat())
+    let common = [
+        ("channelName", Text(&address.name)),
+        ("combinedChannelId", Text(&combined)),
+    ];
+    packet(
+        tag,
+        id,
+        &address.remote,
+        &address.local,
+        &[&common, fields].concat(),
+    )
 }
 
 fn packet(tag: &str, id: &str, source: &str, target: &str, fields: &[(&str, Value)]) -> Bytes {
-    let common = [("_tag", tag), ("id", id), ("source", source), ("target", target)]
-        .map(|(name, text)| (name, Text(text)));
+    let common = [
+        ("_tag", tag),
+        ("id", id),
+        ("source", source),
+        ("target", target),
+    ]
+    .map(|(name, text)| (name, Text(text)));
     // A program sends a broadcast back unless the hub is among its hops.
     let hops = [HUB.into()];
     let fields = [&common[..], &[("hops", Texts(&hops))], fields].concat();
-    encode(&[("_tag", Text("WSEdgePayload")), ("from", Text(HUB)), ("payload", Map(&fields))])
+    encode(&[
+        ("_tag", Text("WSEdgePayload")),
+        ("from", Text(HUB)),
+        ("payload", Map(&fields)),
+    ])
 }
 
 fn encode(fields: &[(&str, Value)]) -> Bytes {

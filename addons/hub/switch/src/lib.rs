@@ -24,7 +24,9 @@ mod stall;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, MESSAGE_MAX, NodeId, Output, Start};
+use hub_engine::{
+    Bytes, ConnectionId, Engine, Grants, Identity, MESSAGE_MAX, NodeId, Output, Start,
+};
 
 use crate::channel::Channel;
 use crate::directory::Directory;
@@ -46,10 +48,20 @@ impl Switch {
     /// Creates a switch with the channels and undelivered messages of earlier runs.
     #[must_use]
     pub fn new(start: Start, now: Instant) -> Self {
-        let mut ports = Ports { node: start.node, seed: start.seed, ..Ports::default() };
+        let mut ports = Ports {
+            node: start.node,
+            seed: start.seed,
+            ..Ports::default()
+        };
         let channels = Channel::restore(start.stored, &mut ports, now);
         let expire_at = (!channels.is_empty()).then_some(now + EXPIRY_INTERVAL);
-        Self { ports, directory: Directory::default(), channels, probe_at: None, expire_at }
+        Self {
+            ports,
+            directory: Directory::default(),
+            channels,
+            probe_at: None,
+            expire_at,
+        }
     }
 
     /// Sets the registered names and the node that owns each. Call it before the first connection and after each
@@ -60,7 +72,11 @@ impl Switch {
         }
         let before = std::mem::replace(&mut self.directory.owners, owners.clone());
         let own = self.ports.node.clone();
-        let is_lost = |name: &str| owners.get(name).map_or(before.contains_key(name), |node| *node != own);
+        let is_lost = |name: &str| {
+            owners
+                .get(name)
+                .map_or(before.contains_key(name), |node| *node != own)
+        };
         self.remove_channels(|address, channel| {
             is_lost(channel.program())
                 || (address.local != channel.program() && owners.contains_key(&address.local))
@@ -69,7 +85,8 @@ impl Switch {
         for id in lost.map(|(_, program)| program.id).collect::<Vec<_>>() {
             self.close(id, now);
         }
-        self.local_names().retain(|name, program| name == program || !owners.contains_key(name));
+        self.local_names()
+            .retain(|name, program| name == program || !owners.contains_key(name));
         self.directory.claims.retain(|node, _| {
             self.ports.links.contains_key(node) || owners.values().any(|owner| owner == node)
         });
@@ -84,7 +101,11 @@ impl Switch {
     }
 
     fn refresh(&mut self, is_affected: impl Fn(&Channel) -> bool) {
-        for channel in self.channels.values_mut().filter(|channel| is_affected(channel)) {
+        for channel in self
+            .channels
+            .values_mut()
+            .filter(|channel| is_affected(channel))
+        {
             channel.refresh(&self.directory, &mut self.ports);
         }
     }
@@ -105,7 +126,10 @@ impl Switch {
     }
 
     fn remove_channels(&mut self, is_over: impl Fn(&Address, &Channel) -> bool) {
-        for (_, channel) in self.channels.extract_if(.., |address, channel| is_over(address, channel)) {
+        for (_, channel) in self
+            .channels
+            .extract_if(.., |address, channel| is_over(address, channel))
+        {
             channel.remove(&mut self.ports);
         }
     }
@@ -118,7 +142,12 @@ impl Switch {
 
 impl Engine for Switch {
     fn handle_open(&mut self, id: ConnectionId, identity: Identity, grants: Grants, _: Instant) {
-        let connection = Connection { identity: identity.clone(), grants, unsent: 0, is_congested: false };
+        let connection = Connection {
+            identity: identity.clone(),
+            grants,
+            unsent: 0,
+            is_congested: false,
+        };
         self.ports.connections.insert(id, connection);
         if let Identity::Hub(node) = &identity {
             self.ports.links.insert(node.clone(), id);
@@ -127,18 +156,24 @@ impl Engine for Switch {
     }
 
     fn handle_message(&mut self, id: ConnectionId, message: Bytes, now: Instant) {
-        let Some(connection) = self.ports.connections.get(&id) else { return };
+        let Some(connection) = self.ports.connections.get(&id) else {
+            return;
+        };
         match connection.identity.clone() {
             Identity::Hub(node) => self.handle_link(&node, &message, now),
             Identity::Program(name) => match Frame::parse(&message) {
-                Some(frame) if message.len() <= MESSAGE_MAX => self.handle_frame(id, &name, frame, now),
+                Some(frame) if message.len() <= MESSAGE_MAX => {
+                    self.handle_frame(id, &name, frame, now)
+                }
                 _ => self.ports.count("dropped_malformed"),
             },
         }
     }
 
     fn handle_sent(&mut self, id: ConnectionId, bytes: usize, _: Instant) {
-        let Some(connection) = self.ports.connections.get_mut(&id) else { return };
+        let Some(connection) = self.ports.connections.get_mut(&id) else {
+            return;
+        };
         connection.unsent = connection.unsent.saturating_sub(bytes);
         if connection.unsent > 0 || !std::mem::take(&mut connection.is_congested) {
             return;
@@ -157,7 +192,9 @@ impl Engine for Switch {
     }
 
     fn handle_grants(&mut self, id: ConnectionId, grants: Grants, _: Instant) {
-        let Some(connection) = self.ports.connections.get_mut(&id) else { return };
+        let Some(connection) = self.ports.connections.get_mut(&id) else {
+            return;
+        };
         if connection.grants != grants {
             connection.grants = grants;
             let identity = connection.identity.clone();
@@ -166,13 +203,22 @@ impl Engine for Switch {
     }
 
     fn handle_close(&mut self, id: ConnectionId, now: Instant) {
-        let Some(connection) = self.ports.connections.remove(&id) else { return };
+        let Some(connection) = self.ports.connections.remove(&id) else {
+            return;
+        };
         self.ports.links.retain(|_, link| *link != id);
         if let Identity::Program(name) = connection.identity
-            && self.ports.programs.get(&name).is_some_and(|program| program.id == id)
+            && self
+                .ports
+                .programs
+                .get(&name)
+                .is_some_and(|program| program.id == id)
         {
             self.ports.programs.remove(&name);
-            let channels = self.channels.values_mut().filter(|channel| channel.program() == name);
+            let channels = self
+                .channels
+                .values_mut()
+                .filter(|channel| channel.program() == name);
             channels.for_each(|channel| channel.handle_disconnect(now));
             self.local_names().retain(|_, program| *program != name);
             self.advertise();
@@ -200,7 +246,11 @@ impl Engine for Switch {
             } else if let Some(message) = self.ports.loopback.pop_front() {
                 self.handle_link(&self.ports.node.clone(), &message, now);
             } else {
-                let stalls = self.ports.programs.values().filter_map(|program| program.stalls.check_at);
+                let stalls = self
+                    .ports
+                    .programs
+                    .values()
+                    .filter_map(|program| program.stalls.check_at);
                 return Output::Wait(stalls.chain(self.probe_at).chain(self.expire_at).min());
             }
         }
@@ -210,7 +260,10 @@ impl Engine for Switch {
         let gauges = [
             ("programs", self.ports.programs.len()),
             ("channels", self.channels.len()),
-            ("queued_messages", self.channels.values().map(Channel::queued).sum()),
+            (
+                "queued_messages",
+                self.channels.values().map(Channel::queued).sum(),
+            ),
             ("queued_bytes", self.ports.queued_bytes),
         ];
         let mut statistics = self.ports.counters.clone();

@@ -95,22 +95,34 @@ impl<'a> Message<'a> {
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let fit = |texts: &[&str]| texts.iter().all(|text| text.len() <= TEXT_MAX);
         let is_safe = |payload: &[u8]| payload.len() <= MESSAGE_MAX && msgpack::is_valid(payload);
-        minicbor::decode(bytes).ok().filter(|message| match message {
-            Self::Names(names) => {
-                names.len() <= HUB_NAMES_MAX && names.iter().all(|(name, program)| fit(&[name, program]))
-            }
-            Self::Broadcast { source, channel, payload } => fit(&[source, channel]) && is_safe(payload),
-            Self::Channel { event: Event::Data { payload, .. }, .. } if !is_safe(payload) => false,
-            Self::Channel { address, .. } => fit(&[&address.local, &address.remote, &address.name]),
-        })
+        minicbor::decode(bytes)
+            .ok()
+            .filter(|message| match message {
+                Self::Names(names) => {
+                    names.len() <= HUB_NAMES_MAX
+                        && names.iter().all(|(name, program)| fit(&[name, program]))
+                }
+                Self::Broadcast {
+                    source,
+                    channel,
+                    payload,
+                } => fit(&[source, channel]) && is_safe(payload),
+                Self::Channel {
+                    event: Event::Data { payload, .. },
+                    ..
+                } if !is_safe(payload) => false,
+                Self::Channel { address, .. } => {
+                    fit(&[&address.local, &address.remote, &address.name])
+                }
+            })
     }
 }
 
 /// FNV-1a, which is the same in every release. A program that crafts a collision loses only its own message.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+    })
 }
 
 impl Switch {
@@ -120,12 +132,16 @@ impl Switch {
                 self.directory.claims.insert(node.into(), names);
                 self.apply_names(node);
             }
-            Some(Message::Broadcast { source, channel, payload }) => {
-                self.handle_broadcast(node, source, channel, payload)
-            }
-            Some(Message::Channel { address, is_granted, event }) => {
-                self.handle_event(node, &address, is_granted, event, now)
-            }
+            Some(Message::Broadcast {
+                source,
+                channel,
+                payload,
+            }) => self.handle_broadcast(node, source, channel, payload),
+            Some(Message::Channel {
+                address,
+                is_granted,
+                event,
+            }) => self.handle_event(node, &address, is_granted, event, now),
             None => self.ports.count("dropped_malformed"),
         }
     }
@@ -140,14 +156,20 @@ impl Switch {
     }
 
     pub(crate) fn local_names(&mut self) -> &mut Names {
-        self.directory.claims.entry(self.ports.node.clone()).or_default()
+        self.directory
+            .claims
+            .entry(self.ports.node.clone())
+            .or_default()
     }
 
     /// Refreshes the channels to a node, and those whose other end has moved.
     fn apply_names(&mut self, node: &str) {
         self.directory.update();
         for (address, channel) in &mut self.channels {
-            let current = self.directory.resolve(&address.remote).map(|(_, node)| node.as_str());
+            let current = self
+                .directory
+                .resolve(&address.remote)
+                .map(|(_, node)| node.as_str());
             if current == Some(node) || current != channel.node.as_deref() {
                 channel.refresh(&self.directory, &mut self.ports);
             }
@@ -165,24 +187,45 @@ impl Switch {
         let listens = |name: &&String| {
             *name != sender && self.ports.program_may(name, Action::Subscribe, &topic) == Some(true)
         };
-        for program in self.ports.programs.keys().filter(listens).cloned().collect::<Vec<_>>() {
+        for program in self
+            .ports
+            .programs
+            .keys()
+            .filter(listens)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             if self.ports.program_has_room(&program) {
-                self.ports.send_frame(&program, |id| frame::broadcast(id, source, channel, payload));
+                self.ports.send_frame(&program, |id| {
+                    frame::broadcast(id, source, channel, payload)
+                });
             } else {
                 self.ports.count("dropped_broadcasts");
             }
         }
     }
 
-    fn handle_event(&mut self, node: &str, address: &Address, is_granted: bool, event: Event, now: Instant) {
+    fn handle_event(
+        &mut self,
+        node: &str,
+        address: &Address,
+        is_granted: bool,
+        event: Event,
+        now: Instant,
+    ) {
         let Some(peer) = self.directory.program_at(node, &address.remote) else {
             return self.ports.count("dropped_foreign_name");
         };
         if let Some(channel) = self.channels.get_mut(address) {
-            let peer = Party { program: peer.clone(), is_granted };
+            let peer = Party {
+                program: peer.clone(),
+                is_granted,
+            };
             return channel.handle_event(event, peer, &mut self.ports, now);
         }
-        let Some(program) = self.directory.program_at(&self.ports.node, &address.local) else { return };
+        let Some(program) = self.directory.program_at(&self.ports.node, &address.local) else {
+            return;
+        };
         let is_allowed = (is_granted && self.ports.hub_may(node, Action::Channel, program))
             || self.ports.program_may(program, Action::Channel, peer) == Some(true);
         if !is_allowed {

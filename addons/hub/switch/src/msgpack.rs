@@ -19,7 +19,8 @@ pub(crate) enum Value<'a> {
 impl Value<'_> {
     pub(crate) fn write(self, output: &mut Vec<u8>) {
         // The limits on names keep all lengths within 16 bits.
-        let mut head = |marker, length: usize| output.extend([marker, (length >> 8) as u8, length as u8]);
+        let mut head =
+            |marker, length: usize| output.extend([marker, (length >> 8) as u8, length as u8]);
         match self {
             Self::Text(text) => {
                 head(0xda, text.len());
@@ -27,7 +28,9 @@ impl Value<'_> {
             }
             Self::Texts(texts) => {
                 head(0xdc, texts.len());
-                texts.iter().for_each(|text| Value::Text(text).write(output));
+                texts
+                    .iter()
+                    .for_each(|text| Value::Text(text).write(output));
             }
             Self::Map(fields) => {
                 head(0xde, fields.len());
@@ -46,14 +49,19 @@ pub(crate) struct Fields<'a>(Vec<(&'a str, &'a [u8])>);
 
 impl<'a> Fields<'a> {
     pub(crate) fn parse(mut input: &'a [u8]) -> Option<Self> {
-        let Head::Map(count @ ..=FIELDS_MAX) = head(&mut input)? else { return None };
+        let Head::Map(count @ ..=FIELDS_MAX) = head(&mut input)? else {
+            return None;
+        };
         let fields = (0..count).map(|_| Some((text(&mut input)?, value(&mut input, DEPTH_MAX)?)));
         let fields = fields.collect::<Option<_>>()?;
         input.is_empty().then_some(Self(fields))
     }
 
     pub(crate) fn encoded(&self, name: &str) -> Option<&'a [u8]> {
-        self.0.iter().find(|field| field.0 == name).map(|field| field.1)
+        self.0
+            .iter()
+            .find(|field| field.0 == name)
+            .map(|field| field.1)
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
@@ -62,8 +70,14 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn texts(&self, name: &str, count_max: usize) -> Option<Vec<String>> {
         let mut input = self.encoded(name)?;
-        let Head::Array(count) = head(&mut input)? else { return None };
-        (count <= count_max).then(|| (0..count).map(|_| text(&mut input).map(String::from)).collect())?
+        let Head::Array(count) = head(&mut input)? else {
+            return None;
+        };
+        (count <= count_max).then(|| {
+            (0..count)
+                .map(|_| text(&mut input).map(String::from))
+                .collect()
+        })?
     }
 }
 
@@ -81,8 +95,12 @@ enum Head<'a> {
 }
 
 fn text<'a>(input: &mut &'a [u8]) -> Option<&'a str> {
-    let Head::Text(bytes) = head(input)? else { return None };
-    str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_MAX)
+    let Head::Text(bytes) = head(input)? else {
+        return None;
+    };
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|text| text.len() <= TEXT_MAX)
 }
 
 fn value<'a>(input: &mut &'a [u8], depth: usize) -> Option<&'a [u8]> {
@@ -93,7 +111,9 @@ fn value<'a>(input: &mut &'a [u8], depth: usize) -> Option<&'a [u8]> {
         Head::Map(count) => {
             for _ in 0..count {
                 // msgpackr throws if a key is an object.
-                let (Head::Text(_) | Head::Primitive) = head(input)? else { return None };
+                let (Head::Text(_) | Head::Primitive) = head(input)? else {
+                    return None;
+                };
                 value(input, depth)?;
             }
         }
@@ -106,15 +126,25 @@ fn value<'a>(input: &mut &'a [u8], depth: usize) -> Option<&'a [u8]> {
 fn head<'a>(input: &mut &'a [u8]) -> Option<Head<'a>> {
     let marker = usize::from(*input.split_off_first()?);
     let mut take = |count: usize| input.split_off(..count);
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+    let number = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .fold(0, |sum, byte| sum << 8 | usize::from(*byte))
+    };
     match marker {
         0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0.. => Some(Head::Primitive),
         0x80..=0x8f => Some(Head::Map(marker - 0x80)),
         0x90..=0x9f => Some(Head::Array(marker - 0x90)),
         0xa0..=0xbf => take(marker - 0xa0).map(Head::Text),
-        0xc4..=0xc6 => take(1 << (marker - 0xc4)).map(number).and_then(take).map(|_| Head::Object),
+        0xc4..=0xc6 => take(1 << (marker - 0xc4))
+            .map(number)
+            .and_then(take)
+            .map(|_| Head::Object),
         0xca..=0xd3 => take(1 << (marker & 3)).map(|_| Head::Primitive),
-        0xd9..=0xdb => take(1 << (marker - 0xd9)).map(number).and_then(take).map(Head::Text),
+        0xd9..=0xdb => take(1 << (marker - 0xd9))
+            .map(number)
+            .and_then(take)
+            .map(Head::Text),
         0xdc | 0xdd => take(2 << (marker & 1)).map(number).map(Head::Array),
         0xde | 0xdf => take(2 << (marker & 1)).map(number).map(Head::Map),
         // Of the extensions, only `undefined` and dates are safe. Others throw or change the decoder's state.

@@ -47,7 +47,9 @@ pub(crate) struct Program {
 
 impl Ports {
     pub(crate) fn send(&mut self, id: ConnectionId, message: Bytes) {
-        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
         if connection.unsent >= UNSENT_MAX {
             self.overflowed.insert(id);
         } else {
@@ -59,7 +61,9 @@ impl Ports {
 
     /// Sends the frame that `build` makes from an unused packet ID.
     pub(crate) fn send_frame(&mut self, program: &str, build: impl FnOnce(&str) -> Bytes) {
-        let Some(id) = self.programs.get(program).map(|program| program.id) else { return };
+        let Some(id) = self.programs.get(program).map(|program| program.id) else {
+            return;
+        };
         let frame = build(&format!("{:x}", self.random()));
         self.send(id, frame);
     }
@@ -73,7 +77,8 @@ impl Ports {
     }
 
     pub(crate) fn report(&mut self, text: String, detail: String, is_problem: bool) {
-        self.outputs.push_back(Output::Report(Report::new(text, detail, is_problem)));
+        self.outputs
+            .push_back(Output::Report(Report::new(text, detail, is_problem)));
     }
 
     /// Sends a probe whose ID contains the current time.
@@ -89,18 +94,23 @@ impl Ports {
     /// Records the answer to a probe, and returns the time at which the probe was sent.
     pub(crate) fn record_echo(&mut self, name: &str, id: &str) -> Option<Instant> {
         let program = self.programs.get_mut(name)?;
-        let sent =
-            program.connected.checked_add(Duration::from_nanos(id.split_once('@')?.0.parse().ok()?))?;
+        let sent = program
+            .connected
+            .checked_add(Duration::from_nanos(id.split_once('@')?.0.parse().ok()?))?;
         program.probes.answered = sent.min(program.probes.latest);
         Some(program.probes.answered)
     }
 
     pub(crate) fn has_room(&self, id: ConnectionId) -> bool {
-        self.connections.get(&id).is_some_and(|connection| !connection.is_congested)
+        self.connections
+            .get(&id)
+            .is_some_and(|connection| !connection.is_congested)
     }
 
     pub(crate) fn program_has_room(&self, name: &str) -> bool {
-        self.programs.get(name).is_some_and(|program| self.has_room(program.id))
+        self.programs
+            .get(name)
+            .is_some_and(|program| self.has_room(program.id))
     }
 
     pub(crate) fn hub_has_room(&self, node: &str) -> bool {
@@ -109,7 +119,12 @@ impl Ports {
 
     /// Whether the policy allows a program an action. `None` if it is not connected.
     pub(crate) fn program_may(&self, program: &str, action: Action, name: &str) -> Option<bool> {
-        Some(self.connections.get(&self.programs.get(program)?.id)?.grants.allows(action, name))
+        Some(
+            self.connections
+                .get(&self.programs.get(program)?.id)?
+                .grants
+                .allows(action, name),
+        )
     }
 
     /// Whether the policy allows a hub an action. Without a link there is nothing to restrict.
@@ -125,6 +140,10 @@ impl Ports {
     /// A number that differs at each call and in each run. It is not secret.
     pub(crate) fn random(&mut self) -> u64 {
         self.serial += 1;
-        digest([self.serial, self.seed].map(u64::to_le_bytes).as_flattened())
+        digest(
+            [self.serial, self.seed]
+                .map(u64::to_le_bytes)
+                .as_flattened(),
+        )
     }
 }

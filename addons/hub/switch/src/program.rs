@@ -14,8 +14,18 @@ use crate::stall::{self, Stalls};
 use crate::{Switch, topic};
 
 impl Switch {
-    pub(crate) fn handle_frame(&mut self, id: ConnectionId, program: &str, frame: Frame, now: Instant) {
-        let is_admitted = self.ports.programs.get(program).is_some_and(|admitted| admitted.id == id);
+    pub(crate) fn handle_frame(
+        &mut self,
+        id: ConnectionId,
+        program: &str,
+        frame: Frame,
+        now: Instant,
+    ) {
+        let is_admitted = self
+            .ports
+            .programs
+            .get(program)
+            .is_some_and(|admitted| admitted.id == id);
         match frame {
             Frame::Init(name) if !is_admitted => self.admit(id, program, name, now),
             _ if !is_admitted => self.ports.count("dropped_malformed"),
@@ -27,20 +37,29 @@ impl Switch {
             }
             Frame::Echo(probe) => self.handle_echo(program, probe, now),
             Frame::TopologyRequest(source, reply) => {
-                for (name, edges) in self.directory.topology(&self.ports.node, self.ports.links.keys()) {
-                    let response = |id: &str| frame::topology_response(id, &reply, source, &name, &edges);
+                for (name, edges) in self
+                    .directory
+                    .topology(&self.ports.node, self.ports.links.keys())
+                {
+                    let response =
+                        |id: &str| frame::topology_response(id, &reply, source, &name, &edges);
                     self.ports.send_frame(program, response);
                 }
             }
             Frame::TopologyResponse(name) => {
                 if self.learn(program, name) {
-                    let channels = self.channels.iter_mut().filter(|(address, _)| address.local == name);
+                    let channels = self
+                        .channels
+                        .iter_mut()
+                        .filter(|(address, _)| address.local == name);
                     channels.for_each(|(_, channel)| channel.handle_presence(&mut self.ports));
                 }
             }
-            Frame::Broadcast { source, channel, payload } => {
-                self.broadcast(program, source, channel, payload)
-            }
+            Frame::Broadcast {
+                source,
+                channel,
+                payload,
+            } => self.broadcast(program, source, channel, payload),
             Frame::Direct(address) => stall::refuse_direct(&address, &mut self.ports),
             Frame::Channel(address, packet, reply) => {
                 self.handle_packet(program, &address, packet, &reply, now)
@@ -60,10 +79,19 @@ impl Switch {
             self.ports.count("refused_name_taken");
             return self.close(id, now);
         }
-        let probes = Probes { latest: now, answered: now };
-        self.ports
-            .programs
-            .insert(name.into(), Program { id, connected: now, probes, stalls: Stalls::new(now) });
+        let probes = Probes {
+            latest: now,
+            answered: now,
+        };
+        self.ports.programs.insert(
+            name.into(),
+            Program {
+                id,
+                connected: now,
+                probes,
+                stalls: Stalls::new(now),
+            },
+        );
         self.learn(program, name);
         self.refresh(|channel| channel.program() == program);
     }
@@ -71,10 +99,15 @@ impl Switch {
     /// Returns whether the program may use a name. A free name is assigned to the program.
     fn learn(&mut self, program: &str, name: &str) -> bool {
         if self.directory.claim(&self.ports.node, program, name) {
-            self.remove_channels(|address, channel| address.local == name && channel.program() != program);
+            self.remove_channels(|address, channel| {
+                address.local == name && channel.program() != program
+            });
             self.advertise();
         }
-        let is_own = self.directory.resolve(name).is_some_and(|(holder, _)| holder == program);
+        let is_own = self
+            .directory
+            .resolve(name)
+            .is_some_and(|(holder, _)| holder == program);
         if !is_own {
             self.ports.count("dropped_foreign_name");
         }
@@ -83,7 +116,11 @@ impl Switch {
 
     fn handle_echo(&mut self, program: &str, probe: &str, now: Instant) {
         let answered = self.ports.record_echo(program, probe);
-        for channel in self.channels.values_mut().filter(|channel| channel.program() == program) {
+        for channel in self
+            .channels
+            .values_mut()
+            .filter(|channel| channel.program() == program)
+        {
             match answered {
                 Some(answered) => {
                     channel.forget_recent(&mut self.ports, |recent| recent.settle(answered, now))
@@ -96,7 +133,11 @@ impl Switch {
 
     /// Probes the programs that may still resend. Each answer schedules the next round.
     pub(crate) fn probe(&mut self, now: Instant) {
-        for channel in self.channels.values().filter(|channel| channel.needs_probes()) {
+        for channel in self
+            .channels
+            .values()
+            .filter(|channel| channel.needs_probes())
+        {
             let program = self.ports.programs.get(channel.program());
             if program.is_some_and(|program| program.probes.answered == program.probes.latest) {
                 self.ports.probe(channel.program(), now);
@@ -117,8 +158,14 @@ impl Switch {
                 continue;
             }
             if self.ports.hub_has_room(node) {
-                self.ports
-                    .send_message(node, &Message::Broadcast { source, channel, payload: payload.into() });
+                self.ports.send_message(
+                    node,
+                    &Message::Broadcast {
+                        source,
+                        channel,
+                        payload: payload.into(),
+                    },
+                );
             } else {
                 self.ports.count("dropped_broadcasts");
             }
@@ -155,13 +202,19 @@ impl Switch {
 
     /// Returns whether the program can have another channel, if necessary in place of an idle one.
     fn make_room(&mut self, program: &str) -> bool {
-        let channels = self.channels.iter().filter(|(_, channel)| channel.program() == program);
+        let channels = self
+            .channels
+            .iter()
+            .filter(|(_, channel)| channel.program() == program);
         if channels.clone().count() < CHANNELS_MAX {
             return true;
         }
-        let idle =
-            channels.filter(|(_, channel)| channel.queued() == 0).min_by_key(|(_, channel)| channel.used);
-        let Some(idle) = idle.map(|(address, _)| address.clone()) else { return false };
+        let idle = channels
+            .filter(|(_, channel)| channel.queued() == 0)
+            .min_by_key(|(_, channel)| channel.used);
+        let Some(idle) = idle.map(|(address, _)| address.clone()) else {
+            return false;
+        };
         self.remove_channels(|address, _| *address == idle);
         true
     }

@@ -53,7 +53,13 @@ pub(crate) enum Verdict {
 
 impl Recent {
     pub(crate) fn new(attempts: u32, probes: Option<Probes>, now: Instant) -> Self {
-        Self { seen: now, attempts, probes, due: None, trial: None }
+        Self {
+            seen: now,
+            attempts,
+            probes,
+            due: None,
+            trial: None,
+        }
     }
 
     /// Classifies another packet with the same content.
@@ -68,7 +74,11 @@ impl Recent {
             }
             (None, Some((then, probes))) if probes.answered < then.latest => Verdict::Resend,
             (None, _) => {
-                self.trial = Some(Trial { attempts: 1, expected: now, lead: Duration::ZERO });
+                self.trial = Some(Trial {
+                    attempts: 1,
+                    expected: now,
+                    lead: Duration::ZERO,
+                });
                 Verdict::Undecided
             }
         };
@@ -86,8 +96,13 @@ impl Recent {
 
     /// Handles the answer to a probe. Returns whether a resend is now ruled out.
     pub(crate) fn settle(&mut self, answered: Instant, now: Instant) -> bool {
-        let has_read_ack = self.trial.is_none() && self.probes.is_some_and(|then| answered > then.latest);
-        has_read_ack && answered >= *self.due.get_or_insert(now + backoff(self.attempts) + TIMER_SLACK)
+        let has_read_ack =
+            self.trial.is_none() && self.probes.is_some_and(|then| answered > then.latest);
+        has_read_ack
+            && answered
+                >= *self
+                    .due
+                    .get_or_insert(now + backoff(self.attempts) + TIMER_SLACK)
     }
 }
 
@@ -101,7 +116,9 @@ impl Trial {
         } else if self.attempts < TRIAL_ATTEMPTS {
             Verdict::Undecided
         } else {
-            Verdict::New { attempts: self.attempts }
+            Verdict::New {
+                attempts: self.attempts,
+            }
         }
     }
 }

@@ -27,7 +27,11 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { invitations: BTreeSet::new(), has_channel: false, check_at: Some(now + STALL_TIMEOUT) }
+        Self {
+            invitations: BTreeSet::new(),
+            has_channel: false,
+            check_at: Some(now + STALL_TIMEOUT),
+        }
     }
 
     pub(crate) fn handle_invitation(&mut self, address: &Address, now: Instant) {
@@ -46,14 +50,23 @@ impl Switch {
     /// A sentence for each connected program that has not used any channel.
     #[must_use]
     pub fn hints(&self) -> Vec<String> {
-        let idle = self.ports.programs.iter().filter(|(_, program)| !program.stalls.has_channel);
+        let idle = self
+            .ports
+            .programs
+            .iter()
+            .filter(|(_, program)| !program.stalls.has_channel);
         idle.map(|(name, _)| hint(name)).collect()
     }
 
     /// Reports the stalls that have lasted long enough.
     pub(crate) fn report_stalls(&mut self, now: Instant) {
         for name in self.ports.programs.keys().cloned().collect::<Vec<_>>() {
-            let Some(stalls) = self.ports.programs.get_mut(&name).map(|program| &mut program.stalls) else {
+            let Some(stalls) = self
+                .ports
+                .programs
+                .get_mut(&name)
+                .map(|program| &mut program.stalls)
+            else {
                 continue;
             };
             if stalls.check_at.take_if(|at| *at <= now).is_none() {
@@ -63,7 +76,12 @@ impl Switch {
             if invitations.is_empty() && !stalls.has_channel {
                 self.ports.report(hint(&name), String::new(), false);
             }
-            for Address { local, remote, name } in invitations {
+            for Address {
+                local,
+                remote,
+                name,
+            } in invitations
+            {
                 let text = format!(
                     "{local:?} has not created the channel {name:?} that {remote:?} waits for: {ADVICE}"
                 );
@@ -75,7 +93,11 @@ impl Switch {
 
 /// Reports a program's request for a direct channel.
 pub(crate) fn refuse_direct(address: &Address, ports: &mut Ports) {
-    let Address { local, remote, name } = address;
+    let Address {
+        local,
+        remote,
+        name,
+    } = address;
     ports.count("refused_direct");
     ports.report(
         format!("the channel {name:?} from {local:?} to {remote:?} cannot open: {ADVICE}"),
@@ -85,5 +107,7 @@ pub(crate) fn refuse_direct(address: &Address, ports: &mut Ports) {
 }
 
 fn hint(program: &str) -> String {
-    format!("{program:?} is connected but has opened no channel; if it hangs in makeChannel: {ADVICE}")
+    format!(
+        "{program:?} is connected but has opened no channel; if it hangs in makeChannel: {ADVICE}"
+    )
 }

@@ -21,13 +21,24 @@ const RESERVED_NAMES: [&str; 4] = [".", "..", "all", "default"];
 /// effects, or block.
 pub(crate) fn open_namespace(descriptor: impl AsFd) -> Result<File> {
     let own = File::open("/proc/self/ns/net")?;
-    ensure!(file_system(&descriptor)? == file_system(own)?, "the descriptor is not a network namespace");
-    Ok(File::open(format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd()))?)
+    ensure!(
+        file_system(&descriptor)? == file_system(own)?,
+        "the descriptor is not a network namespace"
+    );
+    Ok(File::open(format!(
+        "/proc/self/fd/{}",
+        descriptor.as_fd().as_raw_fd()
+    ))?)
 }
 
 /// Reads only cached attributes. statfs(2) would wait for the server of a hostile FUSE file system.
 fn file_system(file: impl AsFd) -> Result<(u32, u32)> {
-    let status = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
+    let status = statx(
+        file,
+        "",
+        AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC,
+        StatxFlags::empty(),
+    )?;
     Ok((status.stx_dev_major, status.stx_dev_minor))
 }
 
@@ -46,9 +57,21 @@ pub fn require_owner(uid: u32) -> Result<()> {
     set_thread_res_uid(None, Uid::from_raw(uid), None)?;
     // With SECBIT_NO_SETUID_FIXUP, the change of the ID leaves the capabilities.
     let none = CapabilitySet::empty();
-    set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
-    let is_owner = Socket::new(Domain::IPV4, Type::DGRAM, None)?.set_mark(1).is_ok();
-    ensure!(is_owner, "user {uid} does not own this network namespace: use sudo, or join the group hopmesh");
+    set_capabilities(
+        None,
+        CapabilitySets {
+            effective: none,
+            permitted: none,
+            inheritable: none,
+        },
+    )?;
+    let is_owner = Socket::new(Domain::IPV4, Type::DGRAM, None)?
+        .set_mark(1)
+        .is_ok();
+    ensure!(
+        is_owner,
+        "user {uid} does not own this network namespace: use sudo, or join the group hopmesh"
+    );
     Ok(())
 }
 
@@ -57,7 +80,9 @@ pub(crate) fn plan(plan: &Plan) -> Result<()> {
     let name = &plan.name;
     ensure!(
         (1..=NAME_MAX).contains(&name.len())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)),
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)),
         "{name:?} is not an interface name: use 1 to {NAME_MAX} letters, digits, '.', '_' and '-'"
     );
     ensure!(
@@ -65,14 +90,20 @@ pub(crate) fn plan(plan: &Plan) -> Result<()> {
         "the interface name {name:?} is reserved, or looks like an option: choose another name"
     );
     if let Some(bridge) = &plan.bridge {
-        ensure!(plan.is_ethernet, "only a wire with the payload ETHERNET can join a bridge");
+        ensure!(
+            plan.is_ethernet,
+            "only a wire with the payload ETHERNET can join a bridge"
+        );
         // The kernel would end the name at a zero byte.
         ensure!(
             (1..=NAME_MAX).contains(&bridge.len()) && !bridge.contains('\0'),
             "the name of a bridge has 1 to {NAME_MAX} characters"
         );
     }
-    ensure!(plan.rules.len() <= RULES_MAX as usize, "a wire may have {RULES_MAX} routing policies");
+    ensure!(
+        plan.rules.len() <= RULES_MAX as usize,
+        "a wire may have {RULES_MAX} routing policies"
+    );
     Ok(())
 }
 
@@ -90,24 +121,44 @@ mod tests {
     use crate::Rule;
 
     fn named(name: &str) -> Plan {
-        Plan { name: name.into(), is_ethernet: true, ..Plan::default() }
+        Plan {
+            name: name.into(),
+            is_ethernet: true,
+            ..Plan::default()
+        }
     }
 
     #[test]
     fn only_a_namespace_is_opened() {
-        let open = |path| open_namespace(rustix::fs::open(path, OFlags::PATH, Mode::empty()).unwrap());
+        let open =
+            |path| open_namespace(rustix::fs::open(path, OFlags::PATH, Mode::empty()).unwrap());
         assert!(open("/proc/self/ns/net").is_ok());
         for path in ["/dev/null", "/", "/proc/self/ns", "/proc/self/exe"] {
-            assert!(open(path).unwrap_err().to_string().contains("not a network namespace"), "{path}");
+            assert!(
+                open(path)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("not a network namespace"),
+                "{path}"
+            );
         }
-        let link = rustix::fs::open("/proc/self/ns/net", OFlags::PATH | OFlags::NOFOLLOW, Mode::empty());
+        let link = rustix::fs::open(
+            "/proc/self/ns/net",
+            OFlags::PATH | OFlags::NOFOLLOW,
+            Mode::empty(),
+        );
         assert!(open_namespace(link.unwrap()).is_err());
         assert!(open_namespace(std::io::pipe().unwrap().0).is_err());
     }
 
     #[test]
     fn the_id_that_keeps_roots_rights_is_no_user() {
-        assert!(require_owner(u32::MAX).unwrap_err().to_string().contains("there is no user"));
+        assert!(
+            require_owner(u32::MAX)
+                .unwrap_err()
+                .to_string()
+                .contains("there is no user")
+        );
     }
 
     #[test]
@@ -115,7 +166,18 @@ mod tests {
         for name in ["a", "hw-93f04d12", "eth0.7_x", "123456789012345"] {
             assert!(plan(&named(name)).is_ok(), "{name}");
         }
-        let hostile = ["", "1234567890123456", "a%d", "../lo", "a b", "a:1", "lo\0x", "a\n", "ä", "-a"];
+        let hostile = [
+            "",
+            "1234567890123456",
+            "a%d",
+            "../lo",
+            "a b",
+            "a:1",
+            "lo\0x",
+            "a\n",
+            "ä",
+            "-a",
+        ];
         for name in hostile.into_iter().chain([".", "..", "all", "default"]) {
             let error = plan(&named(name)).expect_err(name).to_string();
             assert!(!error.contains(char::is_control), "{error:?}");
@@ -124,9 +186,18 @@ mod tests {
 
     #[test]
     fn a_bridge_needs_ethernet_and_a_name_that_the_kernel_reads_whole() {
-        let port = |bridge: &str| Plan { bridge: Some(bridge.into()), ..named("w") };
+        let port = |bridge: &str| Plan {
+            bridge: Some(bridge.into()),
+            ..named("w")
+        };
         assert!(plan(&port("br+0")).is_ok());
-        assert!(plan(&Plan { is_ethernet: false, ..port("br0") }).is_err());
+        assert!(
+            plan(&Plan {
+                is_ethernet: false,
+                ..port("br0")
+            })
+            .is_err()
+        );
         for bridge in ["", "br0\0x", &"b".repeat(1 << 16)] {
             assert!(plan(&port(bridge)).is_err());
         }
@@ -135,8 +206,17 @@ mod tests {
     #[test]
     fn rules_stay_within_the_tables_of_their_device() {
         let from = Default::default();
-        let rule = Rule { from, protocol: None, source_ports: None, destination_ports: None, routes: vec![] };
-        let with = |count| Plan { rules: vec![rule.clone(); count], ..named("w") };
+        let rule = Rule {
+            from,
+            protocol: None,
+            source_ports: None,
+            destination_ports: None,
+            routes: vec![],
+        };
+        let with = |count| Plan {
+            rules: vec![rule.clone(); count],
+            ..named("w")
+        };
         assert!(plan(&with(RULES_MAX as usize)).is_ok());
         assert!(plan(&with(RULES_MAX as usize + 1)).is_err());
     }
@@ -145,10 +225,22 @@ mod tests {
     fn only_a_client_on_a_lan_accepts_router_advertisements() {
         assert!(accepts_advertisements(&named("w")));
         for other in [
-            Plan { is_ethernet: false, ..named("w") },
-            Plan { ignores_advertisements: true, ..named("w") },
-            Plan { addresses: vec!["10.0.0.1/32".parse().unwrap()], ..named("w") },
-            Plan { bridge: Some("br0".into()), ..named("w") },
+            Plan {
+                is_ethernet: false,
+                ..named("w")
+            },
+            Plan {
+                ignores_advertisements: true,
+                ..named("w")
+            },
+            Plan {
+                addresses: vec!["10.0.0.1/32".parse().unwrap()],
+                ..named("w")
+            },
+            Plan {
+                bridge: Some("br0".into()),
+                ..named("w")
+            },
         ] {
             assert!(!accepts_advertisements(&other), "{other:?}");
         }

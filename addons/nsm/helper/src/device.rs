@@ -51,36 +51,77 @@ pub(crate) async fn create(namespace: &OwnedFd, plan: &Plan) -> Result<OwnedFd> 
     let mut tasks = JoinSet::new();
     let there = inside(&namespace, || connect(&mut tasks))?;
     let name = &plan.name;
-    ensure!(index(&there, name).await.is_none(), "{NAME_IN_USE} {name}: choose another name");
-    if plan.addresses.iter().any(|address| address.addr().is_ipv6()) {
-        let is_off = inside(&namespace, || Ok(fs::read(IPV6_OFF)?)).is_ok_and(|value| value != b"0\n");
-        ensure!(!is_off, "IPv6 is off in the namespace: turn it on, or offer the service with IPv4 only");
+    ensure!(
+        index(&there, name).await.is_none(),
+        "{NAME_IN_USE} {name}: choose another name"
+    );
+    if plan
+        .addresses
+        .iter()
+        .any(|address| address.addr().is_ipv6())
+    {
+        let is_off =
+            inside(&namespace, || Ok(fs::read(IPV6_OFF)?)).is_ok_and(|value| value != b"0\n");
+        ensure!(
+            !is_off,
+            "IPv6 is off in the namespace: turn it on, or offer the service with IPv4 only"
+        );
     }
     let bridge = match &plan.bridge {
-        Some(name) => {
-            Some(bridge_index(&there, name).await.with_context(|| format!("there is no bridge {name:?}"))?)
-        }
+        Some(name) => Some(
+            bridge_index(&there, name)
+                .await
+                .with_context(|| format!("there is no bridge {name:?}"))?,
+        ),
         None => None,
     };
 
-    there.link().set(LinkUnspec::new_with_name("lo").up().build()).execute().await?;
-    let layer = if plan.is_ethernet { Layer::L2 } else { Layer::L3 };
-    let builder = DeviceBuilder::new().name("hm-new%d").layer(layer).offload(true).inherit_enable_state();
-    let device = builder.build_sync().context("cannot create a device; is /dev/net/tun available?")?;
+    there
+        .link()
+        .set(LinkUnspec::new_with_name("lo").up().build())
+        .execute()
+        .await?;
+    let layer = if plan.is_ethernet {
+        Layer::L2
+    } else {
+        Layer::L3
+    };
+    let builder = DeviceBuilder::new()
+        .name("hm-new%d")
+        .layer(layer)
+        .offload(true)
+        .inherit_enable_state();
+    let device = builder
+        .build_sync()
+        .context("cannot create a device; is /dev/net/tun available?")?;
     let mut mac = plan.mac;
     if bridge.is_some() && mac.is_none() {
         mac.insert(device.mac_address()?)[0] = PORT_MAC_START;
     }
-    let moved = LinkUnspec::new_with_index(device.if_index()?).setns_by_fd(namespace.as_raw_fd()).name(name);
-    connect(&mut tasks)?.link().set(moved.build()).execute().await.context("cannot move the device")?;
+    let moved = LinkUnspec::new_with_index(device.if_index()?)
+        .setns_by_fd(namespace.as_raw_fd())
+        .name(name);
+    connect(&mut tasks)?
+        .link()
+        .set(moved.build())
+        .execute()
+        .await
+        .context("cannot move the device")?;
     if !check::accepts_advertisements(plan) {
         // Only this file has the setting. It is missing without IPv6, and read-only if the helper runs in a container.
         let path = format!("/proc/sys/net/ipv6/conf/{name}/accept_ra");
         let _unavailable = inside(&namespace, || Ok(fs::write(path, "0")?));
     }
-    configure(&there, &Plan { mac, ..plan.clone() }, bridge)
-        .await
-        .with_context(|| format!("cannot configure {name}"))?;
+    configure(
+        &there,
+        &Plan {
+            mac,
+            ..plan.clone()
+        },
+        bridge,
+    )
+    .await
+    .with_context(|| format!("cannot configure {name}"))?;
     // Containers often have a read-only /proc/sys. The wire works without ping sockets.
     let _read_only = inside(&namespace, allow_ping);
     Ok(device.as_fd().try_clone_to_owned()?)
@@ -94,7 +135,9 @@ fn open_as(namespace: &OwnedFd, uid: u32) -> Result<File> {
 }
 
 async fn configure(netlink: &Handle, plan: &Plan, bridge: Option<u32>) -> Result<()> {
-    let device = index(netlink, &plan.name).await.context("it has disappeared")?;
+    let device = index(netlink, &plan.name)
+        .await
+        .context("it has disappeared")?;
     let mut link = LinkUnspec::new_with_index(device).mtu(plan.mtu.into()).up();
     if let Some(mac) = plan.mac.filter(|_| plan.is_ethernet) {
         link = link.address(mac.into());
@@ -104,13 +147,25 @@ async fn configure(netlink: &Handle, plan: &Plan, bridge: Option<u32>) -> Result
     }
     netlink.link().set(link.build()).execute().await?;
     for address in &plan.addresses {
-        let mut request = netlink.address().add(device, address.addr(), address.prefix_len()).replace();
+        let mut request = netlink
+            .address()
+            .add(device, address.addr(), address.prefix_len())
+            .replace();
         // Duplicate address detection would delay the first packet by a second.
         request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
-        request.execute().await.with_context(|| format!("address {address}"))?;
+        request
+            .execute()
+            .await
+            .with_context(|| format!("address {address}"))?;
     }
     for (address, mac) in plan.neighbours.iter().filter(|_| plan.is_ethernet) {
-        netlink.neighbours().add(device, *address).link_layer_address(mac).replace().execute().await?;
+        netlink
+            .neighbours()
+            .add(device, *address)
+            .link_layer_address(mac)
+            .replace()
+            .execute()
+            .await?;
     }
     routes::add(netlink, device, plan).await
 }
@@ -127,7 +182,8 @@ pub fn inside<T: Send>(namespace: &File, work: impl FnOnce() -> Result<T> + Send
         let _entered = runtime.enter();
         work()
     };
-    std::thread::scope(|scope| scope.spawn(run).join()).map_err(|_| anyhow!("the helper has failed"))?
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .map_err(|_| anyhow!("the helper has failed"))?
 }
 
 fn connect(tasks: &mut JoinSet<()>) -> Result<Handle> {
@@ -144,17 +200,30 @@ async fn index(netlink: &Handle, name: &str) -> Option<u32> {
 async fn bridge_index(netlink: &Handle, name: &str) -> Option<u32> {
     let link = find(netlink, name).await?;
     let is_bridge = |attribute: &LinkAttribute| matches!(attribute, LinkAttribute::LinkInfo(all) if all.contains(&LinkInfo::Kind(InfoKind::Bridge)));
-    link.attributes.iter().any(is_bridge).then_some(link.header.index)
+    link.attributes
+        .iter()
+        .any(is_bridge)
+        .then_some(link.header.index)
 }
 
 async fn find(netlink: &Handle, name: &str) -> Option<LinkMessage> {
-    netlink.link().get().match_name(name.to_owned()).execute().try_next().await.ok()?
+    netlink
+        .link()
+        .get()
+        .match_name(name.to_owned())
+        .execute()
+        .try_next()
+        .await
+        .ok()?
 }
 
 /// Allows ping sockets. NSM's client checks its wire with them, and a new namespace denies them to all
 /// groups.
 fn allow_ping() -> Result<()> {
-    if fs::read_to_string(PING_GROUPS)?.split_whitespace().eq(["1", "0"]) {
+    if fs::read_to_string(PING_GROUPS)?
+        .split_whitespace()
+        .eq(["1", "0"])
+    {
         fs::write(PING_GROUPS, format!("0 {}", i32::MAX))?;
     }
     Ok(())

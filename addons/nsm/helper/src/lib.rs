@@ -112,7 +112,9 @@ pub struct Rule {
 /// The helper's socket: that of its unit, or one in the state directory of a daemon that does not run as a service.
 #[must_use]
 pub fn socket(state_dir: Option<&Path>) -> PathBuf {
-    state_dir.map_or("/run/hopmesh-wire-helper.socket".into(), |directory| directory.join("wire-helper.sock"))
+    state_dir.map_or("/run/hopmesh-wire-helper.socket".into(), |directory| {
+        directory.join("wire-helper.sock")
+    })
 }
 
 /// Creates a device with offload in a namespace, whose descriptor may be an `O_PATH` one. The device disappears with its
@@ -139,10 +141,16 @@ pub fn is_name_in_use(error: &anyhow::Error) -> bool {
 /// # Errors
 /// A sentence for the user.
 pub async fn remove_rules(socket: &Path, namespace: BorrowedFd<'_>, uid: u32) -> Result<()> {
-    call(socket, namespace, Request::RemoveRules(Cleanup { uid })).await.map(drop)
+    call(socket, namespace, Request::RemoveRules(Cleanup { uid }))
+        .await
+        .map(drop)
 }
 
-async fn call(socket: &Path, namespace: BorrowedFd<'_>, request: Request) -> Result<Option<OwnedFd>> {
+async fn call(
+    socket: &Path,
+    namespace: BorrowedFd<'_>,
+    request: Request,
+) -> Result<Option<OwnedFd>> {
     let exchange = async {
         let mut stream = DescriptorStream::new(UnixStream::connect(socket).await?, 1);
         send(&mut stream, &request, Some(namespace.try_clone_to_owned()?)).await?;
@@ -154,8 +162,13 @@ async fn call(socket: &Path, namespace: BorrowedFd<'_>, request: Request) -> Res
             socket.display()
         )
     };
-    let (result, device) = timeout(TIMEOUT, exchange).await.with_context(silent)?.with_context(silent)?;
-    result.map(|()| device).map_err(|sentence| anyhow!(sentence))
+    let (result, device) = timeout(TIMEOUT, exchange)
+        .await
+        .with_context(silent)?
+        .with_context(silent)?;
+    result
+        .map(|()| device)
+        .map_err(|sentence| anyhow!(sentence))
 }
 
 async fn send(
@@ -170,7 +183,9 @@ async fn send(
     Ok(stream.shutdown().await?)
 }
 
-async fn receive<T: DeserializeOwned>(stream: &mut DescriptorStream) -> Result<(T, Option<OwnedFd>)> {
+async fn receive<T: DeserializeOwned>(
+    stream: &mut DescriptorStream,
+) -> Result<(T, Option<OwnedFd>)> {
     let mut json = vec![];
     stream.take(MESSAGE_MAX).read_to_end(&mut json).await?;
     Ok((serde_json::from_slice(&json)?, stream.descriptors().take(0)))

@@ -35,7 +35,10 @@ fn main() -> ExitCode {
 
 /// Without systemd, only root may use the socket.
 fn listen(options: &sdk::Options) -> Result<UnixListener> {
-    ensure!(rustix::process::geteuid().is_root(), "the helper needs root: use sudo");
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "the helper needs root: use sudo"
+    );
     let input = std::io::stdin();
     if rustix::net::sockopt::socket_acceptconn(&input).unwrap_or(false) {
         return Ok(input.as_fd().try_clone_to_owned()?.into());

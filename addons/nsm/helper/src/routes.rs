@@ -32,7 +32,9 @@ pub(crate) async fn add(netlink: &Handle, device: u32, plan: &Plan) -> Result<()
         let table = table_of(device, position)
             .context("the index of the interface is too high for routing policies")?;
         add_routes(netlink, device, plan, table, &rule.routes).await?;
-        add_rule(netlink, table, rule).await.with_context(|| format!("rule from {}", rule.from))?;
+        add_rule(netlink, table, rule)
+            .await
+            .with_context(|| format!("rule from {}", rule.from))?;
     }
     Ok(())
 }
@@ -41,11 +43,24 @@ pub(crate) async fn add(netlink: &Handle, device: u32, plan: &Plan) -> Result<()
 pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
     for family in [IpVersion::V4, IpVersion::V6] {
         let all = netlink.rule().get(family).execute();
-        let ours = all.try_filter_map(|rule| ready(Ok(device_of(&rule).map(|device| (device, rule)))));
+        let ours =
+            all.try_filter_map(|rule| ready(Ok(device_of(&rule).map(|device| (device, rule)))));
         // A disabled address family has no rules.
-        let rules: Vec<_> = ours.take(OLD_RULES_MAX).try_collect().await.unwrap_or_default();
+        let rules: Vec<_> = ours
+            .take(OLD_RULES_MAX)
+            .try_collect()
+            .await
+            .unwrap_or_default();
         for (device, rule) in rules {
-            if netlink.link().get().match_index(device).execute().try_next().await.is_err() {
+            if netlink
+                .link()
+                .get()
+                .match_index(device)
+                .execute()
+                .try_next()
+                .await
+                .is_err()
+            {
                 netlink.rule().del(rule).execute().await?;
             }
         }
@@ -55,13 +70,17 @@ pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
 
 /// The owner of a namespace can choose the index of a device, so the number must not wrap around to another table.
 fn table_of(device: u32, position: u32) -> Option<u32> {
-    device.checked_mul(RULES_MAX)?.checked_add(FIRST_TABLE + position)
+    device
+        .checked_mul(RULES_MAX)?
+        .checked_add(FIRST_TABLE + position)
 }
 
 /// The index of the device for which we have added a rule. `None` for the rules of other programs.
 fn device_of(rule: &RuleMessage) -> Option<u32> {
     let device = |attribute: &RuleAttribute| {
-        let RuleAttribute::Table(table) = attribute else { return None };
+        let RuleAttribute::Table(table) = attribute else {
+            return None;
+        };
         Some(table.checked_sub(FIRST_TABLE)? / RULES_MAX)
     };
     rule.attributes
@@ -71,35 +90,72 @@ fn device_of(rule: &RuleMessage) -> Option<u32> {
 }
 
 /// The metric contains the index of the device, so the routes of two wires never collide.
-async fn add_routes(netlink: &Handle, device: u32, plan: &Plan, table: u32, routes: &[Route]) -> Result<()> {
+async fn add_routes(
+    netlink: &Handle,
+    device: u32,
+    plan: &Plan,
+    table: u32,
+    routes: &[Route],
+) -> Result<()> {
     for (position, Route { prefix, via }) in routes.iter().enumerate() {
-        if routes[..position].iter().any(|earlier| earlier.prefix.trunc() == prefix.trunc()) {
+        if routes[..position]
+            .iter()
+            .any(|earlier| earlier.prefix.trunc() == prefix.trunc())
+        {
             continue;
         }
-        let route =
-            RouteMessageBuilder::<IpAddr>::new().destination_prefix(prefix.network(), prefix.prefix_len())?;
+        let route = RouteMessageBuilder::<IpAddr>::new()
+            .destination_prefix(prefix.network(), prefix.prefix_len())?;
         let route = match via.filter(|_| plan.is_ethernet) {
             Some(via) => route.gateway(via)?.onlink(),
             None => route.scope(RouteScope::Link),
         };
-        let route =
-            route.output_interface(device).table_id(table).priority(device.saturating_add(FIRST_METRIC));
-        netlink.route().add(route.build()).execute().await.with_context(|| format!("route to {prefix}"))?;
+        let route = route
+            .output_interface(device)
+            .table_id(table)
+            .priority(device.saturating_add(FIRST_METRIC));
+        netlink
+            .route()
+            .add(route.build())
+            .execute()
+            .await
+            .with_context(|| format!("route to {prefix}"))?;
     }
     Ok(())
 }
 
 async fn add_rule(netlink: &Handle, table: u32, rule: &Rule) -> Result<()> {
-    let mut request = netlink.rule().add().table_id(table).priority(PRIORITY).action(RuleAction::ToTable);
+    let mut request = netlink
+        .rule()
+        .add()
+        .table_id(table)
+        .priority(PRIORITY)
+        .action(RuleAction::ToTable);
     let message = request.message_mut();
     let range = |(start, end)| RulePortRange { start, end };
-    message.header.family =
-        if rule.from.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    message.header.family = if rule.from.addr().is_ipv4() {
+        AddressFamily::Inet
+    } else {
+        AddressFamily::Inet6
+    };
     message.header.src_len = rule.from.prefix_len();
-    message.attributes.push(RuleAttribute::Source(rule.from.network()));
-    message.attributes.extend(rule.protocol.map(|protocol| RuleAttribute::IpProtocol(protocol.into())));
-    message.attributes.extend(rule.source_ports.map(range).map(RuleAttribute::SourcePortRange));
-    message.attributes.extend(rule.destination_ports.map(range).map(RuleAttribute::DestinationPortRange));
+    message
+        .attributes
+        .push(RuleAttribute::Source(rule.from.network()));
+    message.attributes.extend(
+        rule.protocol
+            .map(|protocol| RuleAttribute::IpProtocol(protocol.into())),
+    );
+    message.attributes.extend(
+        rule.source_ports
+            .map(range)
+            .map(RuleAttribute::SourcePortRange),
+    );
+    message.attributes.extend(
+        rule.destination_ports
+            .map(range)
+            .map(RuleAttribute::DestinationPortRange),
+    );
     Ok(request.execute().await?)
 }
 
@@ -109,16 +165,25 @@ mod tests {
 
     fn rule(priority: u32, table: u32) -> RuleMessage {
         let mut rule = RuleMessage::default();
-        rule.attributes = vec![RuleAttribute::Priority(priority), RuleAttribute::Table(table)];
+        rule.attributes = vec![
+            RuleAttribute::Priority(priority),
+            RuleAttribute::Table(table),
+        ];
         rule
     }
 
     #[test]
     fn a_table_names_its_device_and_never_wraps_around() {
         for position in [0, RULES_MAX - 1] {
-            assert_eq!(device_of(&rule(PRIORITY, table_of(7, position).unwrap())), Some(7));
+            assert_eq!(
+                device_of(&rule(PRIORITY, table_of(7, position).unwrap())),
+                Some(7)
+            );
         }
-        let wraps_to_main = (MAIN_TABLE.wrapping_sub(FIRST_TABLE) / RULES_MAX, MAIN_TABLE % RULES_MAX);
+        let wraps_to_main = (
+            MAIN_TABLE.wrapping_sub(FIRST_TABLE) / RULES_MAX,
+            MAIN_TABLE % RULES_MAX,
+        );
         assert_eq!(table_of(wraps_to_main.0, wraps_to_main.1), None);
         assert_eq!(table_of(i32::MAX as u32, 0), None);
     }
@@ -126,6 +191,9 @@ mod tests {
     #[test]
     fn the_rules_of_other_programs_are_never_removed() {
         assert_eq!(device_of(&rule(PRIORITY, MAIN_TABLE)), None);
-        assert_eq!(device_of(&rule(PRIORITY + 1, FIRST_TABLE + RULES_MAX)), None);
+        assert_eq!(
+            device_of(&rule(PRIORITY + 1, FIRST_TABLE + RULES_MAX)),
+            None
+        );
     }
 }

@@ -32,7 +32,9 @@ pub async fn serve(listener: UnixListener) -> Result<()> {
         let _caller_is_gone = timeout(TIMEOUT, answer(stream, queues)).await;
         Ok(())
     };
-    Ok(callers.try_for_each_concurrent(REQUESTS_MAX, serve_caller).await?)
+    Ok(callers
+        .try_for_each_concurrent(REQUESTS_MAX, serve_caller)
+        .await?)
 }
 
 async fn answer(stream: UnixStream, queues: &Queues) -> Result<()> {
@@ -45,14 +47,20 @@ async fn answer(stream: UnixStream, queues: &Queues) -> Result<()> {
 }
 
 async fn perform(stream: &mut DescriptorStream, queues: &Queues) -> Result<Option<OwnedFd>> {
-    let (request, namespace) = receive::<Option<Request>>(stream).await.context("the plan is not valid")?;
+    let (request, namespace) = receive::<Option<Request>>(stream)
+        .await
+        .context("the plan is not valid")?;
     let namespace = namespace.context("the request has no namespace")?;
     // Older managers send `null`, which names no user.
     match request.unwrap_or(Request::RemoveRules(Cleanup { uid: 0 })) {
-        Request::Create(plan) => queues.run(plan.uid, device::create(&namespace, &plan)).await.map(Some),
-        Request::RemoveRules(Cleanup { uid }) => {
-            queues.run(uid, device::remove_rules(&namespace, uid)).await.map(|()| None)
-        }
+        Request::Create(plan) => queues
+            .run(plan.uid, device::create(&namespace, &plan))
+            .await
+            .map(Some),
+        Request::RemoveRules(Cleanup { uid }) => queues
+            .run(uid, device::remove_rules(&namespace, uid))
+            .await
+            .map(|()| None),
     }
 }
 
@@ -97,7 +105,13 @@ mod tests {
 
     async fn refusal(socket: &Path, request: &Value, file: Option<&str>) -> String {
         let mut stream = DescriptorStream::new(UnixStream::connect(socket).await.unwrap(), 1);
-        send(&mut stream, request, file.map(|path| File::open(path).unwrap().into())).await.unwrap();
+        send(
+            &mut stream,
+            request,
+            file.map(|path| File::open(path).unwrap().into()),
+        )
+        .await
+        .unwrap();
         let (result, device) = receive::<Result<(), String>>(&mut stream).await.unwrap();
         assert!(device.is_none());
         result.unwrap_err()
@@ -107,7 +121,11 @@ mod tests {
     async fn a_malformed_request_is_refused_with_its_reason() {
         let own = Some("/proc/self/ns/net");
         let plan = |key: &str, value: Value| {
-            let mut plan = json!(Plan { name: "w".into(), uid: u32::MAX, ..Plan::default() });
+            let mut plan = json!(Plan {
+                name: "w".into(),
+                uid: u32::MAX,
+                ..Plan::default()
+            });
             plan[key] = value;
             plan
         };
@@ -120,7 +138,11 @@ mod tests {
                 (json!({}), own, "not valid"),
                 (plan("name", json!("all")), own, "reserved"),
                 (plan("mtu", json!(1280)), None, "no namespace"),
-                (plan("mtu", json!(1280)), Some("/dev/null"), "not a network namespace"),
+                (
+                    plan("mtu", json!(1280)),
+                    Some("/dev/null"),
+                    "not a network namespace",
+                ),
                 (Value::Null, Some("/dev/null"), "not a network namespace"),
             ] {
                 let error = refusal(socket, &request, file).await;
@@ -155,7 +177,10 @@ mod tests {
         let queues = Queues::default();
         let mut stalled = Box::pin(queues.run(1, std::future::pending::<()>()));
         assert!(stalled.as_mut().now_or_never().is_none());
-        assert_eq!([1, 2].map(|uid| queues.run(uid, async {}).now_or_never()), [None, Some(())]);
+        assert_eq!(
+            [1, 2].map(|uid| queues.run(uid, async {}).now_or_never()),
+            [None, Some(())]
+        );
         drop(stalled);
         assert!(queues.run(1, async {}).now_or_never().is_some());
         assert_eq!(queues.0.borrow().len(), 1);

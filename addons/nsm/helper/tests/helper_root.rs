@@ -21,10 +21,17 @@ async fn a_user_cannot_signal_the_thread_that_checks_its_rights() -> anyhow::Res
     let attacker = shell.spawn()?;
     let output = inside(&File::open("/proc/self/ns/net")?, || {
         assert!(require_owner(NOBODY).is_err());
-        writeln!(attacker.stdin.as_ref().unwrap(), "{}", gettid().as_raw_nonzero())?;
+        writeln!(
+            attacker.stdin.as_ref().unwrap(),
+            "{}",
+            gettid().as_raw_nonzero()
+        )?;
         Ok(attacker.wait_with_output()?)
     })?;
-    assert!(String::from_utf8_lossy(&output.stderr).contains("not permitted"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("not permitted"),
+        "{output:?}"
+    );
     Ok(())
 }
 
@@ -32,7 +39,9 @@ async fn a_user_cannot_signal_the_thread_that_checks_its_rights() -> anyhow::Res
 async fn capabilities_that_survive_the_change_of_user_make_nobody_an_owner() -> anyhow::Result<()> {
     inside(&File::open("/proc/self/ns/net")?, || {
         set_capabilities_secure_bits(CapabilitiesSecureBits::NO_SETUID_FIXUP)?;
-        assert!(require_owner(NOBODY).is_err_and(|error| error.to_string().contains("does not own")));
+        assert!(
+            require_owner(NOBODY).is_err_and(|error| error.to_string().contains("does not own"))
+        );
         Ok(())
     })
 }

@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType,
+};
 use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
 use sdk::{durable, unix_time};
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -47,7 +49,8 @@ impl Authority {
         let key = stored_key(&directory.join("authority"))?;
         let own_key = stored_key(&directory.join("manager"))?;
         let mut root = parameters(&trust_domain)?;
-        root.distinguished_name.push(DnType::CommonName, "Hopmesh workloads");
+        root.distinguished_name
+            .push(DnType::CommonName, "Hopmesh workloads");
         root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         root.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         Ok(Arc::new(Self {
@@ -82,20 +85,31 @@ impl Authority {
         if let Some((tls, _)) = cached.as_ref().filter(|(_, issued)| is_fresh(*issued, now)) {
             return Ok(tls.clone());
         }
-        let tls = Tls::new(&self.root, self.issue(&self.own_id, &self.own_key, now)?, &self.own_key)?;
+        let tls = Tls::new(
+            &self.root,
+            self.issue(&self.own_id, &self.own_key, now)?,
+            &self.own_key,
+        )?;
         *cached = Some((tls.clone(), now));
         Ok(tls)
     }
 
-    pub(crate) fn issue(&self, id: &str, key: &KeyPair, now: Duration) -> Result<CertificateDer<'static>> {
+    pub(crate) fn issue(
+        &self,
+        id: &str,
+        key: &KeyPair,
+        now: Duration,
+    ) -> Result<CertificateDer<'static>> {
         let mut leaf = parameters(id)?;
         let now = rcgen::date_time_ymd(1970, 1, 1) + now;
         leaf.not_before = now - BACKDATING;
         leaf.not_after = now + CERTIFICATE_LIFETIME;
         leaf.is_ca = IsCa::ExplicitNoCa;
         leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        leaf.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        leaf.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
         leaf.use_authority_key_identifier_extension = true;
         Ok(leaf.signed_by(key, &self.issuer)?.into())
     }
@@ -140,7 +154,11 @@ mod tests {
     fn each_user_has_a_distinct_key_that_survives_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let key = |uid| {
-            Authority::open(directory.path(), "home", "a").unwrap().key_of(uid).unwrap().serialize_der()
+            Authority::open(directory.path(), "home", "a")
+                .unwrap()
+                .key_of(uid)
+                .unwrap()
+                .serialize_der()
         };
         assert!(key(1) == key(1) && key(1) != key(2));
     }
@@ -148,6 +166,9 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_at_half_of_its_life_or_when_the_clock_goes_back() {
         let is_fresh_at = |hours| is_fresh(Duration::from_hours(100), Duration::from_hours(hours));
-        assert_eq!([99, 100, 111, 112].map(is_fresh_at), [false, true, true, false]);
+        assert_eq!(
+            [99, 100, 111, 112].map(is_fresh_at),
+            [false, true, true, false]
+        );
     }
 }

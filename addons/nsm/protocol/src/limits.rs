@@ -35,6 +35,14 @@ pub(crate) struct UserLimits {
 }
 
 /// The limits of an operator: enough for 1,000 wires, from one program or from 1,000.
-pub(crate) const OPERATOR: UserLimits = UserLimits { connections: 8192, calls: 4096, descriptors: 1024 };
+pub(crate) const OPERATOR: UserLimits = UserLimits {
+    connections: 8192,
+    calls: 4096,
+    descriptors: 1024,
+};
 /// The limits of other users: enough for the containers of one person.
-pub(crate) const UNPRIVILEGED: UserLimits = UserLimits { connections: 256, calls: 64, descriptors: 16 };
+pub(crate) const UNPRIVILEGED: UserLimits = UserLimits {
+    connections: 256,
+    calls: 64,
+    descriptors: 16,
+};

@@ -34,23 +34,42 @@ pub fn enter(
     let path = connection.path.get_or_insert_default();
     let index = path.index as usize;
     let segments = &mut path.path_segments;
-    if index >= SEGMENTS_MAX || segments.get(index).is_none_or(|segment| segment.id != connection.id) {
+    if index >= SEGMENTS_MAX
+        || segments
+            .get(index)
+            .is_none_or(|segment| segment.id != connection.id)
+    {
         return Err(Status::invalid_argument(
             "the path is too long, or its current segment lacks the connection's ID",
         ));
     }
-    let known = segments.drain(index + 1..).next().filter(|own| own.name == name && !own.id.is_empty());
-    let mut own =
-        known.unwrap_or_else(|| PathSegment { name: name.to_owned(), id: new_id(), ..Default::default() });
+    let known = segments
+        .drain(index + 1..)
+        .next()
+        .filter(|own| own.name == name && !own.id.is_empty());
+    let mut own = known.unwrap_or_else(|| PathSegment {
+        name: name.to_owned(),
+        id: new_id(),
+        ..Default::default()
+    });
     sign(&mut own, caller);
     connection.id.clone_from(&own.id);
     segments.push(own);
     if caller.certificate.is_some() {
         let previous = &mut segments[index];
-        if let Some(token) = metadata.get(TOKEN_HEADER).and_then(|token| token.to_str().ok()) {
+        if let Some(token) = metadata
+            .get(TOKEN_HEADER)
+            .and_then(|token| token.to_str().ok())
+        {
             previous.token = token.to_owned();
         }
-        previous.expires = Some(caller.verify(&previous.token).ok_or_else(denied)?.expires().into());
+        previous.expires = Some(
+            caller
+                .verify(&previous.token)
+                .ok_or_else(denied)?
+                .expires()
+                .into(),
+        );
         check_chain(segments)?;
     }
     path.index += 1;
@@ -59,7 +78,9 @@ pub fn enter(
 
 /// Restores the caller's index and connection ID after [`enter`]. Monitors get the connection without this step.
 pub fn leave(connection: &mut Connection) {
-    let Some(path) = &mut connection.path else { return };
+    let Some(path) = &mut connection.path else {
+        return;
+    };
     path.index = path.index.saturating_sub(1);
     if let Some(segment) = path.path_segments.get(path.index as usize) {
         connection.id.clone_from(&segment.id);
@@ -83,7 +104,10 @@ pub fn prepare(name: &str, server: &Peer, connection: &mut Connection) {
 pub fn verify(server: &Peer, connection: &Connection) -> Result<SystemTime, Status> {
     if server.certificate.is_some() {
         let segments = &connection.path.as_ref().ok_or_else(denied)?.path_segments;
-        segments.get(1).and_then(|next| server.verify(&next.token)).ok_or_else(denied)?;
+        segments
+            .get(1)
+            .and_then(|next| server.verify(&next.token))
+            .ok_or_else(denied)?;
         check_chain(segments)?;
     }
     Ok(expiry(connection))
@@ -125,13 +149,20 @@ impl Registration {
         let mut path_ids = vec![caller.spiffe_id.clone()];
         let mut headers = MetadataMap::new();
         if let (Some(authority), Some(path)) = (caller.tls_authority(), connection.path) {
-            let tokens: Vec<_> =
-                path.path_segments.iter().map(|segment| json!({"token": segment.token})).collect();
+            let tokens: Vec<_> = path
+                .path_segments
+                .iter()
+                .map(|segment| json!({"token": segment.token}))
+                .collect();
             let header = json!({"Index": 0, "PathSegments": tokens}).to_string();
             headers.insert("path", header.parse().map_err(|_| denied())?);
             path_ids.push(authority.own_id.clone());
         }
-        Ok(Self { path_ids, expires, headers })
+        Ok(Self {
+            path_ids,
+            expires,
+            headers,
+        })
     }
 
     /// A reply with the header `path`, which stock endpoints require.
@@ -147,22 +178,36 @@ fn start(name: &str, connection: &mut Connection) {
         if connection.id.is_empty() {
             connection.id = new_id();
         }
-        segments.push(PathSegment { name: name.to_owned(), id: connection.id.clone(), ..Default::default() });
+        segments.push(PathSegment {
+            name: name.to_owned(),
+            id: connection.id.clone(),
+            ..Default::default()
+        });
     }
 }
 
 fn sign(own: &mut PathSegment, neighbour: &Peer) {
     let authority = neighbour.tls_authority();
-    let claims =
-        Claims::new(authority.map_or("", |authority| &authority.own_id), vec![neighbour.spiffe_id.clone()]);
-    own.token = authority.map(|authority| authority.path_signer.sign(&claims)).unwrap_or_default();
+    let claims = Claims::new(
+        authority.map_or("", |authority| &authority.own_id),
+        vec![neighbour.spiffe_id.clone()],
+    );
+    own.token = authority
+        .map(|authority| authority.path_signer.sign(&claims))
+        .unwrap_or_default();
     own.expires = Some(claims.expires().into());
 }
 
 /// Checks that each token is unexpired and addressed to the subject of the next one.
 fn check_chain(segments: &[PathSegment]) -> Result<(), Status> {
-    let claims: Option<Vec<_>> = segments.iter().map(|segment| Claims::unverified(&segment.token)).collect();
-    let is_chained =
-        claims.is_some_and(|claims| claims.windows(2).all(|pair| pair[0].aud.contains(&pair[1].sub)));
+    let claims: Option<Vec<_>> = segments
+        .iter()
+        .map(|segment| Claims::unverified(&segment.token))
+        .collect();
+    let is_chained = claims.is_some_and(|claims| {
+        claims
+            .windows(2)
+            .all(|pair| pair[0].aud.contains(&pair[1].sub))
+    });
     is_chained.then_some(()).ok_or_else(denied)
 }

@@ -70,30 +70,42 @@ impl Peer {
         }
     }
 
-    pub(crate) fn identify(stream: &UnixStream, authority: Option<&Arc<Authority>>) -> io::Result<Self> {
+    pub(crate) fn identify(
+        stream: &UnixStream,
+        authority: Option<&Arc<Authority>>,
+    ) -> io::Result<Self> {
         let user = stream.peer_cred()?;
         let uid = user.uid();
         let pid = user.pid().filter(|pid| *pid > 0);
         let pidfd = match getsockopt(stream, PeerPidfd) {
-            Err(Errno::ENOPROTOOPT) => {
-                pid.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())).transpose()?
-            }
+            Err(Errno::ENOPROTOOPT) => pid
+                .and_then(Pid::from_raw)
+                .map(|pid| pidfd_open(pid, PidfdFlags::empty()))
+                .transpose()?,
             result => Some(result?),
         };
         Ok(Self {
             uid,
             pid,
-            spiffe_id: authority.map(|authority| authority.id_of(uid)).unwrap_or_default(),
+            spiffe_id: authority
+                .map(|authority| authority.id_of(uid))
+                .unwrap_or_default(),
             certificate: None,
             is_operator: sdk::control::is_operator(uid, user.gid()),
             descriptors: Descriptors::default(),
-            pidfd: pidfd.map(|pidfd| Receiver::from_owned_fd_unchecked(pidfd).map(Arc::new)).transpose()?,
+            pidfd: pidfd
+                .map(|pidfd| Receiver::from_owned_fd_unchecked(pidfd).map(Arc::new))
+                .transpose()?,
             authority: authority.cloned(),
         })
     }
 
     pub(crate) fn user_limits(&self) -> UserLimits {
-        if self.is_operator { OPERATOR } else { UNPRIVILEGED }
+        if self.is_operator {
+            OPERATOR
+        } else {
+            UNPRIVILEGED
+        }
     }
 
     pub(crate) fn pass_descriptors(&mut self, stream: UnixStream) -> DescriptorStream {
@@ -117,7 +129,9 @@ impl Peer {
 
     /// The claims of an unexpired token that this peer has signed in its own name.
     pub(crate) fn verify(&self, token: &str) -> Option<Claims> {
-        let key = webpki::EndEntityCert::try_from(self.certificate.as_ref()?).ok()?.subject_public_key_info();
+        let key = webpki::EndEntityCert::try_from(self.certificate.as_ref()?)
+            .ok()?
+            .subject_public_key_info();
         Claims::verify(token, key.last_chunk::<PUBLIC_KEY_LENGTH>()?)
             .filter(|claims| claims.sub == self.spiffe_id)
     }
@@ -148,26 +162,46 @@ pub async fn dial(path: &Path) -> io::Result<Dialled> {
 /// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise a user
 /// could make us call other servers with our privileges.
 pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
-    let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_fd().as_raw_fd())).await?;
+    let stream =
+        UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_fd().as_raw_fd())).await?;
     let mut peer = Peer::identify(&stream, owner.tls_authority())?;
-    ensure!(peer.uid == owner.uid, "the endpoint's socket belongs to another user");
+    ensure!(
+        peer.uid == owner.uid,
+        "the endpoint's socket belongs to another user"
+    );
     peer.spiffe_id.clone_from(&owner.spiffe_id);
     let stream = peer.pass_descriptors(stream);
     let Some(authority) = owner.tls_authority() else {
         return Ok(open_channel(Box::new(stream), peer).await?);
     };
-    let handshake = authority.tls()?.connector.connect("localhost".try_into()?, stream);
-    let stream = timeout(HANDSHAKE_TIMEOUT, handshake).await.context("the endpoint does not answer")??;
+    let handshake = authority
+        .tls()?
+        .connector
+        .connect("localhost".try_into()?, stream);
+    let stream = timeout(HANDSHAKE_TIMEOUT, handshake)
+        .await
+        .context("the endpoint does not answer")??;
     peer.certificate = Some(leaf(stream.get_ref().1).context("the endpoint has no certificate")?);
-    ensure!(!peer.is_impostor(), "the endpoint has the certificate of another user");
+    ensure!(
+        !peer.is_impostor(),
+        "the endpoint has the certificate of another user"
+    );
     Ok(open_channel(Box::new(stream), peer).await?)
 }
 
 async fn open_channel(stream: Box<dyn Stream>, peer: Peer) -> io::Result<Dialled> {
     let mut once = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
-        std::future::ready(once.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)))
+        std::future::ready(
+            once.take()
+                .ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)),
+        )
     });
-    let channel = Endpoint::from_static("http://localhost").connect_with_connector(connector).await;
-    Ok(Dialled { channel: channel.map_err(io::Error::other)?, peer })
+    let channel = Endpoint::from_static("http://localhost")
+        .connect_with_connector(connector)
+        .await;
+    Ok(Dialled {
+        channel: channel.map_err(io::Error::other)?,
+        peer,
+    })
 }

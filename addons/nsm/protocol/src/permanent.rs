@@ -37,7 +37,8 @@ impl Permanent {
         if options.state_dir.is_some() {
             return vec![];
         }
-        let mut all = Vec::from_iter(Self::of_machine().filter(|one| one.network == options.network));
+        let mut all =
+            Vec::from_iter(Self::of_machine().filter(|one| one.network == options.network));
         all.sort_by(|one, other| one.id.cmp(&other.id));
         all
     }
@@ -71,6 +72,8 @@ impl Permanent {
     #[must_use]
     pub fn command(&self) -> Vec<&str> {
         let arguments = self.arguments.iter().map(String::as_str);
-        arguments.filter(|argument| !["--permanent", "--json", "--wide"].contains(argument)).collect()
+        arguments
+            .filter(|argument| !["--permanent", "--json", "--wide"].contains(argument))
+            .collect()
     }
 }

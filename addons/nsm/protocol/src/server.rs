@@ -58,7 +58,13 @@ impl Services {
             return Ok(denied().into_http());
         }
         call.extensions_mut().insert(peer);
-        match call.uri().path().split('/').nth(1).and_then(|name| self.0.get(name)) {
+        match call
+            .uri()
+            .path()
+            .split('/')
+            .nth(1)
+            .and_then(|name| self.0.get(name))
+        {
             Some(server) => server.clone().oneshot(call).await,
             None => Ok(Status::unimplemented("this socket has no such service").into_http()),
         }
@@ -67,9 +73,13 @@ impl Services {
 
 /// Serves `services` and their health checks in plaintext and, with an authority, also with mutual TLS.
 /// Handlers get their caller from [`Peer::of`].
-pub async fn serve(listener: &UnixListener, authority: Option<Arc<Authority>>, services: Services) -> ! {
-    let health =
-        HealthServer::new(Serving(services.0.keys().copied().collect())).max_decoding_message_size(CALL_MAX);
+pub async fn serve(
+    listener: &UnixListener,
+    authority: Option<Arc<Authority>>,
+    services: Services,
+) -> ! {
+    let health = HealthServer::new(Serving(services.0.keys().copied().collect()))
+        .max_decoding_message_size(CALL_MAX);
     let services = Rc::new(services.with(health));
     let operators = Quota::new(OPERATOR.connections);
     let users = Quota::with_total(UNPRIVILEGED.connections, UNPRIVILEGED_CONNECTIONS_MAX);
@@ -78,9 +88,13 @@ pub async fn serve(listener: &UnixListener, authority: Option<Arc<Authority>>, s
             sleep(ACCEPT_RETRY).await;
             continue;
         };
-        let Ok(peer) = Peer::identify(&stream, authority.as_ref()) else { continue };
+        let Ok(peer) = Peer::identify(&stream, authority.as_ref()) else {
+            continue;
+        };
         let quota = if peer.is_operator { &operators } else { &users };
-        let Some(permit) = quota.acquire(peer.uid) else { continue };
+        let Some(permit) = quota.acquire(peer.uid) else {
+            continue;
+        };
         let connection = serve_connection(stream, peer, authority.clone(), services.clone());
         spawn_local(async move {
             if let Err(error) = connection.await {
@@ -101,7 +115,9 @@ async fn serve_connection(
     let answer = hyper::service::service_fn(|call| services.clone().answer(call, peer.clone()));
     let mut server = http2::Builder::new(sdk::LocalExecutor);
     server.max_concurrent_streams(peer.user_limits().calls);
-    Ok(server.serve_connection(TokioIo::new(stream), answer).await?)
+    Ok(server
+        .serve_connection(TokioIo::new(stream), answer)
+        .await?)
 }
 
 async fn handshake(
@@ -110,9 +126,15 @@ async fn handshake(
     authority: Option<Arc<Authority>>,
 ) -> anyhow::Result<Box<dyn Stream>> {
     let mut first = [0];
-    stream.async_io(Interest::READABLE, || Ok(recv(&stream, &mut first, RecvFlags::PEEK)?)).await?;
+    stream
+        .async_io(Interest::READABLE, || {
+            Ok(recv(&stream, &mut first, RecvFlags::PEEK)?)
+        })
+        .await?;
     let stream = peer.pass_descriptors(stream);
-    let (Some(authority), [HANDSHAKE_RECORD]) = (authority, first) else { return Ok(Box::new(stream)) };
+    let (Some(authority), [HANDSHAKE_RECORD]) = (authority, first) else {
+        return Ok(Box::new(stream));
+    };
     let stream = authority.tls()?.acceptor.accept(stream).await?;
     peer.certificate = Some(leaf(stream.get_ref().1).context("the caller has no certificate")?);
     Ok(Box::new(stream))
@@ -125,21 +147,37 @@ struct Serving(Vec<&'static str>);
 impl Health for Serving {
     type WatchStream = BoxStream<HealthCheckResponse>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>> {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>> {
         let name = request.get_ref().service.as_str();
         if !name.is_empty() && !self.0.contains(&name) {
             return Err(Status::not_found("this socket has no such service"));
         }
-        Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
+        Ok(Response::new(HealthCheckResponse {
+            status: ServingStatus::Serving.into(),
+        }))
     }
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>> {
-        let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
-        Ok(unchanging(self.check(request).await.map_or(unknown, Response::into_inner)))
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>> {
+        let unknown = HealthCheckResponse {
+            status: ServingStatus::ServiceUnknown.into(),
+        };
+        Ok(unchanging(
+            self.check(request)
+                .await
+                .map_or(unknown, Response::into_inner),
+        ))
     }
 }
 
 /// A stream that sends one message and stays open.
 pub(crate) fn unchanging<T: Send + 'static>(message: T) -> Response<BoxStream<T>> {
-    Response::new(Box::pin(stream::iter([Ok(message)]).chain(stream::pending())))
+    Response::new(Box::pin(
+        stream::iter([Ok(message)]).chain(stream::pending()),
+    ))
 }

@@ -6,7 +6,9 @@ use anyhow::Result;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{WebPkiClientVerifier, danger::ClientCertVerifier};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, rustls};
 
@@ -32,9 +34,13 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         roots.add(root.clone())?;
-        #[expect(deprecated, reason = "it lacks post-quantum key exchange, but these connections are local")]
+        #[expect(
+            deprecated,
+            reason = "it lacks post-quantum key exchange, but these connections are local"
+        )]
         let ring = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), ring.clone()).build()?;
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.into(), ring.clone()).build()?;
         let mut server = ServerConfig::builder_with_provider(ring.clone())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier.clone())
@@ -49,7 +55,10 @@ impl Tls {
         // grpc-go refuses connections without ALPN.
         server.alpn_protocols = vec![b"h2".into()];
         client.alpn_protocols = vec![b"h2".into()];
-        Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
+        Ok(Self {
+            acceptor: Arc::new(server).into(),
+            connector: Arc::new(client).into(),
+        })
     }
 }
 
@@ -71,7 +80,9 @@ impl ServerCertVerifier for WithoutHostName {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.0.verify_client_cert(leaf, intermediates, now).map(|_| ServerCertVerified::assertion())
+        self.0
+            .verify_client_cert(leaf, intermediates, now)
+            .map(|_| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

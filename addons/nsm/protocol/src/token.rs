@@ -24,15 +24,26 @@ pub(crate) struct Claims {
 
 impl Claims {
     pub(crate) fn new(subject: &str, audience: Vec<String>) -> Self {
-        let exp = (unix_time() + TOKEN_LIFETIME).as_secs().try_into().unwrap_or(u32::MAX);
-        Self { sub: subject.to_owned(), aud: audience, exp }
+        let exp = (unix_time() + TOKEN_LIFETIME)
+            .as_secs()
+            .try_into()
+            .unwrap_or(u32::MAX);
+        Self {
+            sub: subject.to_owned(),
+            aud: audience,
+            exp,
+        }
     }
 
     /// The claims of an unexpired token that this key has signed. The token's header cannot select another algorithm.
     pub(crate) fn verify(token: &str, public_key: &[u8]) -> Option<Self> {
         let (message, signature) = token.rsplit_once('.')?;
         let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, public_key);
-        key.verify(message.as_bytes(), &BASE64.decode(signature.as_bytes()).ok()?).ok()?;
+        key.verify(
+            message.as_bytes(),
+            &BASE64.decode(signature.as_bytes()).ok()?,
+        )
+        .ok()?;
         Self::unverified(token)
     }
 
@@ -54,15 +65,19 @@ impl Signer {
     pub(crate) fn new(key: &rcgen::KeyPair) -> anyhow::Result<Self> {
         let algorithm = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
         let pair = EcdsaKeyPair::from_pkcs8(algorithm, key.serialized_der(), &SystemRandom::new());
-        pair.map(Self).map_err(|error| anyhow::anyhow!("the key is not a P-256 key: {error}"))
+        pair.map(Self)
+            .map_err(|error| anyhow::anyhow!("the key is not a P-256 key: {error}"))
     }
 
     pub(crate) fn sign(&self, claims: &Claims) -> String {
         let header = json!({"alg": "ES256", "typ": "JWT", "kid": self.key_id()});
-        let message =
-            [header, json!(claims)].map(|part| BASE64.encode(part.to_string().as_bytes())).join(".");
-        let signature =
-            self.0.sign(&SystemRandom::new(), message.as_bytes()).expect("the kernel has random numbers");
+        let message = [header, json!(claims)]
+            .map(|part| BASE64.encode(part.to_string().as_bytes()))
+            .join(".");
+        let signature = self
+            .0
+            .sign(&SystemRandom::new(), message.as_bytes())
+            .expect("the kernel has random numbers");
         format!("{message}.{}", BASE64.encode(signature.as_ref()))
     }
 

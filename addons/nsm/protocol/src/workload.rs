@@ -19,7 +19,8 @@ use crate::{Authority, Peer, Services, denied, serve, spiffe};
 
 /// Serves the Workload API.
 pub async fn serve_workloads(listener: &UnixListener, authority: Arc<Authority>) -> ! {
-    let server = SpiffeWorkloadApiServer::new(Workloads(authority)).max_decoding_message_size(CALL_MAX);
+    let server =
+        SpiffeWorkloadApiServer::new(Workloads(authority)).max_decoding_message_size(CALL_MAX);
     serve(listener, None, Services::default().with(server)).await
 }
 
@@ -36,7 +37,11 @@ impl SpiffeWorkloadApi for Workloads {
         request: Request<spiffe::X509svidRequest>,
     ) -> Result<Response<Self::FetchX509SVIDStream>> {
         let uid = attest(&request)?;
-        let state = (self.0.clone(), self.0.key_of(uid).map_err(unavailable)?, None::<Duration>);
+        let state = (
+            self.0.clone(),
+            self.0.key_of(uid).map_err(unavailable)?,
+            None::<Duration>,
+        );
         let renewals = stream::try_unfold(state, move |(authority, key, issued)| async move {
             while issued.is_some_and(|issued| is_fresh(issued, unix_time())) {
                 tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
@@ -44,13 +49,19 @@ impl SpiffeWorkloadApi for Workloads {
             let spiffe_id = authority.id_of(uid);
             let now = unix_time();
             let svid = spiffe::X509svid {
-                x509_svid: authority.issue(&spiffe_id, &key, now).map_err(unavailable)?.to_vec(),
+                x509_svid: authority
+                    .issue(&spiffe_id, &key, now)
+                    .map_err(unavailable)?
+                    .to_vec(),
                 x509_svid_key: key.serialize_der(),
                 bundle: authority.root.to_vec(),
                 hint: String::new(),
                 spiffe_id,
             };
-            let message = spiffe::X509svidResponse { svids: vec![svid], ..Default::default() };
+            let message = spiffe::X509svidResponse {
+                svids: vec![svid],
+                ..Default::default()
+            };
             Ok(Some((message, (authority, key, Some(now)))))
         });
         Ok(Response::new(Box::pin(renewals)))
@@ -62,7 +73,10 @@ impl SpiffeWorkloadApi for Workloads {
     ) -> Result<Response<Self::FetchX509BundlesStream>> {
         attest(&request)?;
         let bundles = [(self.0.trust_domain.clone(), self.0.root.to_vec())].into();
-        Ok(unchanging(spiffe::X509BundlesResponse { bundles, crl: Vec::new() }))
+        Ok(unchanging(spiffe::X509BundlesResponse {
+            bundles,
+            crl: Vec::new(),
+        }))
     }
 
     async fn fetch_jwtsvid(
@@ -77,8 +91,15 @@ impl SpiffeWorkloadApi for Workloads {
         if !request.spiffe_id.is_empty() && request.spiffe_id != spiffe_id {
             return Err(denied());
         }
-        let svid = self.0.jwt_signer.sign(&Claims::new(&spiffe_id, request.audience));
-        let svids = vec![spiffe::Jwtsvid { spiffe_id, svid, hint: String::new() }];
+        let svid = self
+            .0
+            .jwt_signer
+            .sign(&Claims::new(&spiffe_id, request.audience));
+        let svids = vec![spiffe::Jwtsvid {
+            spiffe_id,
+            svid,
+            hint: String::new(),
+        }];
         Ok(Response::new(spiffe::JwtsvidResponse { svids }))
     }
 
@@ -87,7 +108,11 @@ impl SpiffeWorkloadApi for Workloads {
         request: Request<spiffe::JwtBundlesRequest>,
     ) -> Result<Response<Self::FetchJWTBundlesStream>> {
         attest(&request)?;
-        let bundles = [(self.0.trust_domain.clone(), self.0.jwt_signer.key_set().into())].into();
+        let bundles = [(
+            self.0.trust_domain.clone(),
+            self.0.jwt_signer.key_set().into(),
+        )]
+        .into();
         Ok(unchanging(spiffe::JwtBundlesResponse { bundles }))
     }
 
@@ -97,21 +122,38 @@ impl SpiffeWorkloadApi for Workloads {
     ) -> Result<Response<spiffe::ValidateJwtsvidResponse>> {
         attest(&request)?;
         let request = request.into_inner();
-        let invalid = || Status::invalid_argument("the token has expired, or has another issuer or audience");
+        let invalid =
+            || Status::invalid_argument("the token has expired, or has another issuer or audience");
         let claims = Claims::verify(&request.svid, self.0.jwt_signer.public_key());
-        let Claims { sub, aud, exp } =
-            claims.filter(|claims| claims.aud.contains(&request.audience)).ok_or_else(invalid)?;
+        let Claims { sub, aud, exp } = claims
+            .filter(|claims| claims.aud.contains(&request.audience))
+            .ok_or_else(invalid)?;
         let audience: Vec<_> = aud.into_iter().map(Value::from).collect();
-        let fields = [("sub", Value::from(sub.clone())), ("aud", audience.into()), ("exp", exp.into())];
-        let claims = Struct { fields: fields.map(|(name, value)| (name.to_owned(), value)).into() };
-        Ok(Response::new(spiffe::ValidateJwtsvidResponse { spiffe_id: sub, claims: Some(claims) }))
+        let fields = [
+            ("sub", Value::from(sub.clone())),
+            ("aud", audience.into()),
+            ("exp", exp.into()),
+        ];
+        let claims = Struct {
+            fields: fields.map(|(name, value)| (name.to_owned(), value)).into(),
+        };
+        Ok(Response::new(spiffe::ValidateJwtsvidResponse {
+            spiffe_id: sub,
+            claims: Some(claims),
+        }))
     }
 }
 
 /// Returns the caller's user. The standard requires the header as a defence against forged requests through proxies.
 fn attest<T>(request: &Request<T>) -> Result<u32> {
-    if request.metadata().get("workload.spiffe.io").is_none_or(|value| value != "true") {
-        return Err(Status::invalid_argument("send the header `workload.spiffe.io: true`"));
+    if request
+        .metadata()
+        .get("workload.spiffe.io")
+        .is_none_or(|value| value != "true")
+    {
+        return Err(Status::invalid_argument(
+            "send the header `workload.spiffe.io: true`",
+        ));
     }
     Ok(Peer::of(request)?.uid)
 }

@@ -19,11 +19,18 @@ async fn a_large_health_check_or_workload_call_is_not_decoded() -> anyhow::Resul
     let large = "x".repeat(16 << 10);
 
     let mut health = HealthClient::new(channel.clone());
-    let reply = tasks.run_until(health.check(HealthCheckRequest { service: large.clone() })).await;
+    let reply = tasks
+        .run_until(health.check(HealthCheckRequest {
+            service: large.clone(),
+        }))
+        .await;
     assert_eq!(reply.unwrap_err().code(), Code::OutOfRange);
 
     let mut workloads = SpiffeWorkloadApiClient::new(channel);
-    let request = ValidateJwtsvidRequest { audience: "a".into(), svid: large };
+    let request = ValidateJwtsvidRequest {
+        audience: "a".into(),
+        svid: large,
+    };
     let reply = tasks.run_until(workloads.validate_jwtsvid(request)).await;
     assert_eq!(reply.unwrap_err().code(), Code::OutOfRange);
     Ok(())

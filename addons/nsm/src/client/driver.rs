@@ -38,24 +38,34 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// Creates or refreshes the vwire with the client's ID.
-    pub(crate) async fn request(&self, request: &Request, namespace: &Namespace) -> Result<Connection> {
+    pub(crate) async fn request(
+        &self,
+        request: &Request,
+        namespace: &Namespace,
+    ) -> Result<Connection> {
         let table = &self.table;
         let key = Key::Client(client_id(&request.connection), request.owner.uid);
         let _lock = table.lock(&key).await;
         let mut end = table.get(&key);
-        let known =
-            end.as_ref().map(|end| Draft { vwire: end.vwire.clone(), state: end.state.borrow().clone() });
+        let known = end.as_ref().map(|end| Draft {
+            vwire: end.vwire.clone(),
+            state: end.state.borrow().clone(),
+        });
         let mut client = Client::new(request, known, self.environment(namespace));
         let mut directory = self.directory.clone();
         loop {
             match client.poll_output() {
                 Output::CloseKnown => {
-                    table.close_locked(&end.take().expect(HAS_END), CloseReason::Replaced).await
+                    table
+                        .close_locked(&end.take().expect(HAS_END), CloseReason::Replaced)
+                        .await
                 }
                 Output::Authorize => {
                     let user = self.policy.local_user(request.owner.uid);
-                    let result =
-                        self.policy.authorize_client(user, request.service(), &request.connection).await;
+                    let result = self
+                        .policy
+                        .authorize_client(user, request.service(), &request.connection)
+                        .await;
                     client.handle_authorization(result);
                 }
                 Output::ReadDirectory => client.handle_directory(
@@ -73,8 +83,10 @@ impl Clients {
                 }
                 Output::Call(node, open) => {
                     let reply = self.links.call(&node, Call::Open(open)).await;
-                    client
-                        .handle_answer(reply.map(|reply| reply.context.unwrap_or_default()), Instant::now());
+                    client.handle_answer(
+                        reply.map(|reply| reply.context.unwrap_or_default()),
+                        Instant::now(),
+                    );
                 }
                 Output::Configure(state, plan) => {
                     let end = end.as_ref().expect(HAS_END);
@@ -83,8 +95,8 @@ impl Clients {
                 }
                 Output::Release => table.release(&end.take().expect(HAS_END)).await,
                 Output::Wait(deadline) => {
-                    let deadline =
-                        deadline.expect("every other output has been answered, so the client pauses");
+                    let deadline = deadline
+                        .expect("every other output has been answered, so the client pauses");
                     let _changed_or_due = timeout_at(deadline.into(), directory.changed()).await;
                     client.handle_wake(Instant::now());
                 }
@@ -113,7 +125,10 @@ impl Clients {
             (None, None) => return Ok(()),
         };
         self.table.close(&end, reason).await;
-        self.table.devices.remove_rules(&end, caller, namespace).await;
+        self.table
+            .devices
+            .remove_rules(&end, caller, namespace)
+            .await;
         Ok(())
     }
 

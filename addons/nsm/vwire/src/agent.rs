@@ -49,22 +49,32 @@ pub(crate) async fn run(
     agent: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     if let Some(id) = permanent::id_from_unit() {
-        let Err(error) = agent.await else { return Ok(()) };
-        return permanent::send_report(options, &id, &Err(crate::error_text(&error))).and(Err(error));
+        let Err(error) = agent.await else {
+            return Ok(());
+        };
+        return permanent::send_report(options, &id, &Err(crate::error_text(&error)))
+            .and(Err(error));
     }
     if std::env::var_os(DETACHED).is_some() {
-        return agent.await.or_else(|error| report(&Err(crate::error_text(&error))));
+        return agent
+            .await
+            .or_else(|error| report(&Err(crate::error_text(&error))));
     }
     if lifetime.foreground || std::env::var_os("NOTIFY_SOCKET").is_some() {
         return agent.await;
     }
     let mut command = Command::new(std::env::current_exe()?);
     command.args(std::env::args_os().skip(1)).env(DETACHED, "1");
-    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let child = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()?;
     let mut line = String::new();
     BufReader::new(child.stdout.context("no pipe")?).read_line(&mut line)?;
-    let result: Report =
-        serde_json::from_str(&line).ok().context("the agent has ended; use --foreground to see its log")?;
+    let result: Report = serde_json::from_str(&line)
+        .ok()
+        .context("the agent has ended; use --foreground to see its log")?;
     print_line(result.map_err(|error_text| anyhow!(error_text))?)
 }
 
@@ -92,7 +102,12 @@ pub(crate) struct Entry {
 impl Agent {
     /// Describes this process.
     pub(crate) fn new(id: String, service: &str, interface: Option<String>) -> Self {
-        Self { pid: std::process::id().cast_signed(), id, service: service.into(), interface }
+        Self {
+            pid: std::process::id().cast_signed(),
+            id,
+            service: service.into(),
+            interface,
+        }
     }
 
     /// Registers this process.
@@ -100,7 +115,10 @@ impl Agent {
         let path = self.path(options)?;
         let replacement = Replacement::begin(&path, PRIVATE)?;
         serde_json::to_writer(replacement.file(), self)?;
-        Ok(Entry { path, _lock: replacement.commit()? })
+        Ok(Entry {
+            path,
+            _lock: replacement.commit()?,
+        })
     }
 
     fn path(&self, options: &Options) -> Result<PathBuf> {
@@ -109,7 +127,11 @@ impl Agent {
 
     /// This user's agents. Removes the files of killed ones.
     pub(crate) fn all(options: &Options) -> Vec<Self> {
-        let files = directory(options).into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let files = directory(options)
+            .into_iter()
+            .flat_map(fs::read_dir)
+            .flatten()
+            .flatten();
         let read = |path: PathBuf| {
             let file = File::open(&path).ok()?;
             if file.try_lock_shared().is_ok() {
@@ -119,12 +141,17 @@ impl Agent {
             serde_json::from_reader(BufReader::new(file)).ok()
         };
         let paths = files.map(|file| file.path());
-        paths.filter(|path| path.extension() == Some("agent".as_ref())).filter_map(read).collect()
+        paths
+            .filter(|path| path.extension() == Some("agent".as_ref()))
+            .filter_map(read)
+            .collect()
     }
 
     /// Sends a signal to the agent, and waits until it has ended.
     pub(crate) async fn stop(&self, options: &Options, signal: Signal) -> Result<()> {
-        let Ok(file) = File::open(self.path(options)?) else { return Ok(()) };
+        let Ok(file) = File::open(self.path(options)?) else {
+            return Ok(());
+        };
         rustix::process::kill_process(Pid::from_raw(self.pid).context("no process ID")?, signal)?;
         let ended = async {
             while file.try_lock_shared().is_err() {
@@ -146,7 +173,11 @@ impl Drop for Entry {
 /// Reports success to the user and to systemd.
 pub(crate) fn ready(options: &Options, text: &str, mut json: Value) -> Result<()> {
     json["pid"] = std::process::id().into();
-    let output = if options.json { json.to_string() } else { text.into() };
+    let output = if options.json {
+        json.to_string()
+    } else {
+        text.into()
+    };
     Notifier::from_environment().ready(text);
     tracing::info!("the agent is ready");
     if let Some(id) = permanent::id_from_unit() {
@@ -164,8 +195,12 @@ pub(crate) fn ready(options: &Options, text: &str, mut json: Value) -> Result<()
 pub(crate) fn directory(options: &Options) -> Result<PathBuf> {
     let mut base = options.state_dir.clone().unwrap_or("/run".into());
     // The root user of a user namespace cannot write to that directory.
-    if !rustix::process::geteuid().is_root() || access(&base, Access::WRITE_OK) == Err(Errno::ACCESS) {
-        let path = ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR"].into_iter().find_map(std::env::var_os);
+    if !rustix::process::geteuid().is_root()
+        || access(&base, Access::WRITE_OK) == Err(Errno::ACCESS)
+    {
+        let path = ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR"]
+            .into_iter()
+            .find_map(std::env::var_os);
         base = path
             .context("set XDG_RUNTIME_DIR to a private directory, or RuntimeDirectory= in a unit")?
             .into();

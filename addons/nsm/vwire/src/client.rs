@@ -30,9 +30,20 @@ pub(crate) enum End {
 }
 
 impl Client {
-    pub(crate) fn new(options: &Options, namespace: &Namespace, wanted: Connection, parameters: Map) -> Self {
+    pub(crate) fn new(
+        options: &Options,
+        namespace: &Namespace,
+        wanted: Connection,
+        parameters: Map,
+    ) -> Self {
         let granted = watch::Sender::new(wanted.clone());
-        Self { options: options.clone(), namespace: namespace.clone(), parameters, wanted, granted }
+        Self {
+            options: options.clone(),
+            namespace: namespace.clone(),
+            parameters,
+            wanted,
+            granted,
+        }
     }
 
     /// Opens the wire. If it asks for its previous addresses, it accepts others only after the endpoint's lease.
@@ -47,7 +58,10 @@ impl Client {
         {
             return Ok(());
         }
-        tracing::info!("the previous addresses are not free, retrying in {} s", ADDRESS_WAIT.as_secs());
+        tracing::info!(
+            "the previous addresses are not free, retrying in {} s",
+            ADDRESS_WAIT.as_secs()
+        );
         self.close().await;
         self.granted.send_replace(self.wanted.clone());
         sleep(ADDRESS_WAIT).await;
@@ -59,12 +73,24 @@ impl Client {
         let (manager, mut connection) = self.prepare().await?;
         connection.set_state(state);
         let previous = manager::ip_context(&self.granted.borrow()).src_ip_addrs;
-        connection.context.get_or_insert_default().ip_context.get_or_insert_default().src_ip_addrs = previous;
-        let mechanism_preferences =
-            vec![manager::mechanism(&manager.peer, &self.namespace, self.parameters.clone())?];
-        let request = NetworkServiceRequest { connection: Some(connection), mechanism_preferences };
-        self.granted
-            .send_replace(manager::call(NetworkServiceClient::new(manager.channel).request(request)).await?);
+        connection
+            .context
+            .get_or_insert_default()
+            .ip_context
+            .get_or_insert_default()
+            .src_ip_addrs = previous;
+        let mechanism_preferences = vec![manager::mechanism(
+            &manager.peer,
+            &self.namespace,
+            self.parameters.clone(),
+        )?];
+        let request = NetworkServiceRequest {
+            connection: Some(connection),
+            mechanism_preferences,
+        };
+        self.granted.send_replace(
+            manager::call(NetworkServiceClient::new(manager.channel).request(request)).await?,
+        );
         Ok(())
     }
 
@@ -91,7 +117,9 @@ impl Client {
         loop {
             match self.follow(due).await {
                 Ok(end) => return end,
-                Err(error) => tracing::debug!("cannot refresh the wire: {}", crate::error_text(&error)),
+                Err(error) => {
+                    tracing::debug!("cannot refresh the wire: {}", crate::error_text(&error))
+                }
             }
             sleep(RETRY).await;
             due = Instant::now();
@@ -137,7 +165,10 @@ impl Client {
 
     async fn prepare(&self) -> Result<(Dialled, Connection)> {
         let manager = manager::dial(&self.options).await?;
-        let mut connection = Connection { path: self.granted.borrow().path.clone(), ..self.wanted.clone() };
+        let mut connection = Connection {
+            path: self.granted.borrow().path.clone(),
+            ..self.wanted.clone()
+        };
         nsm_protocol::path::prepare("hopmesh-wire", &manager.peer, &mut connection);
         Ok((manager, connection))
     }

@@ -28,26 +28,50 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         Err(error) if agents.is_empty() && permanent.is_empty() => return Err(error),
         manager => manager.ok(),
     };
-    let all = if let Some(manager) = &manager { connections(manager, "").await? } else { vec![] };
-    let mut vwires: Vec<_> =
-        all.into_iter().map(|connection| (Vwire::from(&connection), connection)).collect();
+    let all = if let Some(manager) = &manager {
+        connections(manager, "").await?
+    } else {
+        vec![]
+    };
+    let mut vwires: Vec<_> = all
+        .into_iter()
+        .map(|connection| (Vwire::from(&connection), connection))
+        .collect();
     vwires.retain(|(vwire, _)| is_named(&vwire.id, &vwire.service, Some(&vwire.interface)));
     // Other users close their own wires, and leave root's permanent ones with their ends and chains.
-    let spared = if geteuid().is_root() { vec![] } else { std::mem::take(&mut permanent) };
+    let spared = if geteuid().is_root() {
+        vec![]
+    } else {
+        std::mem::take(&mut permanent)
+    };
     vwires.retain(|(vwire, _)| !spared.iter().any(|one| vwire.belongs_to(&one.id)));
-    if let Some(Permanent { id, .. }) = spared.first().filter(|_| agents.is_empty() && vwires.is_empty()) {
+    if let Some(Permanent { id, .. }) = spared
+        .first()
+        .filter(|_| agents.is_empty() && vwires.is_empty())
+    {
         bail!("{id} is permanent: close it with sudo");
     }
-    let mut named: BTreeMap<_, _> = agents.iter().map(|agent| (&agent.id, &agent.service)).collect();
+    let mut named: BTreeMap<_, _> = agents
+        .iter()
+        .map(|agent| (&agent.id, &agent.service))
+        .collect();
     named.extend(vwires.iter().map(|(vwire, _)| (&vwire.id, &vwire.service)));
     named.extend(permanent.iter().map(|one| (&one.id, &one.service)));
     let service = name.to_owned();
     let has_chain = spared.iter().all(|one| one.interface.is_some())
-        && crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some());
+        && crate::offer::chain_owner(options, name)
+            .await
+            .is_ok_and(|owner| owner.is_some());
     if has_chain && named.is_empty() {
         named.insert(&service, &service);
     }
-    let ids = printable(&named.keys().map(|id| id.as_str()).collect::<Vec<_>>().join(", "));
+    let ids = printable(
+        &named
+            .keys()
+            .map(|id| id.as_str())
+            .collect::<Vec<_>>()
+            .join(", "),
+    );
     ensure!(
         !named.is_empty(),
         "this user has no wire or offer {name} on this machine: see `hopmesh wire list`"
@@ -56,19 +80,34 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         named.len() == 1 || named.values().all(|service| *service == name),
         "{name} is ambiguous: use one of the IDs {ids}"
     );
-    permanent.iter().try_for_each(|one| permanent::remove(options, one))?;
+    permanent
+        .iter()
+        .try_for_each(|one| permanent::remove(options, one))?;
     for agent in &agents {
         agent.stop(options, Signal::TERM).await?;
     }
     for (vwire, connection) in &vwires {
-        let had_agent = agents.iter().any(|agent| agent.id == vwire.id || agent.id == vwire.endpoint);
+        let had_agent = agents
+            .iter()
+            .any(|agent| agent.id == vwire.id || agent.id == vwire.endpoint);
         if !had_agent && let Some(manager) = &manager {
-            manager::close(manager, Connection { id: connection.id.clone(), ..Default::default() }).await?;
+            manager::close(
+                manager,
+                Connection {
+                    id: connection.id.clone(),
+                    ..Default::default()
+                },
+            )
+            .await?;
         }
     }
     if let Some(manager) = manager.filter(|_| has_chain) {
-        let definition = NetworkService { name: name.into(), ..Default::default() };
-        manager::call(NetworkServiceRegistryClient::new(manager.channel).unregister(definition)).await?;
+        let definition = NetworkService {
+            name: name.into(),
+            ..Default::default()
+        };
+        manager::call(NetworkServiceRegistryClient::new(manager.channel).unregister(definition))
+            .await?;
     }
     print_line(if options.json {
         json!({ "closed": Vec::from_iter(named.keys()) }).to_string()

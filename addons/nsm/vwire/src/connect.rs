@@ -44,15 +44,21 @@ pub(crate) struct Connect {
 
 impl Connect {
     pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
-        self.resolv_conf.as_deref().map(original::check_permanent).transpose()?;
+        self.resolv_conf
+            .as_deref()
+            .map(original::check_permanent)
+            .transpose()?;
         // With the ID of the same command's running agent, the unit continues that wire.
         let namespace = self.target.find()?;
-        let mut derived: BTreeSet<_> =
-            (0..VWIRES_MAX).map(|number| self.derive_id(options, &namespace, number)).collect();
+        let mut derived: BTreeSet<_> = (0..VWIRES_MAX)
+            .map(|number| self.derive_id(options, &namespace, number))
+            .collect();
         for permanent in Permanent::all(options) {
             derived.remove(&permanent.id);
         }
-        let running = Agent::all(options).into_iter().filter(|agent| derived.contains(&agent.id));
+        let running = Agent::all(options)
+            .into_iter()
+            .filter(|agent| derived.contains(&agent.id));
         let id = match running.max_by_key(permanent::can_take_over) {
             Some(agent) if permanent::can_take_over(&agent) => agent.id,
             Some(Agent { id, .. }) => bail!(
@@ -65,7 +71,9 @@ impl Connect {
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
-        let backup = permanent::id_from_unit().map(|id| permanent::backup_file(options, &id)).transpose()?;
+        let backup = permanent::id_from_unit()
+            .map(|id| permanent::backup_file(options, &id))
+            .transpose()?;
         let result = self.serve(options, backup.as_deref()).await;
         // A backup remains if the wire has not come up since a power failure.
         result.and(backup.as_deref().map_or(Ok(()), original::restore))
@@ -82,7 +90,10 @@ impl Connect {
             [("name".into(), interface)].into(),
         );
         let result = sdk::serve(async {
-            client.open().await.map_err(|error| Grant::Connect.explain(error, &self.service))?;
+            client
+                .open()
+                .await
+                .map_err(|error| Grant::Connect.explain(error, &self.service))?;
             let mut granted = client.granted.subscribe();
             let preserve = |path| original::preserve(path, backup);
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
@@ -115,10 +126,14 @@ impl Connect {
         directory.lock()?;
         let id = permanent::id_from_unit().unwrap_or_else(|| {
             let running = Agent::all(options).into_iter().map(|agent| agent.id);
-            let taken: BTreeSet<_> =
-                running.chain(Permanent::all(options).into_iter().map(|one| one.id)).collect();
-            let mut derived = (0..=taken.len()).map(|number| self.derive_id(options, namespace, number));
-            derived.find(|id| !taken.contains(id)).unwrap_or_else(crate::new_id)
+            let taken: BTreeSet<_> = running
+                .chain(Permanent::all(options).into_iter().map(|one| one.id))
+                .collect();
+            let mut derived =
+                (0..=taken.len()).map(|number| self.derive_id(options, namespace, number));
+            derived
+                .find(|id| !taken.contains(id))
+                .unwrap_or_else(crate::new_id)
         });
         Ok((id.clone(), self.agent(id).enter(options)?))
     }
@@ -127,7 +142,13 @@ impl Connect {
     /// the killed agent's wire, whose interface still has that name.
     fn derive_id(&self, options: &Options, namespace: &Namespace, number: usize) -> String {
         let mut hasher = DefaultHasher::new();
-        (&options.network, rustix::process::geteuid().as_raw(), namespace.inode, number).hash(&mut hasher);
+        (
+            &options.network,
+            rustix::process::geteuid().as_raw(),
+            namespace.inode,
+            number,
+        )
+            .hash(&mut hasher);
         match &self.interface {
             Some(interface) => interface.hash(&mut hasher),
             None => (&self.service, &self.label).hash(&mut hasher),
@@ -145,12 +166,25 @@ impl Connect {
     }
 
     fn connection(&self, options: &Options, id: String) -> Connection {
-        let name = self.target.name().map(|name| name.to_lowercase().replace(['_', '.'], "-"));
-        let name = name.filter(|name| crate::dns::is_label(name)).map(|name| ("name".into(), name));
+        let name = self
+            .target
+            .name()
+            .map(|name| name.to_lowercase().replace(['_', '.'], "-"));
+        let name = name
+            .filter(|name| crate::dns::is_label(name))
+            .map(|name| ("name".into(), name));
         let labels = name.into_iter().chain(self.label.clone()).collect();
-        let mut connection =
-            Connection { id, network_service: self.service.clone(), labels, ..Default::default() };
-        let ip = connection.context.get_or_insert_default().ip_context.get_or_insert_default();
+        let mut connection = Connection {
+            id,
+            network_service: self.service.clone(),
+            labels,
+            ..Default::default()
+        };
+        let ip = connection
+            .context
+            .get_or_insert_default()
+            .ip_context
+            .get_or_insert_default();
         ip.excluded_prefixes = self.exclude.iter().map(IpNet::to_string).collect();
         ip.src_ip_addrs = permanent::load_addresses(options);
         connection
@@ -164,13 +198,25 @@ impl Connect {
 
     /// Writes in place, because running programs see the file through a bind mount.
     fn write_resolv_conf(&self, connection: &Connection) -> Result<()> {
-        let Some(path) = &self.resolv_conf else { return Ok(()) };
+        let Some(path) = &self.resolv_conf else {
+            return Ok(());
+        };
         let configs = manager::dns_configs(connection);
-        let servers =
-            configs.iter().flat_map(|config| &config.dns_server_ips).flat_map(|text| text.parse::<IpAddr>());
-        let mut text: String = servers.map(|server| format!("nameserver {server}\n")).collect();
-        ensure!(!text.is_empty(), "the service has no DNS server: omit --resolv-conf");
-        let mut domains: Vec<_> = configs.iter().flat_map(|config| config.search_domains.clone()).collect();
+        let servers = configs
+            .iter()
+            .flat_map(|config| &config.dns_server_ips)
+            .flat_map(|text| text.parse::<IpAddr>());
+        let mut text: String = servers
+            .map(|server| format!("nameserver {server}\n"))
+            .collect();
+        ensure!(
+            !text.is_empty(),
+            "the service has no DNS server: omit --resolv-conf"
+        );
+        let mut domains: Vec<_> = configs
+            .iter()
+            .flat_map(|config| config.search_domains.clone())
+            .collect();
         domains.retain(|domain| crate::is_plain(domain));
         if !domains.is_empty() {
             text += &format!("search {}\n", domains.join(" "));

@@ -32,19 +32,30 @@ pub(crate) enum Resolver {
 
 /// Whether the text can be one part of a host name.
 pub(crate) fn is_label(text: &str) -> bool {
-    (1..64).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    (1..64).contains(&text.len())
+        && text
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
 impl Resolver {
     /// Serves UDP and TCP in the router, in the address family of `family`.
     pub(crate) fn start(self, router: &Namespace, family: IpAddr) -> Result<()> {
         let address = SocketAddr::new(unspecified(family), PORT);
-        let (udp, tcp) = router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
+        let (udp, tcp) =
+            router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
         udp.set_nonblocking(true)?;
-        spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
+        spawn_local(
+            self.clone()
+                .serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)),
+        );
         let quota = Rc::new(quota());
         spawn_local(sdk::accept(tcp, async move |stream: TcpStream| {
-            if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota.acquire(client.ip())) {
+            if let Some(_permit) = stream
+                .peer_addr()
+                .ok()
+                .and_then(|client| quota.acquire(client.ip()))
+            {
                 let _ended = timeout(DNS_CONNECTION_TIMEOUT, self.serve_stream(stream)).await;
             }
         }));
@@ -55,8 +66,12 @@ impl Resolver {
         let quota = quota();
         let mut buffer = [0; DNS_DATAGRAM_MAX];
         loop {
-            let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
-            let Some(permit) = quota.acquire(client.ip()) else { continue };
+            let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
+                continue;
+            };
+            let Some(permit) = quota.acquire(client.ip()) else {
+                continue;
+            };
             let resolver = self.clone();
             let socket = socket.clone();
             let query = buffer[..length].to_vec();
@@ -77,19 +92,29 @@ impl Resolver {
     }
 
     async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Result<Vec<u8>> {
-        let Message { metadata, queries, .. } = Message::from_vec(bytes)?;
+        let Message {
+            metadata, queries, ..
+        } = Message::from_vec(bytes)?;
         ensure!(metadata.message_type == MessageType::Query && metadata.op_code == OpCode::Query);
         ensure!(queries.len() == 1);
         let query = &queries[0];
         let mut reply = Message::new(metadata.id, MessageType::Response, OpCode::Query);
         let name = query.name().to_lowercase().to_ascii();
         reply.metadata.response_code = match self {
-            Self::Clients(domain, pool) if let Some(host) = name.strip_suffix(&format!(".{domain}.")) => {
+            Self::Clients(domain, pool)
+                if let Some(host) = name.strip_suffix(&format!(".{domain}.")) =>
+            {
                 let addresses = pool.borrow().resolve(host).map(Vec::from);
                 let all = addresses.iter().flatten().copied().map(RData::from);
                 let data = all.filter(|data| data.record_type() == query.query_type());
-                reply.add_answers(data.map(|data| Record::from_rdata(query.name().clone(), TTL_S, data)));
-                if addresses.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain }
+                reply.add_answers(
+                    data.map(|data| Record::from_rdata(query.name().clone(), TTL_S, data)),
+                );
+                if addresses.is_some() {
+                    ResponseCode::NoError
+                } else {
+                    ResponseCode::NXDomain
+                }
             }
             Self::Clients(..) => ResponseCode::Refused,
             Self::Internet if is_private(query.name()) => ResponseCode::Refused,
@@ -112,16 +137,21 @@ fn quota() -> Quota<IpAddr> {
 
 fn is_private(name: &hickory_proto::rr::Name) -> bool {
     let text = name.to_lowercase().to_ascii();
-    [".internal.", ".local.", ".home.arpa."].iter().any(|suffix| text.ends_with(suffix))
-        || name
-            .parse_arpa_name()
-            .is_ok_and(|reverse| sdk::NOT_INTERNET.iter().any(|prefix| prefix.contains(&reverse)))
+    [".internal.", ".local.", ".home.arpa."]
+        .iter()
+        .any(|suffix| text.ends_with(suffix))
+        || name.parse_arpa_name().is_ok_and(|reverse| {
+            sdk::NOT_INTERNET
+                .iter()
+                .any(|prefix| prefix.contains(&reverse))
+        })
 }
 
 async fn forward(query: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
     let configuration = std::fs::read_to_string("/etc/resolv.conf").ok()?;
-    for server in
-        configuration.lines().filter_map(|line| line.strip_prefix("nameserver")?.trim().parse().ok())
+    for server in configuration
+        .lines()
+        .filter_map(|line| line.strip_prefix("nameserver")?.trim().parse().ok())
     {
         if let Ok(Ok(reply)) = timeout(QUERY_TIMEOUT, exchange(server, query, is_tcp)).await {
             return Some(reply);
@@ -151,11 +181,17 @@ async fn read(stream: &mut TcpStream) -> Result<Vec<u8>> {
 }
 
 async fn write(stream: &mut TcpStream, message: &[u8]) -> Result<()> {
-    Ok(stream.write_all(&[&u16::try_from(message.len())?.to_be_bytes(), message].concat()).await?)
+    Ok(stream
+        .write_all(&[&u16::try_from(message.len())?.to_be_bytes(), message].concat())
+        .await?)
 }
 
 fn unspecified(family: IpAddr) -> IpAddr {
-    if family.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+    if family.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    }
 }
 
 #[cfg(test)]
@@ -166,7 +202,9 @@ mod tests {
     fn many_clients_together_cannot_use_up_the_sockets() {
         let quota = quota();
         let clients = (0..2 * ALL_QUERIES_MAX as u32).map(Ipv4Addr::from_bits);
-        let permits: Vec<_> = clients.filter_map(|client| quota.acquire(client.into())).collect();
+        let permits: Vec<_> = clients
+            .filter_map(|client| quota.acquire(client.into()))
+            .collect();
         assert_eq!(permits.len(), ALL_QUERIES_MAX);
     }
 }

@@ -22,7 +22,9 @@ use tonic::{Request, Response, Status};
 
 use crate::dns::{Resolver, is_label};
 use crate::hop::Hops;
-use crate::limits::{CALL_TIMEOUT, INTERFACE_GRACE, NAMESPACE_POLL, UNSEEN_VWIRE_TIMEOUT, VWIRES_MAX};
+use crate::limits::{
+    CALL_TIMEOUT, INTERFACE_GRACE, NAMESPACE_POLL, UNSEEN_VWIRE_TIMEOUT, VWIRES_MAX,
+};
 use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 use crate::pool::{Claim, Pool};
@@ -58,7 +60,12 @@ struct Vwire {
 
 impl Endpoint {
     pub(crate) fn new(name: &str, namespace: Namespace, kind: Kind) -> Rc<Self> {
-        Rc::new(Self { name: name.into(), namespace, kind, vwires: RefCell::default() })
+        Rc::new(Self {
+            name: name.into(),
+            namespace,
+            kind,
+            vwires: RefCell::default(),
+        })
     }
 
     pub(crate) async fn serve(self: &Rc<Self>, listener: &UnixListener) {
@@ -88,10 +95,14 @@ impl Endpoint {
     fn admit(&self, id: &str) -> Result<String> {
         let mut vwires = self.vwires.borrow_mut();
         let expires = Instant::now() + CALL_TIMEOUT;
-        ensure!(vwires.len() < VWIRES_MAX || vwires.contains_key(id), "the service has too many clients");
-        let vwire = vwires
-            .entry(id.into())
-            .or_insert_with(|| Vwire { interface: format!("hw-{}", crate::new_id()), expires });
+        ensure!(
+            vwires.len() < VWIRES_MAX || vwires.contains_key(id),
+            "the service has too many clients"
+        );
+        let vwire = vwires.entry(id.into()).or_insert_with(|| Vwire {
+            interface: format!("hw-{}", crate::new_id()),
+            expires,
+        });
         vwire.expires = expires;
         Ok(vwire.interface.clone())
     }
@@ -109,11 +120,20 @@ impl Endpoint {
                 parameters.insert("bridge".into(), bridge.clone());
                 ConnectionContext::default()
             }
-            Kind::PassThrough(hops) => hops.extend(&connection, &interface, &mut parameters).await?,
+            Kind::PassThrough(hops) => {
+                hops.extend(&connection, &interface, &mut parameters)
+                    .await?
+            }
         };
-        let ConnectionContext { extra_context, mtu, .. } = connection.context.take().unwrap_or_default();
+        let ConnectionContext {
+            extra_context, mtu, ..
+        } = connection.context.take().unwrap_or_default();
         let mtu = if granted.mtu == 0 { mtu } else { granted.mtu };
-        connection.context = Some(ConnectionContext { extra_context, mtu, ..granted });
+        connection.context = Some(ConnectionContext {
+            extra_context,
+            mtu,
+            ..granted
+        });
         path::enter(&self.name, manager, &Default::default(), &mut connection)?;
         path::leave(&mut connection);
         connection.mechanism = Some(manager::mechanism(manager, &self.namespace, parameters)?);
@@ -126,7 +146,9 @@ impl Endpoint {
         let mut ended = vec![];
         for (id, vwire) in self.vwires.borrow_mut().iter_mut() {
             match &interfaces {
-                Ok(all) if all.contains_key(&vwire.interface) => vwire.expires = now + INTERFACE_GRACE,
+                Ok(all) if all.contains_key(&vwire.interface) => {
+                    vwire.expires = now + INTERFACE_GRACE
+                }
                 Ok(_) if now < vwire.expires => {}
                 Err(_) if now < vwire.expires + UNSEEN_VWIRE_TIMEOUT => {}
                 _ => ended.push(id.clone()),
@@ -139,7 +161,9 @@ impl Endpoint {
     }
 
     fn close(&self, id: &str) {
-        let Some(vwire) = self.vwires.borrow_mut().remove(id) else { return };
+        let Some(vwire) = self.vwires.borrow_mut().remove(id) else {
+            return;
+        };
         match &self.kind {
             Kind::Routed(addressing) => addressing.pool.borrow_mut().release(id),
             Kind::PassThrough(hops) => hops.close(&vwire.interface),
@@ -150,28 +174,51 @@ impl Endpoint {
 
 impl Addressing {
     fn grant(&self, request: &Connection) -> Result<ConnectionContext> {
-        let domain =
-            if let Some(Resolver::Clients(domain, _)) = &self.resolver { Some(domain) } else { None };
+        let domain = if let Some(Resolver::Clients(domain, _)) = &self.resolver {
+            Some(domain)
+        } else {
+            None
+        };
         let ip = manager::ip_context(request);
         let name = domain.and(request.labels.get("name")).map(String::as_str);
-        ensure!(name.is_none_or(is_label), "use lower-case letters, digits and hyphens in the label `name`");
-        let requested =
-            ip.src_ip_addrs.iter().map(String::as_str).chain(manager::previous_addresses(request));
+        ensure!(
+            name.is_none_or(is_label),
+            "use lower-case letters, digits and hyphens in the label `name`"
+        );
+        let requested = ip
+            .src_ip_addrs
+            .iter()
+            .map(String::as_str)
+            .chain(manager::previous_addresses(request));
         let claim = Claim {
             vwire: &request.id,
             client: &manager::client(request),
             name,
-            requested: requested.flat_map(str::parse).map(|address: IpNet| address.addr()).collect(),
-            excluded: ip.excluded_prefixes.iter().flat_map(|text| text.parse()).collect(),
+            requested: requested
+                .flat_map(str::parse)
+                .map(|address: IpNet| address.addr())
+                .collect(),
+            excluded: ip
+                .excluded_prefixes
+                .iter()
+                .flat_map(|text| text.parse())
+                .collect(),
         };
         let lease = self.pool.borrow_mut().lease(&claim, sdk::unix_time())?;
         let texts = |addresses: &[IpAddr]| {
-            addresses.iter().map(|&one| IpNet::from(one).to_string()).collect::<Vec<_>>()
+            addresses
+                .iter()
+                .map(|&one| IpNet::from(one).to_string())
+                .collect::<Vec<_>>()
         };
         if texts(&lease.addresses) != ip.src_ip_addrs {
-            self.store().context("the service cannot store its leases")?;
+            self.store()
+                .context("the service cannot store its leases")?;
         }
-        let route = |prefix: &IpNet| Route { prefix: prefix.to_string(), next_hop: String::new() };
+        let route = |prefix: &IpNet| Route {
+            prefix: prefix.to_string(),
+            next_hop: String::new(),
+        };
         let ip_context = Some(IpContext {
             src_ip_addrs: texts(&lease.addresses),
             dst_ip_addrs: texts(&lease.gateways),
@@ -182,13 +229,25 @@ impl Addressing {
             dns_server_ips: vec![lease.gateways[0].to_string()],
             search_domains: Vec::from_iter(domain.cloned()),
         };
-        let dns_context = Some(DnsContext { configs: self.resolver.iter().map(config).collect() });
-        Ok(ConnectionContext { ip_context, dns_context, ..Default::default() })
+        let dns_context = Some(DnsContext {
+            configs: self.resolver.iter().map(config).collect(),
+        });
+        Ok(ConnectionContext {
+            ip_context,
+            dns_context,
+            ..Default::default()
+        })
     }
 
     fn store(&self) -> Result<()> {
-        let Some((path, _lock)) = &self.file else { return Ok(()) };
-        Ok(durable::write(path, &serde_json::to_vec(self.pool.borrow().leases())?, durable::PRIVATE)?)
+        let Some((path, _lock)) = &self.file else {
+            return Ok(());
+        };
+        Ok(durable::write(
+            path,
+            &serde_json::to_vec(self.pool.borrow().leases())?,
+            durable::PRIVATE,
+        )?)
     }
 }
 
@@ -202,13 +261,23 @@ struct Handler(mpsc::Sender<Call>);
 
 #[tonic::async_trait]
 impl NetworkService for Handler {
-    async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>, Status> {
+    async fn request(
+        &self,
+        request: Request<NetworkServiceRequest>,
+    ) -> Result<Response<Connection>, Status> {
         let (reply, answer) = oneshot::channel();
         let manager = Peer::of(&request)?;
         let connection = request.into_inner().connection.unwrap_or_default();
-        let _ended = self.0.send(Call::Request(manager, connection.into(), reply)).await;
-        let answer = answer.await.map_err(|_| Status::unavailable("the offer has ended"))?;
-        answer.map(Response::new).map_err(|error| Status::failed_precondition(crate::error_text(&error)))
+        let _ended = self
+            .0
+            .send(Call::Request(manager, connection.into(), reply))
+            .await;
+        let answer = answer
+            .await
+            .map_err(|_| Status::unavailable("the offer has ended"))?;
+        answer
+            .map(Response::new)
+            .map_err(|error| Status::failed_precondition(crate::error_text(&error)))
     }
 
     async fn close(&self, request: Request<Connection>) -> Result<Response<()>, Status> {

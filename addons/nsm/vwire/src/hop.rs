@@ -53,7 +53,9 @@ impl Hops {
         undo.push(&format!(
             "for family in -4 -6; do while ip $family rule delete priority {tag}; do :; done; done"
         ))?;
-        undo.push(&format!("ip link delete group {tag}; nft delete table inet hm-hop{tag}"))?;
+        undo.push(&format!(
+            "ip link delete group {tag}; nft delete table inet hm-hop{tag}"
+        ))?;
         // Until its rules exist, a new wire would use the namespace's own routes.
         namespace.nft(&format!(
             r#"table inet hm-hop{tag} {{
@@ -88,15 +90,35 @@ impl Hops {
             Some(pair) => pair,
             None => self.open(request, interface, parameters.clone()).await?,
         };
-        Ok(pair.next.granted.borrow().context.clone().unwrap_or_default())
+        Ok(pair
+            .next
+            .granted
+            .borrow()
+            .context
+            .clone()
+            .unwrap_or_default())
     }
 
-    async fn open(&self, request: &Connection, interface: &str, mut parameters: Map) -> Result<Rc<Pair>> {
+    async fn open(
+        &self,
+        request: &Connection,
+        interface: &str,
+        mut parameters: Map,
+    ) -> Result<Rc<Pair>> {
         let hops = manager::extra(request, HOPS).parse().unwrap_or(0);
         let is_loop = hops >= HOPS_MAX
-            || manager::definition(&self.options, &request.network_service).await?.matches.is_empty();
-        ensure!(!is_loop, "the service has no last endpoint: start one with `hopmesh wire offer --through`");
-        let name = request.labels.get("name").map(|name| ("name".into(), name.clone()));
+            || manager::definition(&self.options, &request.network_service)
+                .await?
+                .matches
+                .is_empty();
+        ensure!(
+            !is_loop,
+            "the service has no last endpoint: start one with `hopmesh wire offer --through`"
+        );
+        let name = request
+            .labels
+            .get("name")
+            .map(|name| ("name".into(), name.clone()));
         let mut wanted = Connection {
             id: crate::new_id(),
             network_service: request.network_service.clone(),
@@ -106,7 +128,9 @@ impl Hops {
         };
         let context = wanted.context.get_or_insert_default();
         context.ip_context.get_or_insert_default().src_ip_addrs =
-            manager::previous_addresses(request).map(Into::into).collect();
+            manager::previous_addresses(request)
+                .map(Into::into)
+                .collect();
         let extra = &mut context.extra_context;
         extra.insert(HOPS.into(), (hops + 1).to_string());
         extra.insert(manager::ON_BEHALF_OF.into(), manager::client(request));
@@ -114,8 +138,15 @@ impl Hops {
         parameters.insert("name".into(), interfaces[1].clone());
         let next = Client::new(&self.options, &self.namespace, wanted, parameters);
         next.request(State::Up).await?;
-        let pair = Rc::new(Pair { next, interfaces, joined: None.into(), closed: Notify::new() });
-        self.pairs.borrow_mut().insert(interface.into(), pair.clone());
+        let pair = Rc::new(Pair {
+            next,
+            interfaces,
+            joined: None.into(),
+            closed: Notify::new(),
+        });
+        self.pairs
+            .borrow_mut()
+            .insert(interface.into(), pair.clone());
         tokio::task::spawn_local(pair.clone().run(self.tag));
         Ok(pair)
     }
@@ -123,7 +154,11 @@ impl Hops {
     /// Ends the pairs whose devices were replaced, because their routes have disappeared with the old ones.
     pub(crate) fn check(&self, interfaces: &BTreeMap<String, u32>) {
         self.pairs.borrow_mut().retain(|_, pair| {
-            if pair.joined.get().is_some_and(|joined| Some(joined) != pair.indices(interfaces)) {
+            if pair
+                .joined
+                .get()
+                .is_some_and(|joined| Some(joined) != pair.indices(interfaces))
+            {
                 pair.closed.notify_one();
             }
             Rc::strong_count(pair) > 1
@@ -146,11 +181,17 @@ impl Pair {
         }
         self.next.close().await;
         let [near, far] = &self.interfaces;
-        let links = [near, far, &self.bridge()].map(|name| format!("link delete {name}\n")).concat();
-        let rules =
-            [near, near, far, far].map(|name| format!("rule delete priority {tag} iif {name}\n")).concat();
+        let links = [near, far, &self.bridge()]
+            .map(|name| format!("link delete {name}\n"))
+            .concat();
+        let rules = [near, near, far, far]
+            .map(|name| format!("rule delete priority {tag} iif {name}\n"))
+            .concat();
         for (family, lines) in [("-4", links + &rules), ("-6", rules)] {
-            let _partly_gone = self.next.namespace.run("ip", &[family, "-force", "-batch", "-"], &lines);
+            let _partly_gone =
+                self.next
+                    .namespace
+                    .run("ip", &[family, "-force", "-batch", "-"], &lines);
         }
     }
 
@@ -164,11 +205,15 @@ impl Pair {
                 }
             }
         };
-        let indices = timeout(CALL_TIMEOUT, appeared).await.context("its interface has not appeared")??;
+        let indices = timeout(CALL_TIMEOUT, appeared)
+            .await
+            .context("its interface has not appeared")??;
         self.joined.set(Some(indices));
         let [near, far] = &self.interfaces;
         let bridge = self.bridge();
-        self.next.namespace.ip(&format!("link set {near} group {tag} up\nlink set {far} group {tag}"))?;
+        self.next.namespace.ip(&format!(
+            "link set {near} group {tag} up\nlink set {far} group {tag}"
+        ))?;
         if self.next.granted.borrow().payload == "ETHERNET" {
             return self.next.namespace.ip(&format!(
                 "link add {bridge} group {tag} up type bridge mcast_snooping 0
@@ -184,15 +229,25 @@ impl Pair {
                 rule add priority {tag} iif {from} blackhole\n"
             )
         };
-        let lines = [(near, far, indices[0]), (far, near, indices[1])].map(direction).concat();
-        for family in ["-4"].into_iter().chain(self.next.namespace.has_ipv6().then_some("-6")) {
-            self.next.namespace.run("ip", &[family, "-batch", "-"], &lines)?;
+        let lines = [(near, far, indices[0]), (far, near, indices[1])]
+            .map(direction)
+            .concat();
+        for family in ["-4"]
+            .into_iter()
+            .chain(self.next.namespace.has_ipv6().then_some("-6"))
+        {
+            self.next
+                .namespace
+                .run("ip", &[family, "-batch", "-"], &lines)?;
         }
         Ok(())
     }
 
     fn indices(&self, all: &BTreeMap<String, u32>) -> Option<[u32; 2]> {
-        Some([*all.get(&self.interfaces[0])?, *all.get(&self.interfaces[1])?])
+        Some([
+            *all.get(&self.interfaces[0])?,
+            *all.get(&self.interfaces[1])?,
+        ])
     }
 
     fn bridge(&self) -> String {

@@ -60,13 +60,23 @@ impl From<&Connection> for Vwire {
         } else {
             (ip.src_ip_addrs, ip.dst_ip_addrs)
         };
-        let first = connection.path.as_ref().and_then(|path| path.path_segments.first());
-        let interface = connection.mechanism.as_ref().and_then(|one| one.parameters.get("name"));
+        let first = connection
+            .path
+            .as_ref()
+            .and_then(|path| path.path_segments.first());
+        let interface = connection
+            .mechanism
+            .as_ref()
+            .and_then(|one| one.parameters.get("name"));
         Self {
             id: first.map_or(&connection.id, |segment| &segment.id).clone(),
             service: connection.network_service.clone(),
             role: role.into(),
-            state: if connection.state() == State::Down { Status::Down } else { Status::Up },
+            state: if connection.state() == State::Down {
+                Status::Down
+            } else {
+                Status::Up
+            },
             interface: interface.cloned().unwrap_or_default(),
             addresses,
             peer_addresses,
@@ -74,20 +84,35 @@ impl From<&Connection> for Vwire {
             endpoint: connection.network_service_endpoint_name.clone(),
             payload: connection.payload.clone(),
             mtu: connection.context.as_ref().map_or(0, |context| context.mtu),
-            dns: manager::dns_configs(connection).iter().flat_map(|one| one.dns_server_ips.clone()).collect(),
+            dns: manager::dns_configs(connection)
+                .iter()
+                .flat_map(|one| one.dns_server_ips.clone())
+                .collect(),
         }
     }
 }
 
 impl Vwire {
     pub(crate) fn summary(&self) -> String {
-        let Self { id, service, interface, endpoint, node, .. } = self;
-        let ends =
-            self.addresses.iter().enumerate().map(|(index, own)| match self.peer_addresses.get(index) {
+        let Self {
+            id,
+            service,
+            interface,
+            endpoint,
+            node,
+            ..
+        } = self;
+        let ends = self.addresses.iter().enumerate().map(|(index, own)| {
+            match self.peer_addresses.get(index) {
                 Some(peer) => format!(", {own} to {peer}"),
                 None => format!(", {own}"),
-            });
-        let place = if node.is_empty() { String::new() } else { format!(" (endpoint {endpoint} on {node})") };
+            }
+        });
+        let place = if node.is_empty() {
+            String::new()
+        } else {
+            format!(" (endpoint {endpoint} on {node})")
+        };
         printable(&format!(
             "Connected to {service}{place}: wire {id}, interface {interface}{}",
             ends.collect::<String>()
@@ -100,8 +125,26 @@ impl Vwire {
     }
 
     fn row(&self) -> [String; 7] {
-        let Self { id, service, role, state, interface, node, addresses, .. } = self;
-        [id, service, role, state.name(), interface, node, &addresses.join(" ")].map(printable)
+        let Self {
+            id,
+            service,
+            role,
+            state,
+            interface,
+            node,
+            addresses,
+            ..
+        } = self;
+        [
+            id,
+            service,
+            role,
+            state.name(),
+            interface,
+            node,
+            &addresses.join(" "),
+        ]
+        .map(printable)
     }
 }
 
@@ -110,10 +153,26 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         Ok(manager) => manager,
         Err(error) => return list_without_manager(options).and(Err(error)),
     };
-    let mut vwires: Vec<_> = connections(&manager, "").await?.iter().map(Vwire::from).collect();
-    for Agent { id, service, interface, .. } in Agent::all(options) {
+    let mut vwires: Vec<_> = connections(&manager, "")
+        .await?
+        .iter()
+        .map(Vwire::from)
+        .collect();
+    for Agent {
+        id,
+        service,
+        interface,
+        ..
+    } in Agent::all(options)
+    {
         if let Some(interface) = interface.filter(|_| vwires.iter().all(|vwire| vwire.id != id)) {
-            vwires.push(Vwire { id, service, interface, role: "client".into(), ..Vwire::default() });
+            vwires.push(Vwire {
+                id,
+                service,
+                interface,
+                role: "client".into(),
+                ..Vwire::default()
+            });
         }
     }
     let mut found = manager::find(&manager, "", false).await?;
@@ -121,8 +180,17 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
     while let Some(reply) = found.message().await? {
         let mut endpoint = reply.network_service_endpoint.unwrap_or_default();
         for service in endpoint.network_service_names {
-            let labels = endpoint.network_service_labels.remove(&service).unwrap_or_default().labels;
-            services.insert((service, endpoint.name.clone(), endpoint.path_ids.concat(), labels));
+            let labels = endpoint
+                .network_service_labels
+                .remove(&service)
+                .unwrap_or_default()
+                .labels;
+            services.insert((
+                service,
+                endpoint.name.clone(),
+                endpoint.path_ids.concat(),
+                labels,
+            ));
         }
     }
     let mut up = BTreeSet::new();
@@ -133,12 +201,18 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
                 *endpoint == id && owner.ends_with("/uid/0")
             };
             // Another machine can use the name too, so root also looks for its agent.
-            let has_agent = !geteuid().is_root() || Agent::all(options).iter().any(|agent| agent.id == id);
+            let has_agent =
+                !geteuid().is_root() || Agent::all(options).iter().any(|agent| agent.id == id);
             has_agent && services.iter().any(is_roots)
         } else if geteuid().is_root() {
-            connections(&manager, &id).await?.iter().any(|own| own.state() != State::Down)
+            connections(&manager, &id)
+                .await?
+                .iter()
+                .any(|own| own.state() != State::Down)
         } else {
-            vwires.iter().any(|vwire| vwire.id == id && vwire.state == Status::Up)
+            vwires
+                .iter()
+                .any(|vwire| vwire.id == id && vwire.state == Status::Up)
         };
         up.extend(is_up.then_some(id));
     }
@@ -150,16 +224,32 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         let all = json!({ "wires": vwires, "services": Vec::from_iter(services), "permanent": permanent_json(&permanent) });
         return print_line(all.to_string());
     }
-    let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
+    let head = [
+        "WIRE",
+        "SERVICE",
+        "ROLE",
+        "STATE",
+        "INTERFACE",
+        "NODE",
+        "ADDRESSES",
+    ];
     let wires = Table::with_headings(head).wide_only(&["ROLE", "NODE"]);
-    print_table(options, wires, vwires.iter().map(Vwire::row).collect(), "This machine has no wires.")?;
+    print_table(
+        options,
+        wires,
+        vwires.iter().map(Vwire::row).collect(),
+        "This machine has no wires.",
+    )?;
     print_line("")?;
     if !permanent.is_empty() {
         print_permanent(options, permanent)?;
         print_line("")?;
     }
     let rows = services.iter().map(|(service, endpoint, owner, labels)| {
-        let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
+        let labels: String = labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value} "))
+            .collect();
         [service, endpoint, owner, labels.as_str()].map(printable)
     });
     let offers = Table::with_headings(["SERVICE", "ENDPOINT", "OWNER", "LABELS"]);
@@ -175,13 +265,16 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
 fn list_without_manager(options: &Options) -> Result<()> {
     match permanent_rows(options, &BTreeSet::new()) {
         rows if rows.is_empty() => Ok(()),
-        rows if options.json => print_line(json!({ "permanent": permanent_json(&rows) }).to_string()),
+        rows if options.json => {
+            print_line(json!({ "permanent": permanent_json(&rows) }).to_string())
+        }
         rows => print_permanent(options, rows),
     }
 }
 
 fn print_permanent(options: &Options, rows: Vec<[String; 4]>) -> Result<()> {
-    let table = Table::with_headings(["PERMANENT", "STATE", "COMMAND", "UNIT"]).wide_only(&["UNIT"]);
+    let table =
+        Table::with_headings(["PERMANENT", "STATE", "COMMAND", "UNIT"]).wide_only(&["UNIT"]);
     print_table(options, table, rows, "")
 }
 
@@ -193,8 +286,17 @@ fn permanent_json(rows: &[[String; 4]]) -> Value {
 /// The manager hides root's wires from some users, so only root can know that one is down.
 fn permanent_rows(options: &Options, up: &BTreeSet<String>) -> Vec<[String; 4]> {
     let row = |permanent: &Permanent| {
-        let state = if up.contains(&permanent.id) { Status::Up } else { Status::Down };
-        let row = [&permanent.id, state.name(), &permanent.command().join(" "), &permanent.unit()];
+        let state = if up.contains(&permanent.id) {
+            Status::Up
+        } else {
+            Status::Down
+        };
+        let row = [
+            &permanent.id,
+            state.name(),
+            &permanent.command().join(" "),
+            &permanent.unit(),
+        ];
         (state == Status::Up || geteuid().is_root()).then(|| row.map(printable))
     };
     Permanent::all(options).iter().filter_map(row).collect()
@@ -213,14 +315,22 @@ pub(crate) async fn watch(options: &Options) -> Result<()> {
             } else if known.insert(id.clone(), vwire.clone()).as_ref() == Some(&vwire) {
                 continue;
             }
-            print_line(if options.json { serde_json::to_string(&vwire)? } else { vwire.row().join("  ") })?;
+            print_line(if options.json {
+                serde_json::to_string(&vwire)?
+            } else {
+                vwire.row().join("  ")
+            })?;
         }
     }
     bail!("hopmesh-nsm has stopped")
 }
 
 pub(crate) async fn connections(manager: &Dialled, id: &str) -> Result<Vec<Connection>> {
-    let event = manager::monitor(manager, id).await?.message().await?.context("hopmesh-nsm has stopped")?;
+    let event = manager::monitor(manager, id)
+        .await?
+        .message()
+        .await?
+        .context("hopmesh-nsm has stopped")?;
     Ok(event.connections.into_values().collect())
 }
 
@@ -234,5 +344,8 @@ fn print_table<const N: usize>(
         return print_line(if_empty);
     }
     rows.into_iter().for_each(|row| table.row(row));
-    table.render(options.screen()).iter().try_for_each(|line| print_line(line.to_string()))
+    table
+        .render(options.screen())
+        .iter()
+        .try_for_each(|line| print_line(line.to_string()))
 }

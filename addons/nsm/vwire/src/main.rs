@@ -53,12 +53,18 @@ fn main() -> ExitCode {
     let Arguments { command, options } = sdk::parse();
     sdk::run(async {
         match command {
-            Command::Offer(offer) if offer.lifetime.needs_unit() => offer.make_permanent(&options).await,
-            Command::Offer(offer) => agent::run(&options, &offer.lifetime, offer.run(&options)).await,
+            Command::Offer(offer) if offer.lifetime.needs_unit() => {
+                offer.make_permanent(&options).await
+            }
+            Command::Offer(offer) => {
+                agent::run(&options, &offer.lifetime, offer.run(&options)).await
+            }
             Command::Connect(connect) if connect.lifetime.needs_unit() => {
                 connect.make_permanent(&options).await
             }
-            Command::Connect(connect) => agent::run(&options, &connect.lifetime, connect.run(&options)).await,
+            Command::Connect(connect) => {
+                agent::run(&options, &connect.lifetime, connect.run(&options)).await
+            }
             Command::List => list::list(&options).await,
             Command::Close { name } => close::close(&options, &name).await,
             Command::Watch => list::watch(&options).await,
@@ -76,7 +82,10 @@ fn label(text: &str) -> Result<(String, String), &'static str> {
 
 /// Whether a name is safe in a path, a shell command and a configuration file.
 fn is_plain(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// Eight random hexadecimal digits, which fit into the name of an interface.

@@ -33,7 +33,9 @@ impl Target {
         match (&self.netns, &self.container) {
             (Some(path), _) if path.components().count() > 1 => Namespace::at(path.clone()),
             (Some(name), _) => Namespace::at(Path::new("/run/netns").join(name)),
-            (None, Some(id)) => Namespace::at(format!("/proc/{}/ns/net", container_pid(id)?).into()),
+            (None, Some(id)) => {
+                Namespace::at(format!("/proc/{}/ns/net", container_pid(id)?).into())
+            }
             (None, None) => Namespace::at(OWN.into()),
         }
     }
@@ -44,7 +46,9 @@ impl Target {
         if let Some(path) = &self.netns {
             // After a reboot, the same path in /proc belongs to another process.
             let name = path.to_str().filter(|name| !name.contains('/'));
-            return name.map(Some).context("with --permanent, give --netns a name from `ip netns list`");
+            return name
+                .map(Some)
+                .context("with --permanent, give --netns a name from `ip netns list`");
         }
         ensure!(
             self.container.is_some() || namespace.inode == fs::metadata("/proc/1/ns/net")?.ino(),
@@ -55,17 +59,31 @@ impl Target {
 
     /// The name or path that the user has given.
     pub(crate) fn name(&self) -> Option<&str> {
-        self.container.as_deref().or_else(|| self.netns.as_ref()?.to_str())
+        self.container
+            .as_deref()
+            .or_else(|| self.netns.as_ref()?.to_str())
     }
 }
 
 fn container_pid(id: &str) -> Result<u32> {
     for engine in ["podman", "docker"] {
         let output = Command::new(engine)
-            .args(["container", "inspect", "--format", "{{.State.Pid}}", "--", id])
+            .args([
+                "container",
+                "inspect",
+                "--format",
+                "{{.State.Pid}}",
+                "--",
+                id,
+            ])
             .output();
-        match output.ok().and_then(|output| String::from_utf8_lossy(&output.stdout).trim().parse().ok()) {
-            Some(0) => bail!("the container {id} is not running: start it with `{engine} start {id}`"),
+        match output
+            .ok()
+            .and_then(|output| String::from_utf8_lossy(&output.stdout).trim().parse().ok())
+        {
+            Some(0) => {
+                bail!("the container {id} is not running: start it with `{engine} start {id}`")
+            }
             Some(pid) => return Ok(pid),
             None => {}
         }
@@ -83,29 +101,52 @@ pub(crate) struct Namespace {
 
 impl Namespace {
     fn at(path: PathBuf) -> Result<Self> {
-        let missing = || format!("cannot find the network namespace {}; see `ip netns list`", path.display());
+        let missing = || {
+            format!(
+                "cannot find the network namespace {}; see `ip netns list`",
+                path.display()
+            )
+        };
         let metadata = fs::metadata(&path).with_context(missing)?;
         ensure!(metadata.dev() == fs::metadata(OWN)?.dev(), missing());
-        Ok(Self { inode: metadata.ino(), path, _private: None })
+        Ok(Self {
+            inode: metadata.ino(),
+            path,
+            _private: None,
+        })
     }
 
     /// Creates a namespace that ends with this process.
     pub(crate) fn private() -> Result<Self> {
         let mut command = Command::new("unshare");
-        command.args(["--net", "sh", "-c", "echo; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().context("cannot run unshare; install util-linux")?;
+        command
+            .args(["--net", "sh", "-c", "echo; read line"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = command
+            .spawn()
+            .context("cannot run unshare; install util-linux")?;
         let started = child.stdout.take().context("no pipe")?.read_exact(&mut [0]);
         let file = started.and_then(|()| File::open(format!("/proc/{}/ns/net", child.id())));
         child.wait()?;
-        let file = file.ok().context("cannot create a network namespace: run this as root")?;
+        let file = file
+            .ok()
+            .context("cannot create a network namespace: run this as root")?;
         let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-        Ok(Self { _private: Some(Rc::new(file)), ..Self::at(path.into())? })
+        Ok(Self {
+            _private: Some(Rc::new(file)),
+            ..Self::at(path.into())?
+        })
     }
 
     /// Fails if the path now leads to another namespace.
     pub(crate) fn open(&self) -> Result<File> {
-        let file = File::open(&self.path).with_context(|| format!("cannot open {}", self.path.display()))?;
-        ensure!(file.metadata()?.ino() == self.inode, "the network namespace has ended");
+        let file = File::open(&self.path)
+            .with_context(|| format!("cannot open {}", self.path.display()))?;
+        ensure!(
+            file.metadata()?.ino() == self.inode,
+            "the network namespace has ended"
+        );
         Ok(file)
     }
 
@@ -130,20 +171,25 @@ impl Namespace {
             let _entered = runtime.enter();
             work()
         };
-        std::thread::scope(|scope| scope.spawn(run).join()).map_err(|_| anyhow!("a thread has failed"))?
+        std::thread::scope(|scope| scope.spawn(run).join())
+            .map_err(|_| anyhow!("a thread has failed"))?
     }
 
     /// The index of each interface.
     pub(crate) fn interfaces(&self) -> Result<BTreeMap<String, u32>> {
         self.enter(|| {
             let all = nix::net::if_::if_nameindex()?;
-            Ok(all.iter().map(|one| (one.name().to_string_lossy().into_owned(), one.index())).collect())
+            Ok(all
+                .iter()
+                .map(|one| (one.name().to_string_lossy().into_owned(), one.index()))
+                .collect())
         })
     }
 
     /// Reads a boolean sysctl below `/proc/sys/net`.
     pub(crate) fn sysctl(&self, name: &str) -> Option<bool> {
-        self.enter(|| Ok(fs::read_to_string(format!("/proc/sys/net/{name}"))?.trim() != "0")).ok()
+        self.enter(|| Ok(fs::read_to_string(format!("/proc/sys/net/{name}"))?.trim() != "0"))
+            .ok()
     }
 
     pub(crate) fn turn_on(&self, name: &str) -> Result<()> {
@@ -157,7 +203,11 @@ impl Namespace {
 
     pub(crate) fn turn_on_forwarding(&self) -> Result<()> {
         self.turn_on("ipv4/conf/all/forwarding")?;
-        if self.has_ipv6() { self.turn_on("ipv6/conf/all/forwarding") } else { Ok(()) }
+        if self.has_ipv6() {
+            self.turn_on("ipv6/conf/all/forwarding")
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs one `ip` command for each line.
@@ -167,7 +217,11 @@ impl Namespace {
 
     /// The items that an `ip` command lists.
     pub(crate) fn list(&self, arguments: &[&str]) -> Result<Vec<serde_json::Value>> {
-        Ok(serde_json::from_slice(&self.run("ip", &[&["-json"], arguments].concat(), "")?)?)
+        Ok(serde_json::from_slice(&self.run(
+            "ip",
+            &[&["-json"], arguments].concat(),
+            "",
+        )?)?)
     }
 
     pub(crate) fn nft(&self, rules: &str) -> Result<()> {
@@ -178,13 +232,25 @@ impl Namespace {
     pub(crate) fn run(&self, program: &str, arguments: &[&str], input: &str) -> Result<Vec<u8>> {
         self.enter(|| {
             let mut command = Command::new(program);
-            command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command
+                .args(arguments)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped());
             let mut child = command
                 .spawn()
                 .with_context(|| format!("cannot run {program}; install iproute2 and nftables"))?;
-            child.stdin.take().context("no pipe")?.write_all(input.as_bytes())?;
+            child
+                .stdin
+                .take()
+                .context("no pipe")?
+                .write_all(input.as_bytes())?;
             let output = child.wait_with_output()?;
-            ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
+            ensure!(
+                output.status.success(),
+                "{program}: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            );
             Ok(output.stdout)
         })
     }
@@ -199,22 +265,36 @@ pub(crate) struct Undo(Child);
 impl Undo {
     /// The commands can use `arguments` as `$1` and so on.
     pub(crate) fn new(arguments: &[&std::ffi::OsStr]) -> Result<Self> {
-        let script =
-            r#"trap '' HUP INT TERM; all=:; while read -r one; do all="$one; $all"; done; eval "$all""#;
+        let script = r#"trap '' HUP INT TERM; all=:; while read -r one; do all="$one; $all"; done; eval "$all""#;
         let mut command = Command::new("sh");
-        command.args(["-c", script, "hopmesh-wire-undo"]).args(arguments).process_group(0);
-        Ok(Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?))
+        command
+            .args(["-c", script, "hopmesh-wire-undo"])
+            .args(arguments)
+            .process_group(0);
+        Ok(Self(
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()?,
+        ))
     }
 
     /// Makes the commands also wait for all later child processes, which inherit the pipe. Otherwise an `nft` that
     /// outlives a killed agent could repeat a change after it was undone.
     pub(crate) fn wait_for_children(&self) -> Result<()> {
-        Ok(rustix::io::fcntl_setfd(self.0.stdin.as_ref().context("no pipe")?, rustix::io::FdFlags::empty())?)
+        Ok(rustix::io::fcntl_setfd(
+            self.0.stdin.as_ref().context("no pipe")?,
+            rustix::io::FdFlags::empty(),
+        )?)
     }
 
     /// Adds a command that undoes a change. Call this before making the change.
     pub(crate) fn push(&mut self, command: &str) -> Result<()> {
-        Ok(writeln!(self.0.stdin.as_mut().context("no pipe")?, "{command}")?)
+        Ok(writeln!(
+            self.0.stdin.as_mut().context("no pipe")?,
+            "{command}"
+        )?)
     }
 }
 
@@ -230,8 +310,17 @@ mod tests {
 
     #[test]
     fn a_path_cannot_be_permanent() {
-        let target = Target { netns: Some(OWN.into()), container: None };
-        assert!(target.check_permanent().unwrap_err().to_string().contains("a name from `ip netns list`"));
+        let target = Target {
+            netns: Some(OWN.into()),
+            container: None,
+        };
+        assert!(
+            target
+                .check_permanent()
+                .unwrap_err()
+                .to_string()
+                .contains("a name from `ip netns list`")
+        );
     }
 
     #[test]
@@ -242,7 +331,11 @@ mod tests {
         undo.push(r#"echo undone >> "$1""#).unwrap();
         // A slow machine can only hide a failure.
         let script = r#"sleep 0.2; echo changed >> "$0""#;
-        let mut child = Command::new("sh").args(["-c", script]).arg(file.path()).spawn().unwrap();
+        let mut child = Command::new("sh")
+            .args(["-c", script])
+            .arg(file.path())
+            .spawn()
+            .unwrap();
         drop(undo);
         child.wait().unwrap();
         assert_eq!(fs::read_to_string(file).unwrap(), "changed\nundone\n");

@@ -68,7 +68,12 @@ pub(crate) struct Offer {
     #[arg(long, group = "kind")]
     exit: bool,
     /// Add each wire to this bridge; clients configure their addresses as on the LAN
-    #[arg(long, group = "kind", value_name = "BRIDGE", conflicts_with = "addresses")]
+    #[arg(
+        long,
+        group = "kind",
+        value_name = "BRIDGE",
+        conflicts_with = "addresses"
+    )]
     bridge: Option<String>,
     /// Connect all clients in one private network, with names and stable addresses
     #[arg(long, group = "kind", conflicts_with = "namespace")]
@@ -86,7 +91,12 @@ pub(crate) struct Offer {
 impl Offer {
     pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
         self.check()?;
-        permanent::create(options, Agent::new(self.new_name(), &self.service, None), &self.target).await
+        permanent::create(
+            options,
+            Agent::new(self.new_name(), &self.service, None),
+            &self.target,
+        )
+        .await
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
@@ -95,13 +105,23 @@ impl Offer {
         let target = self.target.find()?;
         let name = permanent::id_from_unit().unwrap_or_else(|| self.new_name());
         let _entry = Agent::new(name.clone(), &self.service, None).enter(options)?;
-        let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
+        let namespace = if self.exit || self.vl3 {
+            router()?
+        } else {
+            target.clone()
+        };
         let kind = self.kind(options, &namespace)?;
-        let exit = self.exit.then(|| Exit::start(target.clone(), namespace.clone())).transpose()?;
+        let exit = self
+            .exit
+            .then(|| Exit::start(target.clone(), namespace.clone()))
+            .transpose()?;
         let endpoint = Endpoint::new(&name, namespace, kind);
         let (registration, listener) = Registration::new(options, &name, self)?;
         let register = async {
-            registration.register().await.map_err(|error| Grant::Offer.explain(error, &self.service))?;
+            registration
+                .register()
+                .await
+                .map_err(|error| Grant::Offer.explain(error, &self.service))?;
             let mut text = format!("Offering {} as the endpoint {name}.", self.service);
             let warning = self.warning();
             text.extend(warning.map(|warning| format!(" Warning: {warning}.")));
@@ -129,20 +149,34 @@ impl Offer {
     }
 
     fn check(&self) -> Result<()> {
-        ensure!(crate::is_plain(&self.service), "use letters, digits and hyphens in the name of a service");
+        ensure!(
+            crate::is_plain(&self.service),
+            "use letters, digits and hyphens in the name of a service"
+        );
         for (index, prefix) in self.addresses.iter().enumerate() {
             ensure!(
                 prefix.prefix_len() < prefix.max_prefix_len(),
                 "{prefix} has no address for a client: use a shorter prefix"
             );
-            let is_first =
-                self.addresses[..index].iter().all(|other| other.addr().is_ipv4() != prefix.addr().is_ipv4());
-            ensure!(is_first, "use --addresses at most once for IPv4 and once for IPv6");
+            let is_first = self.addresses[..index]
+                .iter()
+                .all(|other| other.addr().is_ipv4() != prefix.addr().is_ipv4());
+            ensure!(
+                is_first,
+                "use --addresses at most once for IPv4 and once for IPv6"
+            );
         }
-        ensure!(self.through.len() <= HOPS_MAX, "use --through at most {HOPS_MAX} times");
+        ensure!(
+            self.through.len() <= HOPS_MAX,
+            "use --through at most {HOPS_MAX} times"
+        );
         for (index, hop @ (key, value)) in self.through.iter().enumerate() {
-            let is_unique = !self.through[..index].contains(hop) && self.labels().get(key) != Some(value);
-            ensure!(is_unique, "{key}={value} selects two steps of the chain: give each its own label");
+            let is_unique =
+                !self.through[..index].contains(hop) && self.labels().get(key) != Some(value);
+            ensure!(
+                is_unique,
+                "{key}={value} selects two steps of the chain: give each its own label"
+            );
         }
         Ok(())
     }
@@ -156,7 +190,9 @@ impl Offer {
                 "without --netns or --container, wires need the group hopmesh, and reach all addresses here",
             );
         }
-        self.bridge.is_none().then_some("without --netns or --container, clients reach all addresses here")
+        self.bridge
+            .is_none()
+            .then_some("without --netns or --container, clients reach all addresses here")
     }
 
     /// A chain outlives its offers, and would never lead to an endpoint that is not part of it.
@@ -175,37 +211,62 @@ impl Offer {
 
     fn kind(&self, options: &Options, namespace: &Namespace) -> Result<Kind> {
         if self.pass_through {
-            return Ok(Kind::PassThrough(Hops::new(options, namespace, self.labels())?));
+            return Ok(Kind::PassThrough(Hops::new(
+                options,
+                namespace,
+                self.labels(),
+            )?));
         }
         if let Some(bridge) = &self.bridge {
             let bridges = namespace.list(&["link", "show", "type", "bridge"]);
-            let is_missing = bridges.is_ok_and(|all| all.iter().all(|link| link["ifname"] != **bridge));
-            ensure!(!is_missing, "there is no bridge {bridge}: see `ip link show type bridge`");
+            let is_missing =
+                bridges.is_ok_and(|all| all.iter().all(|link| link["ifname"] != **bridge));
+            ensure!(
+                !is_missing,
+                "there is no bridge {bridge}: see `ip link show type bridge`"
+            );
             return Ok(Kind::Bridge(bridge.clone()));
         }
         let prefixes = self.prefixes(namespace);
         let file = self.vl3.then(|| self.lease_file(options)).transpose()?;
         let leases = match file.as_ref().filter(|(path, _)| path.exists()) {
             Some((path, _)) => serde_json::from_slice(&fs::read(path)?).with_context(|| {
-                format!("{} is damaged; delete it to give all clients new addresses", path.display())
+                format!(
+                    "{} is damaged; delete it to give all clients new addresses",
+                    path.display()
+                )
             })?,
             None => vec![],
         };
         let pool = Rc::new(RefCell::new(Pool::new(prefixes.clone(), leases)));
         let (routes, resolver) = if self.vl3 {
             let domain = format!("{}.wire.internal", self.service.to_lowercase());
-            (prefixes.clone(), Some(Resolver::Clients(domain, pool.clone())))
+            (
+                prefixes.clone(),
+                Some(Resolver::Clients(domain, pool.clone())),
+            )
         } else if self.exit {
-            let has_address =
-                |route: &IpNet| prefixes.iter().any(|own| own.addr().is_ipv4() == route.addr().is_ipv4());
-            (exit::routes().filter(has_address).collect(), Some(Resolver::Internet))
+            let has_address = |route: &IpNet| {
+                prefixes
+                    .iter()
+                    .any(|own| own.addr().is_ipv4() == route.addr().is_ipv4())
+            };
+            (
+                exit::routes().filter(has_address).collect(),
+                Some(Resolver::Internet),
+            )
         } else {
             (self.route.clone(), None)
         };
         if let Some(resolver) = resolver.clone() {
             resolver.start(namespace, prefixes[0].addr())?;
         }
-        Ok(Kind::Routed(Addressing { pool, routes, resolver, file }))
+        Ok(Kind::Routed(Addressing {
+            pool,
+            routes,
+            resolver,
+            file,
+        }))
     }
 
     /// The default prefixes are derived from the service's name, so that they are stable and rarely collide
@@ -214,18 +275,28 @@ impl Offer {
         if !self.addresses.is_empty() {
             return self.addresses.iter().map(IpNet::trunc).collect();
         }
-        let hash =
-            self.service.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-        let subnets: Vec<_> = DEFAULT_RANGE.subnets(DEFAULT_LENGTH).into_iter().flatten().collect();
+        let hash = self.service.bytes().fold(0_u16, |hash, byte| {
+            hash.wrapping_mul(31).wrapping_add(byte.into())
+        });
+        let subnets: Vec<_> = DEFAULT_RANGE
+            .subnets(DEFAULT_LENGTH)
+            .into_iter()
+            .flatten()
+            .collect();
         let v4 = subnets[usize::from(hash) % subnets.len()].to_string();
-        let v6 =
-            ((self.exit || self.vl3) && namespace.has_ipv6()).then(|| format!("fd68:6d77:{hash:x}::/64"));
-        [v4].into_iter().chain(v6).flat_map(|text| text.parse()).collect()
+        let v6 = ((self.exit || self.vl3) && namespace.has_ipv6())
+            .then(|| format!("fd68:6d77:{hash:x}::/64"));
+        [v4].into_iter()
+            .chain(v6)
+            .flat_map(|text| text.parse())
+            .collect()
     }
 
     /// The path of the stored leases, and the lock on them.
     fn lease_file(&self, options: &Options) -> Result<(PathBuf, File)> {
-        let path = options.create_directory("wire")?.join(format!("{}.leases", self.service));
+        let path = options
+            .create_directory("wire")?
+            .join(format!("{}.leases", self.service));
         let lock = File::create(path.with_extension("lock"))?;
         ensure!(
             lock.try_lock().is_ok(),
@@ -243,30 +314,54 @@ impl Offer {
     /// Each hop leads to the next one, and every other client to the first. No match falls through.
     fn definition(&self) -> Option<NetworkService> {
         let hops = || self.through.iter().map(|label| Map::from([label.clone()]));
-        let last = (!self.through.is_empty()).then(|| Map::from([(LAST_HOP.0.into(), LAST_HOP.1.into())]));
+        let last =
+            (!self.through.is_empty()).then(|| Map::from([(LAST_HOP.0.into(), LAST_HOP.1.into())]));
         let step = |(source_selector, destination_selector)| Match {
             source_selector,
-            routes: vec![Destination { destination_selector, weight: 0 }],
+            routes: vec![Destination {
+                destination_selector,
+                weight: 0,
+            }],
             ..Default::default()
         };
-        let mut matches: Vec<_> =
-            [Map::new()].into_iter().chain(hops()).zip(hops().chain(last)).map(step).collect();
+        let mut matches: Vec<_> = [Map::new()]
+            .into_iter()
+            .chain(hops())
+            .zip(hops().chain(last))
+            .map(step)
+            .collect();
         matches.reverse();
-        let payload = if self.ethernet || self.bridge.is_some() { "ETHERNET" } else { "IP" }.into();
-        let service = NetworkService { name: self.service.clone(), payload, matches, path_ids: vec![] };
+        let payload = if self.ethernet || self.bridge.is_some() {
+            "ETHERNET"
+        } else {
+            "IP"
+        }
+        .into();
+        let service = NetworkService {
+            name: self.service.clone(),
+            payload,
+            matches,
+            path_ids: vec![],
+        };
         (!self.pass_through).then_some(service)
     }
 }
 
 /// The machine and user that have defined the service with `--through`.
 pub(crate) async fn chain_owner(options: &Options, service: &str) -> Result<Option<String>> {
-    let NetworkService { matches, path_ids, .. } = manager::definition(options, service).await?;
+    let NetworkService {
+        matches, path_ids, ..
+    } = manager::definition(options, service).await?;
     let mut routes = matches.iter().flat_map(|rule| &rule.routes);
-    Ok(routes.any(|route| is_last(&route.destination_selector)).then(|| path_ids.concat()))
+    Ok(routes
+        .any(|route| is_last(&route.destination_selector))
+        .then(|| path_ids.concat()))
 }
 
 fn is_last(labels: &Map) -> bool {
-    labels.get(LAST_HOP.0).is_some_and(|value| value == LAST_HOP.1)
+    labels
+        .get(LAST_HOP.0)
+        .is_some_and(|value| value == LAST_HOP.1)
 }
 
 fn router() -> Result<Namespace> {
@@ -288,10 +383,12 @@ struct Registration {
 impl Registration {
     /// Also creates the endpoint's socket. It has no path: only the manager can connect, through its descriptor.
     fn new(options: &Options, name: &str, offer: &Offer) -> Result<(Self, UnixListener)> {
-        let labels = NetworkServiceLabels { labels: offer.labels() };
+        let labels = NetworkServiceLabels {
+            labels: offer.labels(),
+        };
         let path = agent::directory(options)?.join(crate::new_id());
-        let listener =
-            UnixListener::bind(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        let listener = UnixListener::bind(&path)
+            .with_context(|| format!("cannot create {}", path.display()))?;
         fs::set_permissions(&path, Permissions::from_mode(0o666))?;
         let socket = rustix::fs::open(&path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         fs::remove_file(path)?;
@@ -302,14 +399,23 @@ impl Registration {
             url: inode::url(&socket)?,
             ..Default::default()
         };
-        Ok((Self { options: options.clone(), definition: offer.definition(), endpoint, socket }, listener))
+        Ok((
+            Self {
+                options: options.clone(),
+                definition: offer.definition(),
+                endpoint,
+                socket,
+            },
+            listener,
+        ))
     }
 
     /// Registers the service first, so that the endpoint is never reachable without its hops.
     async fn register(&self) -> Result<Dialled> {
         let manager = manager::dial(&self.options).await?;
         if let Some(definition) = self.definition.clone() {
-            call(NetworkServiceRegistryClient::new(manager.channel.clone()).register(definition)).await?;
+            call(NetworkServiceRegistryClient::new(manager.channel.clone()).register(definition))
+                .await?;
         }
         inode::send(&manager.peer.descriptors, &self.socket)?;
         let mut registry = NetworkServiceEndpointRegistryClient::new(manager.channel.clone());
@@ -321,7 +427,11 @@ impl Registration {
     async fn keep(&self) -> ! {
         let mut logged = None;
         loop {
-            let error = self.refresh().await.err().map(|error| crate::error_text(&error));
+            let error = self
+                .refresh()
+                .await
+                .err()
+                .map(|error| crate::error_text(&error));
             if let Some(text) = error.as_ref().filter(|_| error != logged) {
                 tracing::warn!("the offer is not registered, retrying: {text}");
             }
@@ -333,7 +443,8 @@ impl Registration {
     async fn refresh(&self) -> Result<()> {
         let manager = self.register().await?;
         let mut events = manager::find(&manager, &self.endpoint.name, true).await?;
-        let lost = async { while matches!(events.message().await, Ok(Some(event)) if !event.deleted) {} };
+        let lost =
+            async { while matches!(events.message().await, Ok(Some(event)) if !event.deleted) {} };
         let _due = timeout(REFRESH, lost).await;
         Ok(())
     }
@@ -341,8 +452,11 @@ impl Registration {
     async fn unregister(&self) {
         let unregister = async {
             let manager = manager::dial(&self.options).await?;
-            call(NetworkServiceEndpointRegistryClient::new(manager.channel).unregister(self.endpoint.clone()))
-                .await
+            call(
+                NetworkServiceEndpointRegistryClient::new(manager.channel)
+                    .unregister(self.endpoint.clone()),
+            )
+            .await
         };
         let _expires_otherwise = timeout(CLOSE_TIMEOUT, unregister).await;
     }

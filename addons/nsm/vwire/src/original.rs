@@ -22,9 +22,14 @@ struct Original {
 
 /// Checks that only root decides where `path` leads, because a unit writes to it as root after each boot.
 pub(crate) fn check_permanent(path: &Path) -> Result<()> {
-    ensure!(path.is_absolute(), "with --permanent, give --resolv-conf an absolute path");
+    ensure!(
+        path.is_absolute(),
+        "with --permanent, give --resolv-conf an absolute path"
+    );
     for ancestor in path.ancestors() {
-        let Ok(metadata) = ancestor.symlink_metadata() else { continue };
+        let Ok(metadata) = ancestor.symlink_metadata() else {
+            continue;
+        };
         ensure!(
             metadata.uid() == 0 && (metadata.is_symlink() || metadata.mode() & 0o022 == 0),
             "users other than root can change {}: with --permanent, give --resolv-conf a path below /etc/netns",
@@ -32,7 +37,9 @@ pub(crate) fn check_permanent(path: &Path) -> Result<()> {
         );
         if metadata.is_symlink() {
             // This also rejects a loop of links.
-            ancestor.metadata().with_context(|| format!("cannot follow the link {}", ancestor.display()))?;
+            ancestor
+                .metadata()
+                .with_context(|| format!("cannot follow the link {}", ancestor.display()))?;
             check_permanent(&ancestor.with_file_name(ancestor.read_link()?))?;
         }
     }
@@ -46,18 +53,41 @@ pub(crate) fn preserve(path: &Path, backup: Option<&Path>) -> Result<(Undo, File
     let had_directory = directory.exists();
     let had_file = path.exists();
     let file = fs::create_dir_all(directory)
-        .and_then(|()| File::options().read(true).append(true).create(true).open(path))
+        .and_then(|()| {
+            File::options()
+                .read(true)
+                .append(true)
+                .create(true)
+                .open(path)
+        })
         .with_context(|| format!("cannot write {}", path.display()))?;
-    ensure!(file.try_lock().is_ok(), "another wire uses {}: close it, or omit --resolv-conf", path.display());
+    ensure!(
+        file.try_lock().is_ok(),
+        "another wire uses {}: close it, or omit --resolv-conf",
+        path.display()
+    );
     let text = had_file.then_some(std::io::read_to_string(&file)?);
-    let original = backup.and_then(load).unwrap_or(Original { path: path.into(), text, had_directory });
+    let original = backup.and_then(load).unwrap_or(Original {
+        path: path.into(),
+        text,
+        had_directory,
+    });
     let text = original.text.as_deref().unwrap_or_default();
     let backup_path = backup.unwrap_or(Path::new(""));
-    let mut undo = Undo::new(&[path.as_ref(), directory.as_ref(), text.as_ref(), backup_path.as_ref()])?;
+    let mut undo = Undo::new(&[
+        path.as_ref(),
+        directory.as_ref(),
+        text.as_ref(),
+        backup_path.as_ref(),
+    ])?;
     if !original.had_directory {
         undo.push(r#"rmdir -- "$2""#)?;
     }
-    let restore = if original.text.is_some() { r#"printf %s "$3" > "$1""# } else { r#"rm -- "$1""# };
+    let restore = if original.text.is_some() {
+        r#"printf %s "$3" > "$1""#
+    } else {
+        r#"rm -- "$1""#
+    };
     match backup {
         Some(backup) => {
             undo.push(&format!(r#"{restore} && sync -f -- "$2" && rm -- "$4""#))?;
@@ -70,7 +100,9 @@ pub(crate) fn preserve(path: &Path, backup: Option<&Path>) -> Result<(Undo, File
 
 /// Restores the file of a backup that no agent has used since a power failure.
 pub(crate) fn restore(backup: &Path) -> Result<()> {
-    load(backup).map_or(Ok(()), |original| preserve(&original.path, Some(backup)).map(drop))
+    load(backup).map_or(Ok(()), |original| {
+        preserve(&original.path, Some(backup)).map(drop)
+    })
 }
 
 fn load(backup: &Path) -> Option<Original> {
@@ -93,7 +125,10 @@ mod tests {
             // A parallel test may have forked with a copy of the descriptor.
             file.unlock().unwrap();
             drop(undo);
-            assert!(!backup.exists(), "a later start must see the changes of an administrator");
+            assert!(
+                !backup.exists(),
+                "a later start must see the changes of an administrator"
+            );
 
             fs::write(&backup, on_disk).unwrap();
             fs::write(&path, "nameserver 10.9.0.1\n").unwrap();

@@ -32,26 +32,46 @@ pub(crate) fn id_from_unit() -> Option<String> {
 
 /// Makes this command permanent, and prints the first report of its agent. After a failure, nothing remains.
 pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> Result<()> {
-    ensure!(rustix::process::geteuid().is_root(), "--permanent needs root: use sudo");
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "--permanent needs root: use sudo"
+    );
     ensure!(
         options.state_dir.is_none() && Path::new("/run/systemd/system").exists(),
         "--permanent needs systemd, and a node that runs as its service: see `hopmesh install --help`"
     );
     let namespace = target.check_permanent()?;
     let arguments = own_arguments()?;
-    let Agent { id, service, interface, .. } = agent;
-    let new = Permanent { id, network: options.network.clone(), service, interface, arguments };
+    let Agent {
+        id,
+        service,
+        interface,
+        ..
+    } = agent;
+    let new = Permanent {
+        id,
+        network: options.network.clone(),
+        service,
+        interface,
+        arguments,
+    };
     let is_same = |old: &&Permanent| old.command() == new.command();
     if let Some(Permanent { id, .. }) = Permanent::all(options).iter().find(is_same) {
         bail!("this command is already permanent as {id}: see `hopmesh wire list`");
     }
-    if let Some(Permanent { id, .. }) = Permanent::of_machine().find(|old| are_in_conflict(old, &new)) {
+    if let Some(Permanent { id, .. }) =
+        Permanent::of_machine().find(|old| are_in_conflict(old, &new))
+    {
         bail!(
             "{id} is permanent in this namespace, and after a reboot a wire would create it without an offer's \
              filter: use another namespace, or write your own unit"
         );
     }
-    let find_predecessor = || Agent::all(options).into_iter().find(|agent| agent.id == new.id);
+    let find_predecessor = || {
+        Agent::all(options)
+            .into_iter()
+            .find(|agent| agent.id == new.id)
+    };
     let predecessor = find_predecessor();
     let unit = unit_file(&new, &std::env::current_exe()?.to_string_lossy(), namespace)?;
     let mut hangup = signal(SignalKind::hangup())?;
@@ -73,26 +93,42 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
         }
         Ok(()) => error,
         Err(second) => {
-            anyhow!("{error:#}; its unit remains ({second:#}): run `hopmesh wire close {}`", new.id)
+            anyhow!(
+                "{error:#}; its unit remains ({second:#}): run `hopmesh wire close {}`",
+                new.id
+            )
         }
     })?;
     print_line(output)?;
     if options.json {
         return Ok(());
     }
-    print_line(format!("It returns after a reboot, until you run `hopmesh wire close {}`.", new.id))
+    print_line(format!(
+        "It returns after a reboot, until you run `hopmesh wire close {}`.",
+        new.id
+    ))
 }
 
 fn own_arguments() -> Result<Vec<String>> {
-    let arguments = std::env::args_os().skip(1).map(|argument| argument.into_string().ok());
-    arguments.collect::<Option<_>>().context("with --permanent, all arguments must be UTF-8")
+    let arguments = std::env::args_os()
+        .skip(1)
+        .map(|argument| argument.into_string().ok());
+    arguments
+        .collect::<Option<_>>()
+        .context("with --permanent, all arguments must be UTF-8")
 }
 
 /// Whether one is a wire whose unit would create the namespace for which the other, an offer, waits.
 fn are_in_conflict(one: &Permanent, other: &Permanent) -> bool {
     let namespace = |permanent: &Permanent| {
-        let mut words = permanent.arguments.iter().flat_map(|argument| argument.splitn(2, '='));
-        words.find(|word| *word == "--netns").and_then(|_| words.next()).map(String::from)
+        let mut words = permanent
+            .arguments
+            .iter()
+            .flat_map(|argument| argument.splitn(2, '='));
+        words
+            .find(|word| *word == "--netns")
+            .and_then(|_| words.next())
+            .map(String::from)
     };
     one.interface.is_some() != other.interface.is_some()
         && namespace(one).is_some_and(|name| namespace(other) == Some(name))
@@ -102,15 +138,28 @@ fn are_in_conflict(one: &Permanent, other: &Permanent) -> bool {
 pub(crate) fn can_take_over(agent: &Agent) -> bool {
     let read = |name: &str| -> Vec<String> {
         let bytes = fs::read(format!("/proc/{}/{name}", agent.pid)).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).split_terminator('\0').map(Into::into).collect()
+        String::from_utf8_lossy(&bytes)
+            .split_terminator('\0')
+            .map(Into::into)
+            .collect()
     };
     let environment = read("environ");
-    let variable = |name: &str| environment.iter().find_map(|one| one.strip_prefix(name)?.strip_prefix('='));
-    let running =
-        Permanent { arguments: read("cmdline").into_iter().skip(1).collect(), ..Default::default() };
-    let own = Permanent { arguments: own_arguments().unwrap_or_default(), ..Default::default() };
+    let variable = |name: &str| {
+        environment
+            .iter()
+            .find_map(|one| one.strip_prefix(name)?.strip_prefix('='))
+    };
+    let running = Permanent {
+        arguments: read("cmdline").into_iter().skip(1).collect(),
+        ..Default::default()
+    };
+    let own = Permanent {
+        arguments: own_arguments().unwrap_or_default(),
+        ..Default::default()
+    };
     variable(agent::DETACHED).is_some()
-        && variable(INVOCATION).is_none_or(|id| std::env::var(INVOCATION).is_ok_and(|own| own == id))
+        && variable(INVOCATION)
+            .is_none_or(|id| std::env::var(INVOCATION).is_ok_and(|own| own == id))
         && running.command() == own.command()
 }
 
@@ -123,19 +172,30 @@ pub(crate) fn send_report(options: &Options, id: &str, report: &Report) -> Resul
 
 /// The name uses only the random end of the ID, because the path of a socket must be short.
 fn report_socket(options: &Options, id: &str) -> Result<PathBuf> {
-    Ok(agent::directory(options)?.join(id.rsplit('-').next().unwrap_or(id)).with_extension("report"))
+    Ok(agent::directory(options)?
+        .join(id.rsplit('-').next().unwrap_or(id))
+        .with_extension("report"))
 }
 
 /// The addresses that this agent's wire last had. Empty unless the wire is permanent.
 pub(crate) fn load_addresses(options: &Options) -> Vec<String> {
-    let text = id_from_unit().and_then(|id| fs::read_to_string(addresses_file(options, &id).ok()?).ok());
+    let text =
+        id_from_unit().and_then(|id| fs::read_to_string(addresses_file(options, &id).ok()?).ok());
     text.unwrap_or_default().lines().map(Into::into).collect()
 }
 
 /// Lets a permanent wire ask for the same addresses after a reboot. A full disk must not end the wire.
 pub(crate) fn store_addresses(options: &Options, addresses: &[String]) {
-    let Some(id) = id_from_unit().filter(|_| load_addresses(options) != addresses) else { return };
-    let write = |path: PathBuf| Ok(durable::write(&path, addresses.join("\n").as_bytes(), durable::PRIVATE)?);
+    let Some(id) = id_from_unit().filter(|_| load_addresses(options) != addresses) else {
+        return;
+    };
+    let write = |path: PathBuf| {
+        Ok(durable::write(
+            &path,
+            addresses.join("\n").as_bytes(),
+            durable::PRIVATE,
+        )?)
+    };
     if let Err(error) = addresses_file(options, &id).and_then(write) {
         tracing::warn!(
             "cannot store the wire's addresses, so a reboot may change them; check the disk: {error:#}"
@@ -144,7 +204,9 @@ pub(crate) fn store_addresses(options: &Options, addresses: &[String]) {
 }
 
 fn addresses_file(options: &Options, id: &str) -> Result<PathBuf> {
-    Ok(options.create_directory("wire")?.join(format!("{id}.addresses")))
+    Ok(options
+        .create_directory("wire")?
+        .join(format!("{id}.addresses")))
 }
 
 /// The file that keeps the original of a permanent wire's `--resolv-conf`.
@@ -187,7 +249,8 @@ async fn start(
     timeout(FIRST_START_TIMEOUT, reports.recv_buf(&mut bytes))
         .await
         .with_context(|| format!("the agent does not start: see `journalctl --unit {unit}`"))??;
-    let output = serde_json::from_slice::<Report>(&bytes)?.map_err(|error_text| anyhow!(error_text))?;
+    let output =
+        serde_json::from_slice::<Report>(&bytes)?.map_err(|error_text| anyhow!(error_text))?;
     systemctl(&["enable", &unit])?;
     // systemctl does not sync the link that starts the unit at boot.
     File::open(Path::new(UNITS).join("multi-user.target.wants"))?.sync_all()?;
@@ -197,9 +260,18 @@ async fn start(
 /// A reboot deletes the named `namespace`. The unit of a wire creates it. An offer waits for it, because an empty
 /// namespace would lack the rules that filter its clients.
 fn unit_file(permanent: &Permanent, program: &str, namespace: Option<&str>) -> Result<String> {
-    let Permanent { id, network, service, interface, arguments } = permanent;
+    let Permanent {
+        id,
+        network,
+        service,
+        interface,
+        arguments,
+    } = permanent;
     let mut words = vec![program];
-    if !arguments.iter().any(|argument| argument.starts_with("--network")) {
+    if !arguments
+        .iter()
+        .any(|argument| argument.starts_with("--network"))
+    {
         // The default changes when the machine joins another network.
         words.extend(["--network", network]);
     }
@@ -208,14 +280,22 @@ fn unit_file(permanent: &Permanent, program: &str, namespace: Option<&str>) -> R
     let preparation = match namespace.filter(|_| interface.is_some()) {
         Some(name) => {
             let script = r#"[ -e "/run/netns/$0" ] || ip netns add "$0""#;
-            format!("ExecStartPre={}\n", command_line(&["/bin/sh", "-c", script, name])?)
+            format!(
+                "ExecStartPre={}\n",
+                command_line(&["/bin/sh", "-c", script, name])?
+            )
         }
         None => String::new(),
     };
     // SERVICE@NETWORK also needs the manager of that network.
-    let other = service.split_once('@').map(|(_, other)| other).filter(|other| crate::is_plain(other));
-    let managers =
-        other.into_iter().chain([network.as_str()]).map(|name| format!("hopmesh-nsm@{name}.service"));
+    let other = service
+        .split_once('@')
+        .map(|(_, other)| other)
+        .filter(|other| crate::is_plain(other));
+    let managers = other
+        .into_iter()
+        .chain([network.as_str()])
+        .map(|name| format!("hopmesh-nsm@{name}.service"));
     let managers = Vec::from_iter(managers).join(" ");
     let description = serde_json::to_string(permanent)?;
     let pause_s = RESTART_PAUSE.as_secs();
@@ -250,7 +330,11 @@ fn command_line(words: &[&str]) -> Result<String> {
         "with --permanent, no argument may have control characters"
     );
     let quote = |word: &&str| {
-        let escaped = word.replace('\\', r"\\").replace('"', r#"\""#).replace('%', "%%").replace('$', "$$");
+        let escaped = word
+            .replace('\\', r"\\")
+            .replace('"', r#"\""#)
+            .replace('%', "%%")
+            .replace('$', "$$");
         format!("\"{escaped}\"")
     };
     Ok(words.iter().map(quote).collect::<Vec<_>>().join(" "))
@@ -263,7 +347,11 @@ fn systemctl(arguments: &[&str]) -> Result<()> {
         .process_group(0)
         .output()
         .context("cannot run systemctl")?;
-    ensure!(output.status.success(), "systemctl: {}", String::from_utf8_lossy(&output.stderr).trim());
+    ensure!(
+        output.status.success(),
+        "systemctl: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(())
 }
 
@@ -286,17 +374,32 @@ mod tests {
     fn a_unit_keeps_its_network_and_the_exact_arguments() {
         let offer = permanent(&["offer", "db", "--label", r#"k=%H $HOME " ; \"#]);
         let unit = unit_file(&offer, "/w", None).unwrap();
-        let line = r#"ExecStart="/w" "--network" "home" "offer" "db" "--label" "k=%%H $$HOME \" ; \\""#;
+        let line =
+            r#"ExecStart="/w" "--network" "home" "offer" "db" "--label" "k=%%H $$HOME \" ; \\""#;
         assert!(unit.lines().any(|one| one == line), "{unit}");
         assert_eq!(Permanent::parse(&unit), Some(offer));
         let unit = unit_file(&permanent(&["--network=home"]), "/w", None).unwrap();
-        assert!(unit.contains("ExecStart=\"/w\" \"--network=home\"\n"), "{unit}");
+        assert!(
+            unit.contains("ExecStart=\"/w\" \"--network=home\"\n"),
+            "{unit}"
+        );
     }
 
     #[test]
     fn a_wire_to_another_network_starts_both_managers() {
-        let unit = unit_file(&Permanent { service: "db@lab".into(), ..permanent(&[]) }, "/w", None).unwrap();
-        assert!(unit.contains("Wants=hopmesh-nsm@lab.service hopmesh-nsm@home.service\n"), "{unit}");
+        let unit = unit_file(
+            &Permanent {
+                service: "db@lab".into(),
+                ..permanent(&[])
+            },
+            "/w",
+            None,
+        )
+        .unwrap();
+        assert!(
+            unit.contains("Wants=hopmesh-nsm@lab.service hopmesh-nsm@home.service\n"),
+            "{unit}"
+        );
     }
 
     #[test]
@@ -307,8 +410,15 @@ mod tests {
 
     #[test]
     fn only_the_unit_of_a_wire_creates_its_namespace() {
-        let creates = |one| unit_file(&one, "/w", Some("filter")).unwrap().contains("ip netns add");
+        let creates = |one| {
+            unit_file(&one, "/w", Some("filter"))
+                .unwrap()
+                .contains("ip netns add")
+        };
         assert!(creates(permanent(&[])));
-        assert!(!creates(Permanent { interface: None, ..permanent(&[]) }));
+        assert!(!creates(Permanent {
+            interface: None,
+            ..permanent(&[])
+        }));
     }
 }

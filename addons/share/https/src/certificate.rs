@@ -32,8 +32,11 @@ impl Certificate {
     /// # Errors
     /// If they do not fit each other or the domain.
     pub fn parse(domain: &str, pem: &[u8]) -> Result<Self> {
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect();
-        let (Some(leaf), Ok(key)) = (chain.first().cloned(), PrivateKeyDer::from_pem_slice(pem)) else {
+        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem)
+            .map_while(Result::ok)
+            .collect();
+        let (Some(leaf), Ok(key)) = (chain.first().cloned(), PrivateKeyDer::from_pem_slice(pem))
+        else {
             bail!("the files must contain a certificate and its private key in PEM format");
         };
         let parsed = ParsedCertificate::try_from(&leaf).context(UNUSABLE)?;
@@ -45,7 +48,10 @@ impl Certificate {
             is_wildcard || covers(domain),
             "the certificate is not valid for {domain}: get one for this domain"
         );
-        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but is our only provider"
+        )]
         let builder = ServerConfig::builder().with_no_client_auth();
         let config = builder.with_single_cert(chain, key).context(UNUSABLE)?;
         let acceptor = |protocol: &[u8]| {
@@ -66,9 +72,17 @@ impl Certificate {
     #[must_use]
     pub fn is_expired(&self) -> bool {
         // The verifier checks the dates before it looks for an issuer.
-        let Ok(leaf) = ParsedCertificate::try_from(&self.leaf) else { return false };
+        let Ok(leaf) = ParsedCertificate::try_from(&self.leaf) else {
+            return false;
+        };
         let roots = RootCertStore::empty();
-        let verified = verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], UnixTime::now(), &[]);
-        matches!(verified, Err(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })))
+        let verified =
+            verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], UnixTime::now(), &[]);
+        matches!(
+            verified,
+            Err(Error::InvalidCertificate(
+                CertificateError::ExpiredContext { .. }
+            ))
+        )
     }
 }

@@ -23,7 +23,9 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
 use crate::http::{self, Cookie, Reply, denial_page};
-use crate::limits::{CONNECTIONS_MAX, HEAD_MAX, PREFIX_CONNECTIONS_MAX, REQUEST_TIMEOUT, SILENCE_TIMEOUT};
+use crate::limits::{
+    CONNECTIONS_MAX, HEAD_MAX, PREFIX_CONNECTIONS_MAX, REQUEST_TIMEOUT, SILENCE_TIMEOUT,
+};
 use crate::token::{LINK_PATH, Token};
 use crate::tunnel::Tunnel;
 use crate::{Browser, Certificate, Denial, Secret};
@@ -41,7 +43,10 @@ pub struct Gateway {
 impl Default for Gateway {
     fn default() -> Self {
         let connections = Quota::with_total(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX);
-        Self { tunnels: RefCell::default(), connections }
+        Self {
+            tunnels: RefCell::default(),
+            connections,
+        }
     }
 }
 
@@ -55,7 +60,9 @@ impl Gateway {
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
         end: impl Future<Output = ()>,
     ) {
-        let Ok((tunnel, driver)) = Tunnel::new(stream).await else { return };
+        let Ok((tunnel, driver)) = Tunnel::new(stream).await else {
+            return;
+        };
         self.tunnels.borrow_mut().insert(secret.token(), tunnel);
         tokio::select! {
             () = driver => {}
@@ -65,7 +72,9 @@ impl Gateway {
             clippy::disallowed_methods,
             reason = "the order does not matter, and a tree would leak tokens by its timing"
         )]
-        self.tunnels.borrow_mut().retain(|_, tunnel| !tunnel.closed.is_cancelled());
+        self.tunnels
+            .borrow_mut()
+            .retain(|_, tunnel| !tunnel.closed.is_cancelled());
     }
 
     /// Serves one connection from the internet.
@@ -78,8 +87,10 @@ impl Gateway {
         certificate: Rc<Certificate>,
     ) -> io::Result<()> {
         let address = stream.peer_addr()?.ip().to_canonical();
-        let _permit =
-            self.connections.acquire(CUSTOMER.block_of(address)).ok_or(io::ErrorKind::QuotaExceeded)?;
+        let _permit = self
+            .connections
+            .acquire(CUSTOMER.block_of(address))
+            .ok_or(io::ErrorKind::QuotaExceeded)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_TIMEOUT / 2))?;
         socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
@@ -125,7 +136,10 @@ impl Proxy {
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_TIMEOUT)
             .max_buf_size(HEAD_MAX)
-            .serve_connection(TokioIo::new(stream), service_fn(|request| self.answer(request)))
+            .serve_connection(
+                TokioIo::new(stream),
+                service_fn(|request| self.answer(request)),
+            )
             .with_upgrades()
             .await?;
         if let Some([browser, service]) = self.upgrade.take() {
@@ -137,17 +151,28 @@ impl Proxy {
     }
 
     async fn answer(&self, request: Request<Incoming>) -> hyper::Result<Reply> {
-        let Certificate { domain, is_wildcard, .. } = &*self.certificate;
+        let Certificate {
+            domain,
+            is_wildcard,
+            ..
+        } = &*self.certificate;
         let find = |share: Token| {
             let is_its_host = reverse_proxy::host(request.headers())?
                 .eq_ignore_ascii_case(&share.host(domain, *is_wildcard));
-            self.gateway.tunnels.borrow().get(&share).cloned().filter(|_| is_its_host)
+            self.gateway
+                .tunnels
+                .borrow()
+                .get(&share)
+                .cloned()
+                .filter(|_| is_its_host)
         };
         if let Some(token) = request.uri().path().strip_prefix(LINK_PATH) {
-            return Ok(match Token::parse(token).filter(|share| find(*share).is_some()) {
-                Some(share) => http::exchange_link(share, &request),
-                None => denial_page(Denial::Unknown),
-            });
+            return Ok(
+                match Token::parse(token).filter(|share| find(*share).is_some()) {
+                    Some(share) => http::exchange_link(share, &request),
+                    None => denial_page(Denial::Unknown),
+                },
+            );
         }
         let Some((cookie, tunnel)) =
             Cookie::find(request.headers()).and_then(|cookie| Some((cookie, find(cookie.share)?)))
@@ -160,21 +185,28 @@ impl Proxy {
             let reason = "This gateway does not forward such requests.";
             return Ok(http::page(StatusCode::NOT_IMPLEMENTED, reason));
         }
-        if let Some(backend) = self.backend.take().filter(|old| old.cookie == cookie && old.sender.is_ready())
+        if let Some(backend) = self
+            .backend
+            .take()
+            .filter(|old| old.cookie == cookie && old.sender.is_ready())
         {
             // If the service has just closed its idle connection, the error closes ours, and the browser retries.
             return self.forward(request, backend).await;
         }
         Ok(match self.connect(cookie, tunnel).await {
-            Ok(backend) => {
-                self.forward(request, backend).await.unwrap_or_else(|_| denial_page(Denial::Unavailable))
-            }
+            Ok(backend) => self
+                .forward(request, backend)
+                .await
+                .unwrap_or_else(|_| denial_page(Denial::Unavailable)),
             Err(denial) => denial_page(denial),
         })
     }
 
     async fn connect(&self, cookie: Cookie, mut tunnel: Tunnel) -> Result<Backend, Denial> {
-        let browser = Browser { id: cookie.browser.derive(&cookie.share.0).0, address: self.address };
+        let browser = Browser {
+            id: cookie.browser.derive(&cookie.share.0).0,
+            address: self.address,
+        };
         let (sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_MAX)
             .title_case_headers(true)
@@ -188,15 +220,24 @@ impl Proxy {
             tunnel.closed.cancelled().await;
             share_ended.notify_one();
         });
-        Ok(Backend { cookie, sender, _task: task })
+        Ok(Backend {
+            cookie,
+            sender,
+            _task: task,
+        })
     }
 
-    async fn forward(&self, mut request: Request<Incoming>, mut backend: Backend) -> hyper::Result<Reply> {
+    async fn forward(
+        &self,
+        mut request: Request<Incoming>,
+        mut backend: Backend,
+    ) -> hyper::Result<Reply> {
         let browser = upgrade::on(&mut request);
         http::rewrite_request(&mut request, self.address);
         let mut response = backend.sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            self.upgrade.set(Some([browser, upgrade::on(&mut response)]));
+            self.upgrade
+                .set(Some([browser, upgrade::on(&mut response)]));
         }
         http::rewrite_response(&mut response);
         self.backend.set(Some(backend));

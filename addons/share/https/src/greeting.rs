@@ -42,7 +42,10 @@ impl Authorities {
         roots.add_parsable_certificates(loaded.certs);
         let read_error = loaded.errors.first().map(ToString::to_string);
         let remedy = remedy(read_error.as_deref(), "install ca-certificates");
-        ensure!(!roots.is_empty(), "this machine trusts no certificate authority: {remedy}");
+        ensure!(
+            !roots.is_empty(),
+            "this machine trusts no certificate authority: {remedy}"
+        );
         Ok(Self { roots, read_error })
     }
 
@@ -71,20 +74,29 @@ impl Authorities {
         protocols: Vec<Vec<u8>>,
         stream: S,
     ) -> Result<client::TlsStream<S>> {
-        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
-        let mut config = ClientConfig::builder().with_root_certificates(self.roots).with_no_client_auth();
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but is our only provider"
+        )]
+        let mut config = ClientConfig::builder()
+            .with_root_certificates(self.roots)
+            .with_no_client_auth();
         config.alpn_protocols = protocols;
         let name = ServerName::try_from(host.to_owned())?;
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
-            let advice = explain(&error, host, self.read_error.as_deref());
-            anyhow::Error::new(error).context(advice)
-        })
+        TlsConnector::from(Arc::new(config))
+            .connect(name, stream)
+            .await
+            .map_err(|error| {
+                let advice = explain(&error, host, self.read_error.as_deref());
+                anyhow::Error::new(error).context(advice)
+            })
     }
 }
 
 /// The cause of a failed handshake, and its remedy.
 fn explain(error: &io::Error, host: &str, read_error: Option<&str>) -> String {
-    let Some(Error::InvalidCertificate(fault)) = error.get_ref().and_then(|cause| cause.downcast_ref())
+    let Some(Error::InvalidCertificate(fault)) =
+        error.get_ref().and_then(|cause| cause.downcast_ref())
     else {
         return "the TLS handshake with it has failed: try again, and read the log of hopmesh-share there"
             .into();
@@ -117,7 +129,9 @@ fn explain(error: &io::Error, host: &str, read_error: Option<&str>) -> String {
 fn remedy(read_error: Option<&str>, usual: &str) -> String {
     read_error.map_or_else(
         || usual.into(),
-        |error| format!("make its list readable, or correct SSL_CERT_FILE or SSL_CERT_DIR ({error})"),
+        |error| {
+            format!("make its list readable, or correct SSL_CERT_FILE or SSL_CERT_DIR ({error})")
+        },
     )
 }
 

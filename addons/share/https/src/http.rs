@@ -30,23 +30,32 @@ pub(crate) struct Cookie {
 
 impl Cookie {
     pub(crate) fn find(headers: &HeaderMap) -> Option<Self> {
-        let value = cookies(headers)
-            .find_map(|pair| pair.strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"="))?;
+        let value = cookies(headers).find_map(|pair| {
+            pair.strip_prefix(COOKIE_NAME.as_bytes())?
+                .strip_prefix(b"=")
+        })?;
         let (share, browser) = str::from_utf8(value).ok()?.split_once('.')?;
-        Some(Self { share: Token::parse(share)?, browser: Token::parse(browser)? })
+        Some(Self {
+            share: Token::parse(share)?,
+            browser: Token::parse(browser)?,
+        })
     }
 
     /// The value of `Set-Cookie`.
     fn to_header(self) -> String {
         let Self { share, browser } = self;
         let seconds = COOKIE_LIFETIME.as_secs();
-        format!("{COOKIE_NAME}={share}.{browser}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax")
+        format!(
+            "{COOKIE_NAME}={share}.{browser}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax"
+        )
     }
 }
 
 /// Removes our cookie and the browser's claims about its address, and adds the real address.
 pub(crate) fn rewrite_request<B>(request: &mut Request<B>, address: IpAddr) {
-    let others = service_cookies(request.headers()).collect::<Vec<_>>().join(&b"; "[..]);
+    let others = service_cookies(request.headers())
+        .collect::<Vec<_>>()
+        .join(&b"; "[..]);
     reverse_proxy::prepare_request(request, address, |name| name == "cookie");
     append(request.headers_mut(), "cookie", others);
 }
@@ -55,8 +64,12 @@ pub(crate) fn rewrite_request<B>(request: &mut Request<B>, address: IpAddr) {
 pub(crate) fn rewrite_response<B>(response: &mut Response<B>) {
     reverse_proxy::prepare_response(response);
     let headers = response.headers_mut();
-    let cookies: Vec<_> =
-        headers.get_all(SET_COOKIE).iter().filter(|value| !is_ours(value.as_bytes())).cloned().collect();
+    let cookies: Vec<_> = headers
+        .get_all(SET_COOKIE)
+        .iter()
+        .filter(|value| !is_ours(value.as_bytes()))
+        .cloned()
+        .collect();
     for name in DOMAIN_WIDE.into_iter().chain(["set-cookie"]) {
         headers.remove(name);
     }
@@ -70,13 +83,19 @@ fn service_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
 
 fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     let lines = headers.get_all(COOKIE).into_iter();
-    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
+    lines
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
+        .map(<[u8]>::trim_ascii)
 }
 
 /// A browser ignores leading spaces. It returns the cookie `=NAME=VALUE`, which has no name, as `NAME=VALUE`.
 fn is_ours(cookie: &[u8]) -> bool {
     let cookie = cookie.trim_ascii_start();
-    cookie.strip_prefix(b"=").unwrap_or(cookie).trim_ascii_start().starts_with(COOKIE_NAME.as_bytes())
+    cookie
+        .strip_prefix(b"=")
+        .unwrap_or(cookie)
+        .trim_ascii_start()
+        .starts_with(COOKIE_NAME.as_bytes())
 }
 
 /// A page of the gateway, or a response of the service.
@@ -101,7 +120,10 @@ const PAGE_HEADERS: [(&str, &str); 6] = [
 /// as uses.
 pub(crate) fn exchange_link<B>(share: Token, request: &Request<B>) -> Reply {
     let old = Cookie::find(request.headers());
-    let is_from_our_page = request.headers().get("sec-fetch-site").is_none_or(|site| site == "same-origin");
+    let is_from_our_page = request
+        .headers()
+        .get("sec-fetch-site")
+        .is_none_or(|site| site == "same-origin");
     let is_click = request.method() == Method::POST && is_from_our_page;
     if !is_click && old.is_none_or(|old| old.share != share) {
         return page(StatusCode::OK, BUTTON);
@@ -115,7 +137,11 @@ pub(crate) fn exchange_link<B>(share: Token, request: &Request<B>) -> Reply {
         // The directive "cookies" would also delete those of all other hosts in the registered domain.
         append(headers, "clear-site-data", r#""cache", "storage""#);
         for pair in service_cookies(request.headers()).take(COOKIES_MAX) {
-            append(headers, "set-cookie", [pair, b"; Path=/; Max-Age=0; Secure"].concat());
+            append(
+                headers,
+                "set-cookie",
+                [pair, b"; Path=/; Max-Age=0; Secure"].concat(),
+            );
         }
     }
     reply

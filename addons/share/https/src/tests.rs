@@ -4,7 +4,9 @@ mod greeting;
 mod headers;
 mod proxy;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
+};
 use tokio_rustls::rustls::RootCertStore;
 
 use crate::token::Token;
@@ -19,14 +21,19 @@ impl Authority {
     fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.distinguished_name.push(DnType::CommonName, "authority");
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "authority");
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
     fn trusted(&self) -> Authorities {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
-        Authorities { roots, read_error: None }
+        Authorities {
+            roots,
+            read_error: None,
+        }
     }
 
     /// A certificate that expires in this year, and its key, in PEM format.
@@ -39,14 +46,20 @@ impl Authority {
     fn sign(&self, params: &CertificateParams) -> [String; 2] {
         let key = KeyPair::generate().unwrap();
         [
-            pem("CERTIFICATE", params.signed_by(&key, &self.0).unwrap().der()),
+            pem(
+                "CERTIFICATE",
+                params.signed_by(&key, &self.0).unwrap().der(),
+            ),
             pem("PRIVATE KEY", key.serialized_der()),
         ]
     }
 
     fn issue(&self, name: &str, year: i32) -> Certificate {
-        Certificate::parse(name.trim_start_matches("*."), self.issue_pem(name, year).concat().as_bytes())
-            .unwrap()
+        Certificate::parse(
+            name.trim_start_matches("*."),
+            self.issue_pem(name, year).concat().as_bytes(),
+        )
+        .unwrap()
     }
 }
 
@@ -87,7 +100,10 @@ fn wildcards_and_expired_certificates_are_recognized() {
 #[test]
 fn the_url_consists_of_hashes_of_the_secret() {
     assert_eq!(SECRET.path(), "/.hopmesh/079da8fbca7812a99b91b1473c14c40b");
-    assert_eq!(SECRET.host(DOMAIN, true), format!("603e4a90c68b23b44be5c0ada4cd72a4.{DOMAIN}"));
+    assert_eq!(
+        SECRET.host(DOMAIN, true),
+        format!("603e4a90c68b23b44be5c0ada4cd72a4.{DOMAIN}")
+    );
     assert_eq!(SECRET.host(DOMAIN, false), DOMAIN);
 }
 
@@ -96,5 +112,9 @@ fn a_token_survives_printing() {
     for token in [Token([0; 16]), Token([0xff; 16]), SECRET.token()] {
         assert!(Token::parse(&token.to_string()) == Some(token), "{token}");
     }
-    assert!(["", "token", &"f".repeat(33)].into_iter().all(|text| Token::parse(text).is_none()));
+    assert!(
+        ["", "token", &"f".repeat(33)]
+            .into_iter()
+            .all(|text| Token::parse(text).is_none())
+    );
 }

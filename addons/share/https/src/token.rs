@@ -36,17 +36,27 @@ impl Secret {
 impl Token {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         // The parser of numbers also accepts a sign, and any number of leading zeros.
-        let number =
-            u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32 && !text.starts_with('+'))?;
+        let number = u128::from_str_radix(text, 16)
+            .ok()
+            .filter(|_| text.len() == 32 && !text.starts_with('+'))?;
         Some(Self(number.to_be_bytes()))
     }
 
     pub(crate) fn host(self, domain: &str, is_wildcard: bool) -> String {
-        if is_wildcard { format!("{}.{domain}", self.derive(b"host")) } else { domain.to_owned() }
+        if is_wildcard {
+            format!("{}.{domain}", self.derive(b"host"))
+        } else {
+            domain.to_owned()
+        }
     }
 
     pub(crate) fn derive(self, purpose: &[u8]) -> Self {
-        Self(digest(&SHA256, &[&self.0, purpose].concat()).as_ref().as_chunks().0[0])
+        Self(
+            digest(&SHA256, &[&self.0, purpose].concat())
+                .as_ref()
+                .as_chunks()
+                .0[0],
+        )
     }
 }
 

@@ -76,7 +76,9 @@ pub async fn serve_tunnel<T: 'static>(
         let accepted = accept(request, admit.clone(), closed.clone());
         async move {
             let mut response = Response::new(Empty::<Bytes>::new());
-            *response.status_mut() = accepted.await.map_or_else(Denial::status, |()| StatusCode::OK);
+            *response.status_mut() = accepted
+                .await
+                .map_or_else(Denial::status, |()| StatusCode::OK);
             Ok::<_, Infallible>(response)
         }
     });
@@ -97,7 +99,11 @@ async fn accept<T: 'static>(
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial>,
     closed: CancellationToken,
 ) -> Result<(), Denial> {
-    let browser = request.headers().get(BROWSER).and_then(parse_browser).ok_or(Denial::Unknown)?;
+    let browser = request
+        .headers()
+        .get(BROWSER)
+        .and_then(parse_browser)
+        .ok_or(Denial::Unknown)?;
     let (service, guard) = admit(browser).await?;
     spawn_local(async move {
         let _ended = closed.run_until_cancelled(carry(request, service)).await;
@@ -126,7 +132,10 @@ async fn carry(request: Request<Incoming>, mut service: TcpStream) -> io::Result
 
 pub(crate) fn parse_browser(header: &HeaderValue) -> Option<Browser> {
     let (id, address) = header.to_str().ok()?.split_once(' ')?;
-    Some(Browser { id: Token::parse(id)?.0, address: address.parse().ok()? })
+    Some(Browser {
+        id: Token::parse(id)?.0,
+        address: address.parse().ok()?,
+    })
 }
 
 /// The gateway's end of a tunnel.
@@ -151,16 +160,22 @@ impl Tunnel {
             .await?;
         let closed = CancellationToken::new();
         let open = closed.clone().drop_guard();
-        Ok((Self { sender, closed }, async move { drop((connection.await, open)) }))
+        Ok((Self { sender, closed }, async move {
+            drop((connection.await, open))
+        }))
     }
 
     /// Opens a connection to the service.
     pub(crate) async fn open(&mut self, browser: Browser) -> Result<Upgraded, Denial> {
         let request = Request::connect("share:80")
-            .header(BROWSER, format!("{} {}", Token(browser.id), browser.address))
+            .header(
+                BROWSER,
+                format!("{} {}", Token(browser.id), browser.address),
+            )
             .body(Empty::new())
             .expect("a number and an address are valid in a header");
-        let Ok(Ok(response)) = timeout(OPEN_TIMEOUT, self.sender.send_request(request)).await else {
+        let Ok(Ok(response)) = timeout(OPEN_TIMEOUT, self.sender.send_request(request)).await
+        else {
             return Err(Denial::Unavailable);
         };
         match response.status() {

@@ -29,25 +29,40 @@ pub struct Member<'m> {
 impl<'m> Member<'m> {
     /// Starts an agent without a DHT, which uses the resolver of [`Member::dns`].
     pub fn start(machine: &'m Machine) -> Self {
-        let _ = shell(machine, "mkdir etc; echo nameserver 127.0.0.1 >etc/resolv.conf").done(DEADLINE).ok();
-        Self { machine, agent: AddOn::start(machine, OWN_ETC, &["share", "run", "--no-dht"]) }
+        let _ = shell(
+            machine,
+            "mkdir etc; echo nameserver 127.0.0.1 >etc/resolv.conf",
+        )
+        .done(DEADLINE)
+        .ok();
+        Self {
+            machine,
+            agent: AddOn::start(machine, OWN_ETC, &["share", "run", "--no-dht"]),
+        }
     }
 
     /// Starts this machine's DNS server, which has one address for [`DOMAIN`] and all names below it.
     pub fn dns(&self, address: Ipv4Addr) -> Process {
-        let options =
-            "--no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=127.0.0.1";
+        let options = "--no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=127.0.0.1";
         let server = shell(
             self.machine,
             &format!("exec dnsmasq {options} --local=/org/ --address=/{DOMAIN}/{address}"),
         );
-        assert!(server.wait_stderr(DEADLINE, |text| text.find("started")).is_some(), "{}", server.stderr());
+        assert!(
+            server
+                .wait_stderr(DEADLINE, |text| text.find("started"))
+                .is_some(),
+            "{}",
+            server.stderr()
+        );
         server
     }
 
     /// Starts [`SERVICE`].
     pub fn serve(&self, port: &str) -> Process {
-        let service = self.machine.start(&["/usr/bin/python3", "-c", SERVICE, port]);
+        let service = self
+            .machine
+            .start(&["/usr/bin/python3", "-c", SERVICE, port]);
         await_output(&service, "listening");
         service
     }
@@ -55,7 +70,14 @@ impl<'m> Member<'m> {
     /// Runs `hopmesh share` with these words.
     pub fn share(&self, words: &str) -> Done {
         self.machine
-            .launch(OWN_ETC, &["share"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), None)
+            .launch(
+                OWN_ETC,
+                &["share"]
+                    .into_iter()
+                    .chain(words.split(' '))
+                    .collect::<Vec<_>>(),
+                None,
+            )
             .done(3 * DEADLINE)
     }
 
@@ -64,7 +86,11 @@ impl<'m> Member<'m> {
         wait_until(words, DEADLINE, || {
             let done = self.share(words);
             eprint!("{}", done.stderr);
-            Some(serde_json::from_str::<serde_json::Value>(&done.stdout).ok()?["url"].as_str()?.to_owned())
+            Some(
+                serde_json::from_str::<serde_json::Value>(&done.stdout).ok()?["url"]
+                    .as_str()?
+                    .to_owned(),
+            )
         })
     }
 
@@ -95,7 +121,10 @@ impl<'m> Member<'m> {
         let certificates = self.machine.folder().join("etc/ssl/certs");
         fs::create_dir_all(&certificates)
             .and_then(|()| {
-                fs::copy(gateway.folder().join("etc/trusted.pem"), certificates.join("ca-certificates.crt"))
+                fs::copy(
+                    gateway.folder().join("etc/trusted.pem"),
+                    certificates.join("ca-certificates.crt"),
+                )
             })
             .expect("the gateway must have a certificate");
     }
@@ -103,7 +132,9 @@ impl<'m> Member<'m> {
     /// Like [`Member::sign`], and installs it for [`DOMAIN`].
     pub fn install(&self, name: &str, days: u32) -> Done {
         self.sign(name, days);
-        self.share(&format!("certificate {DOMAIN} --chain /etc/trusted.pem --key /etc/key.pem"))
+        self.share(&format!(
+            "certificate {DOMAIN} --chain /etc/trusted.pem --key /etc/key.pem"
+        ))
     }
 }
 
@@ -123,8 +154,12 @@ impl Browser<'_> {
         let jar = self.jar;
         let folder = self.gateway.folder().display();
         let address = address(self.gateway);
-        let options = format!("--noproxy '*' --connect-to ::{address}: --cacert {folder}/etc/trusted.pem");
-        shell(self.machine, &format!("exec curl -sSNL -b {jar} -c {jar} {options} {arguments}"))
+        let options =
+            format!("--noproxy '*' --connect-to ::{address}: --cacert {folder}/etc/trusted.pem");
+        shell(
+            self.machine,
+            &format!("exec curl -sSNL -b {jar} -c {jar} {options} {arguments}"),
+        )
     }
 
     /// Returns the page, which must contain `text`.
@@ -159,8 +194,9 @@ impl Browser<'_> {
         let head = format!(
             r"GET / HTTP/1.1\r\nHost: {DOMAIN}\r\n{cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket"
         );
-        let script =
-            format!(r"printf '{head}\r\n\r\nping\n' >sent; exec openssl s_client -quiet {address}:443 <sent");
+        let script = format!(
+            r"printf '{head}\r\n\r\nping\n' >sent; exec openssl s_client -quiet {address}:443 <sent"
+        );
         let socket = shell(self.machine, &script);
         await_output(&socket, "PING");
         socket
@@ -169,17 +205,31 @@ impl Browser<'_> {
 
 /// The IPv4 address of a machine in the underlay.
 pub fn address(machine: &Machine) -> Ipv4Addr {
-    machine.underlay4().expect("the machine must have an IPv4 address")
+    machine
+        .underlay4()
+        .expect("the machine must have an IPv4 address")
 }
 
 /// Starts a script in the folder of a machine.
 pub fn shell(machine: &Machine, script: &str) -> Process {
-    machine.start(&["env", "-C", &machine.folder().to_string_lossy(), "sh", "-ec", script])
+    machine.start(&[
+        "env",
+        "-C",
+        &machine.folder().to_string_lossy(),
+        "sh",
+        "-ec",
+        script,
+    ])
 }
 
 /// Waits until the output of a process contains a text.
 #[track_caller]
 pub fn await_output(process: &Process, text: &str) {
     let found = process.wait_stdout(DEADLINE, |output| output.find(text));
-    assert!(found.is_some(), "expected {text:?} in {}{}", process.stdout(), process.stderr());
+    assert!(
+        found.is_some(),
+        "expected {text:?} in {}{}",
+        process.stdout(),
+        process.stderr()
+    );
 }

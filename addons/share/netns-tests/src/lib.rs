@@ -23,7 +23,10 @@ impl<'m> Share<'m> {
         } else {
             format!("--bootstrap={}", bootstrap.join(","))
         };
-        Self { machine, service: AddOn::start(machine, &[], &[&["share", "run", &dht], options].concat()) }
+        Self {
+            machine,
+            service: AddOn::start(machine, &[], &[&["share", "run", &dht], options].concat()),
+        }
     }
 
     /// Runs `share` with these arguments, and returns the link.
@@ -70,7 +73,11 @@ impl<'m> Visitor<'m> {
     /// knows only the DHT nodes in the link.
     #[must_use]
     pub fn launch(machine: &Machine, link: &str, bootstrap: &[String]) -> Process {
-        let bootstrap = if bootstrap.is_empty() { "127.0.0.1:9".into() } else { bootstrap.join(",") };
+        let bootstrap = if bootstrap.is_empty() {
+            "127.0.0.1:9".into()
+        } else {
+            bootstrap.join(",")
+        };
         // The user may lack access to the parents of the binary's folder.
         let folder = hopmesh().with_file_name("").display().to_string();
         let environment = ["env", "-u", "HOME", "-u", "XDG_STATE_HOME", "-C", &folder];
@@ -85,11 +92,23 @@ impl<'m> Visitor<'m> {
     #[must_use]
     pub fn adopt(machine: &'m Machine, process: Process) -> Self {
         let address = process.wait_stdout(DEADLINE, |text| {
-            serde_json::from_str::<Value>(text.lines().next()?).ok()?["address"].as_str()?.parse().ok()
+            serde_json::from_str::<Value>(text.lines().next()?).ok()?["address"]
+                .as_str()?
+                .parse()
+                .ok()
         });
-        let address = address
-            .unwrap_or_else(|| panic!("{} cannot open the link: {}", machine.name(), process.stderr()));
-        Self { machine, process, address }
+        let address = address.unwrap_or_else(|| {
+            panic!(
+                "{} cannot open the link: {}",
+                machine.name(),
+                process.stderr()
+            )
+        });
+        Self {
+            machine,
+            process,
+            address,
+        }
     }
 
     /// Waits until the output contains a text.
@@ -97,8 +116,15 @@ impl<'m> Visitor<'m> {
     /// # Panics
     /// If it does not.
     pub fn await_output(&self, text: &str) {
-        let found = self.process.wait_stdout(2 * DEADLINE, |output| output.find(text));
-        assert!(found.is_some(), "no {text} in {}{}", self.process.stdout(), self.process.stderr());
+        let found = self
+            .process
+            .wait_stdout(2 * DEADLINE, |output| output.find(text));
+        assert!(
+            found.is_some(),
+            "no {text} in {}{}",
+            self.process.stdout(),
+            self.process.stderr()
+        );
     }
 
     /// Connects to a shared [`Echo`], checks it, and returns the connection.
@@ -107,7 +133,10 @@ impl<'m> Visitor<'m> {
     /// If it does not answer.
     pub fn must_echo(&self) -> TcpStream {
         let address = self.address;
-        let stream = self.machine.enter(|| TcpStream::connect(address)).expect("the visitor listens");
+        let stream = self
+            .machine
+            .enter(|| TcpStream::connect(address))
+            .expect("the visitor listens");
         Echo::check(&stream, b"hello");
         stream
     }

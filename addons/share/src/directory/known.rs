@@ -46,7 +46,9 @@ impl Known {
         // Without a directory there are no earlier results, so the link has no title.
         if state_directory(options).is_some() {
             Self::update(options, |known| {
-                known.pin(&key).unwrap_or_else(|error| eprintln!("warning: {error}"))
+                known
+                    .pin(&key)
+                    .unwrap_or_else(|error| eprintln!("warning: {error}"))
             });
         }
     }
@@ -54,15 +56,16 @@ impl Known {
     /// The stored DHT nodes. A later update reports any problem with the file.
     pub(super) fn nodes(options: &Options) -> Vec<SocketAddrV4> {
         let mut known = Self::default();
-        let _missing = state_directory(options).map(|directory| known.update_in(&directory, |_| {}));
+        let _missing =
+            state_directory(options).map(|directory| known.update_in(&directory, |_| {}));
         known.nodes
     }
 
     /// Changes the file and returns its content. A failure is only a warning, because the commands work without it.
     pub(super) fn update(options: &Options, change: impl FnOnce(&mut Self)) -> Self {
         let mut known = Self::default();
-        let directory =
-            state_directory(options).context("there is no state directory: set HOME or --state-dir");
+        let directory = state_directory(options)
+            .context("there is no state directory: set HOME or --state-dir");
         if let Err(error) = directory.and_then(|directory| known.update_in(&directory, change)) {
             eprintln!("warning: cannot remember keys: {error:#}");
         }
@@ -78,12 +81,15 @@ impl Known {
         let advice = || format!("repair or delete {}", path.display());
         match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            bytes => *self = serde_json::from_slice(&bytes.with_context(advice)?).with_context(advice)?,
+            bytes => {
+                *self = serde_json::from_slice(&bytes.with_context(advice)?).with_context(advice)?
+            }
         }
         let before = self.clone();
         change(self);
         if *self != before {
-            durable::write(&path, &serde_json::to_vec(self)?, durable::PRIVATE).with_context(advice)?;
+            durable::write(&path, &serde_json::to_vec(self)?, durable::PRIVATE)
+                .with_context(advice)?;
         }
         Ok(())
     }
@@ -101,12 +107,21 @@ impl Known {
     }
 
     pub(super) fn trust(&self, key: &str, title: &str) -> Trust {
-        let compare = |first: &String| if first == key { Trust::Known } else { Trust::Changed };
+        let compare = |first: &String| {
+            if first == key {
+                Trust::Known
+            } else {
+                Trust::Changed
+            }
+        };
         self.used.get(&normalise(title)).map_or(Trust::New, compare)
     }
 
     pub(super) fn warning(&self, key: &str, title: &str) -> Option<String> {
-        let first = self.used.get(&normalise(title)).filter(|first| *first != key)?;
+        let first = self
+            .used
+            .get(&normalise(title))
+            .filter(|first| *first != key)?;
         Some(format!(
             "\"{title}\" has another key than the one that you used before, so it may be an impostor. \
              If its owner confirms the new key {key}, run `hopmesh find --forget {first}`."
@@ -119,11 +134,16 @@ impl Known {
     }
 
     fn pin(&mut self, key: &str) -> Result<()> {
-        let Some((_, title)) = self.seen.iter().find(|(seen, _)| seen == key) else { return Ok(()) };
+        let Some((_, title)) = self.seen.iter().find(|(seen, _)| seen == key) else {
+            return Ok(());
+        };
         if let Some(warning) = self.warning(key, title) {
             anyhow::bail!(warning);
         }
-        ensure!(self.used.len() < KNOWN_TITLES_MAX, "too many keys are known: use `hopmesh find --forget`");
+        ensure!(
+            self.used.len() < KNOWN_TITLES_MAX,
+            "too many keys are known: use `hopmesh find --forget`"
+        );
         self.used.insert(normalise(title), key.to_owned());
         Ok(())
     }
@@ -136,8 +156,14 @@ pub(super) fn fingerprint(key: &[u8; 32]) -> String {
 
 /// Normalises a title by ignoring case, spaces and punctuation, unless the title has only symbols.
 fn normalise(title: &str) -> String {
-    let letters = title.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
-    if letters.is_empty() { title.to_owned() } else { letters }
+    let letters = title
+        .to_lowercase()
+        .replace(|c: char| !c.is_alphanumeric(), "");
+    if letters.is_empty() {
+        title.to_owned()
+    } else {
+        letters
+    }
 }
 
 #[cfg(test)]
@@ -149,13 +175,17 @@ mod tests {
     fn an_update_leaves_the_state_directory_unlocked() {
         let folder = tempfile::tempdir().unwrap();
         let is_free = |path: &Path| File::open(path).unwrap().try_lock().is_ok();
-        let check = |_: &mut Known| assert!(is_free(folder.path()) && !is_free(&folder.path().join(LOCK)));
+        let check =
+            |_: &mut Known| assert!(is_free(folder.path()) && !is_free(&folder.path().join(LOCK)));
         Known::default().update_in(folder.path(), check).unwrap();
     }
 
     #[test]
     fn titles_with_only_symbols_stay_distinct() {
-        assert_eq!(normalise("Chess, for Beginners!"), normalise("chess for beginners"));
+        assert_eq!(
+            normalise("Chess, for Beginners!"),
+            normalise("chess for beginners")
+        );
         assert_ne!(normalise("♞"), normalise("♜"));
     }
 }

@@ -40,7 +40,13 @@ enum Step {
 impl Schedule {
     pub(super) fn new(start: Instant) -> Self {
         let due = Step::Due(start);
-        Self { lookup: due, announcement: due, sequence: 0, is_stopped: false, probe_without_punch_at: None }
+        Self {
+            lookup: due,
+            announcement: due,
+            sequence: 0,
+            is_stopped: false,
+            probe_without_punch_at: None,
+        }
     }
 }
 
@@ -72,11 +78,16 @@ impl Finder {
         }
         // The new gateways may be unreachable for us, so the working one stays until another one answers.
         self.retired = match self.path.map(|path| path.route) {
-            Some(Route::Relayed { gateway, .. }) if !location.gateways.contains(&gateway) => Some(gateway),
+            Some(Route::Relayed { gateway, .. }) if !location.gateways.contains(&gateway) => {
+                Some(gateway)
+            }
             _ => None,
         };
         location.gateways.extend(self.retired);
-        self.location = Location { nodes: old.nodes, ..location };
+        self.location = Location {
+            nodes: old.nodes,
+            ..location
+        };
         self.dht.probe_without_punch_at = None;
         self.introduction = None;
         self.next_ping = now;
@@ -91,7 +102,10 @@ impl Finder {
     /// punch arrives then, but the owner's NAT may accept our probes.
     pub(crate) fn handle_announced(&mut self, reflexive: Option<SocketAddrV4>, now: Instant) {
         self.dht.announcement = Step::Due(now + self.lookup_pause(now));
-        let first = self.dht.probe_without_punch_at.unwrap_or(now + PUNCH_TIMEOUT);
+        let first = self
+            .dht
+            .probe_without_punch_at
+            .unwrap_or(now + PUNCH_TIMEOUT);
         self.dht.probe_without_punch_at = reflexive.is_none().then_some(first);
     }
 
@@ -104,20 +118,31 @@ impl Finder {
             let was_running = std::mem::replace(&mut dht.lookup, Step::Running) == Step::Running;
             return (!was_running).then_some(Output::Dht(DhtTask::LookUp));
         }
-        let steps = [(&mut dht.lookup, DhtTask::LookUp), (&mut dht.announcement, DhtTask::Announce)];
+        let steps = [
+            (&mut dht.lookup, DhtTask::LookUp),
+            (&mut dht.announcement, DhtTask::Announce),
+        ];
         if self.path.is_some() {
             let was_running = steps.iter().any(|(step, _)| **step == Step::Running);
-            steps.into_iter().for_each(|(step, _)| *step = Step::Due(now));
+            steps
+                .into_iter()
+                .for_each(|(step, _)| *step = Step::Due(now));
             return was_running.then_some(Output::Dht(DhtTask::Cancel));
         }
-        let (step, task) = steps.into_iter().find(|(step, _)| step.due().is_some_and(|due| due <= now))?;
+        let (step, task) = steps
+            .into_iter()
+            .find(|(step, _)| step.due().is_some_and(|due| due <= now))?;
         *step = Step::Running;
         Some(Output::Dht(task))
     }
 
     pub(super) fn dht_deadline(&self) -> Option<Instant> {
         let steps = [self.dht.lookup, self.dht.announcement];
-        steps.into_iter().filter_map(Step::due).min().filter(|_| self.path.is_none())
+        steps
+            .into_iter()
+            .filter_map(Step::due)
+            .min()
+            .filter(|_| self.path.is_none())
     }
 
     /// The pause between lookups. It grows while the owner is offline, which may last for days.
@@ -128,6 +153,10 @@ impl Finder {
 
 impl Step {
     fn due(self) -> Option<Instant> {
-        if let Self::Due(time) = self { Some(time) } else { None }
+        if let Self::Due(time) = self {
+            Some(time)
+        } else {
+            None
+        }
     }
 }

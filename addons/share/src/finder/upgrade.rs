@@ -67,7 +67,12 @@ impl Upgrade {
     }
 
     /// Ends the current stage, because the path has changed. Only the socket of the last direct path stays open.
-    pub(super) fn handle_route(&mut self, route: Option<Route>, actions: &mut Actions, now: Instant) {
+    pub(super) fn handle_route(
+        &mut self,
+        route: Option<Route>,
+        actions: &mut Actions,
+        now: Instant,
+    ) {
         self.needs_lookup = false;
         let mut result = PunchResult::Failed;
         if let Some(Route::Direct { socket, address }) = route {
@@ -76,7 +81,10 @@ impl Upgrade {
         }
         for unused in [1..self.kept.0, self.kept.0 + 1..3 * ATTEMPT_SOCKETS] {
             let count = unused.end.saturating_sub(unused.start);
-            actions.push_back(Action::Close { first: SocketId(unused.start), count });
+            actions.push_back(Action::Close {
+                first: SocketId(unused.start),
+                count,
+            });
         }
         self.finish(result, now);
     }
@@ -109,7 +117,11 @@ impl Upgrade {
                 }
             }
             (Stage::Punching(running), Kind::Punch, Route::Direct { socket, address }) => {
-                let mut named = running.theirs.public.iter().chain(&running.theirs.candidates);
+                let mut named = running
+                    .theirs
+                    .public
+                    .iter()
+                    .chain(&running.theirs.candidates);
                 if named.any(|owner| owner.socket_address().ip() == address.ip()) {
                     running.attempt.punch.handle_probe(socket, address, now);
                 }
@@ -126,7 +138,9 @@ impl Upgrade {
         actions: &mut Actions,
         now: Instant,
     ) -> Option<Instant> {
-        let Route::Relayed { gateway, id, .. } = route else { return None };
+        let Route::Relayed { gateway, id, .. } = route else {
+            return None;
+        };
         loop {
             match &mut self.stage {
                 Stage::Idle(deadline) | Stage::Offered { deadline, .. } if now < *deadline => {
@@ -137,7 +151,8 @@ impl Upgrade {
                 }
                 Stage::Idle(_) => {
                     let hello = Message::new(Kind::Hello, id, self.random.draw());
-                    let survey = Survey::start(hello, gateway, gateways, self.local.clone(), actions, now);
+                    let survey =
+                        Survey::start(hello, gateway, gateways, self.local.clone(), actions, now);
                     self.stage = Stage::Surveying(survey.into());
                 }
                 Stage::Surveying(survey) => match survey.advance(actions, now) {
@@ -158,11 +173,29 @@ impl Upgrade {
     }
 
     fn offer(&mut self, route: Route, side: Side, actions: &mut Actions, now: Instant) {
-        let level = self.escalation.step().map_or(EscalationLevel::Likely, |step| step.level);
-        let ours = Offer { attempt: self.random.draw(), is_answer: false, level, side };
+        let level = self
+            .escalation
+            .step()
+            .map_or(EscalationLevel::Likely, |step| step.level);
+        let ours = Offer {
+            attempt: self.random.draw(),
+            is_answer: false,
+            level,
+            side,
+        };
         let token = u64::try_from(self.round_trip.as_millis()).unwrap_or(u64::MAX);
-        actions.push_back(route.send(Message { kind: Kind::Offer, token, ..self.ping }, &ours.encode()));
-        self.stage = Stage::Offered { ours, deadline: now + OFFER_TIMEOUT };
+        actions.push_back(route.send(
+            Message {
+                kind: Kind::Offer,
+                token,
+                ..self.ping
+            },
+            &ours.encode(),
+        ));
+        self.stage = Stage::Offered {
+            ours,
+            deadline: now + OFFER_TIMEOUT,
+        };
     }
 
     fn back_off(&mut self, now: Instant) {
@@ -181,9 +214,16 @@ impl Upgrade {
             self.stage = Stage::Idle(next.max(now + OFFER_DELAY));
             return;
         };
-        let step = Step { level: ours.level, strategy };
+        let step = Step {
+            level: ours.level,
+            strategy,
+        };
         // Attempts alternate between two ranges of sockets, so that the last direct path can still recover.
-        let range = if self.kept.0 / ATTEMPT_SOCKETS == 1 { 2 } else { 1 };
+        let range = if self.kept.0 / ATTEMPT_SOCKETS == 1 {
+            2
+        } else {
+            1
+        };
         let params = PunchParams {
             ours: ours.side,
             theirs: theirs.clone(),
@@ -193,13 +233,26 @@ impl Upgrade {
             start: now + PUNCH_DELAY,
         };
         let attempt = Attempt::negotiated(params, self.ping);
-        self.stage = Stage::Punching(Running { attempt, theirs, step, begun: now }.into());
+        self.stage = Stage::Punching(
+            Running {
+                attempt,
+                theirs,
+                step,
+                begun: now,
+            }
+            .into(),
+        );
     }
 
     /// Records the result if an attempt was running, and schedules the next one.
     fn finish(&mut self, result: PunchResult, now: Instant) {
         if let Stage::Punching(running) = &self.stage {
-            let Running { attempt, step: Step { level, strategy }, begun, .. } = running.as_ref();
+            let Running {
+                attempt,
+                step: Step { level, strategy },
+                begun,
+                ..
+            } = running.as_ref();
             let attempt = nat::Attempt {
                 level: *level,
                 strategy: *strategy,
@@ -212,7 +265,12 @@ impl Upgrade {
             self.budget.charge(UPGRADE_RATE, attempt.probes.into(), now);
             self.escalation.handle_over(attempt, now);
         }
-        self.stage = Stage::Idle(self.escalation.next_try().unwrap_or(now).max(now + OFFER_DELAY));
+        self.stage = Stage::Idle(
+            self.escalation
+                .next_try()
+                .unwrap_or(now)
+                .max(now + OFFER_DELAY),
+        );
     }
 }
 
@@ -224,13 +282,19 @@ mod tests {
     #[test]
     fn a_visitor_waits_no_longer_than_its_budget_needs() {
         let start = Instant::now();
-        let route = Route::Relayed { gateway: GATEWAYS[0], id: ID, visitor: public(20) };
+        let route = Route::Relayed {
+            gateway: GATEWAYS[0],
+            id: ID,
+            visitor: public(20),
+        };
         let mut upgrade = Upgrade::new(Message::new(Kind::Ping, ID, 1), SplitMix64::new(1), start);
         upgrade.budget.charge(UPGRADE_RATE, 5700, start);
         let mut actions = Actions::new();
         let mut now = start;
         while !upgrade.budget.has(UPGRADE_RATE, 0, now) {
-            now = upgrade.advance(route, &GATEWAYS, &mut actions, now).unwrap();
+            now = upgrade
+                .advance(route, &GATEWAYS, &mut actions, now)
+                .unwrap();
         }
         assert!(actions.is_empty() && !upgrade.budget.has(UPGRADE_RATE, 0, now - 2 * OFFER_DELAY));
         assert_eq!(upgrade.pause, OFFER_DELAY);

@@ -17,11 +17,21 @@ const fn host(number: u8) -> SocketAddr {
 
 /// A gateway with a registered owner, and the header of a visitor.
 fn gateway(now: Instant) -> (Gateway, Message) {
-    let mut gateway = Gateway { address: Some(GATEWAY), ..Gateway::new(now) };
-    let record = api::Record { name: OWNER_RECORD.into(), value: KEY.public().into(), ..Default::default() };
+    let mut gateway = Gateway {
+        address: Some(GATEWAY),
+        ..Gateway::new(now)
+    };
+    let record = api::Record {
+        name: OWNER_RECORD.into(),
+        value: KEY.public().into(),
+        ..Default::default()
+    };
     gateway.handle_records(&[(Default::default(), record)].into());
     assert!(register(&mut gateway, KEY, GATEWAY, OWNER, now));
-    let header = Message { kind: Kind::Forward, ..cookie(&mut gateway, VISITOR, now) };
+    let header = Message {
+        kind: Kind::Forward,
+        ..cookie(&mut gateway, VISITOR, now)
+    };
     (gateway, header)
 }
 
@@ -39,9 +49,17 @@ fn register(
     from: SocketAddr,
     now: Instant,
 ) -> bool {
-    let request = Message { kind: Kind::Register, address: at, ..cookie(gateway, OWNER, now) };
-    let signature = SigningKey::from_bytes(&signer.0).sign(&request.encode(&[])).to_bytes();
-    let mut payloads = [KEY, signer].into_iter().map(|key| [&key.public()[..], &signature].concat());
+    let request = Message {
+        kind: Kind::Register,
+        address: at,
+        ..cookie(gateway, OWNER, now)
+    };
+    let signature = SigningKey::from_bytes(&signer.0)
+        .sign(&request.encode(&[]))
+        .to_bytes();
+    let mut payloads = [KEY, signer]
+        .into_iter()
+        .map(|key| [&key.public()[..], &signature].concat());
     payloads.any(|payload| gateway.handle(from, request, &payload, now).is_some())
 }
 
@@ -49,9 +67,21 @@ fn register(
 fn registration_needs_a_members_key_and_cannot_be_replayed() {
     let now = Instant::now();
     let (mut gateway, _) = gateway(now);
-    assert!(!register(&mut gateway, RendezvousKey([2; 32]), GATEWAY, OWNER, now));
-    assert!(!register(&mut gateway, KEY, GATEWAY, OTHER, now), "a replay from another address must fail");
-    assert!(!register(&mut gateway, KEY, OTHER, OWNER, now), "a registration for another gateway must fail");
+    assert!(!register(
+        &mut gateway,
+        RendezvousKey([2; 32]),
+        GATEWAY,
+        OWNER,
+        now
+    ));
+    assert!(
+        !register(&mut gateway, KEY, GATEWAY, OTHER, now),
+        "a replay from another address must fail"
+    );
+    assert!(
+        !register(&mut gateway, KEY, OTHER, OWNER, now),
+        "a registration for another gateway must fail"
+    );
 }
 
 #[test]
@@ -59,8 +89,20 @@ fn relays_only_between_a_member_and_a_visitor_with_a_cookie() {
     let now = Instant::now();
     let (mut gateway, header) = gateway(now);
     let mut relay = |from, header| gateway.handle(from, header, b"data", now).map(|(to, _)| to);
-    assert_eq!([VISITOR, OWNER, OTHER].map(|from| relay(from, header)), [Some(OWNER), Some(VISITOR), None]);
-    assert_eq!([OWNER, OTHER].map(|from| relay(from, Message { address: OTHER, ..header })), [None; 2]);
+    assert_eq!(
+        [VISITOR, OWNER, OTHER].map(|from| relay(from, header)),
+        [Some(OWNER), Some(VISITOR), None]
+    );
+    assert_eq!(
+        [OWNER, OTHER].map(|from| relay(
+            from,
+            Message {
+                address: OTHER,
+                ..header
+            }
+        )),
+        [None; 2]
+    );
     gateway.handle_records(&Records::new());
     assert_eq!(
         gateway.handle(VISITOR, header, b"data", now),
@@ -74,11 +116,17 @@ fn relaying_is_limited_in_rate_and_time() {
     let now = Instant::now();
     let (mut gateway, header) = gateway(now);
     let sent = (0..10_000).filter_map(|_| gateway.handle(OWNER, header, &[0; 957], now));
-    assert_eq!(sent.map(|(_, datagram)| datagram.len()).sum::<usize>(), RELAY_RATE as usize);
+    assert_eq!(
+        sent.map(|(_, datagram)| datagram.len()).sum::<usize>(),
+        RELAY_RATE as usize
+    );
     for (periods, is_relayed) in [(1, true), (2, false)] {
         let later = now + Duration::from_secs(periods * COOKIE_PERIOD_S);
         assert!(register(&mut gateway, KEY, GATEWAY, OWNER, later));
-        assert_eq!(gateway.handle(OWNER, header, b"data", later).is_some(), is_relayed);
+        assert_eq!(
+            gateway.handle(OWNER, header, b"data", later).is_some(),
+            is_relayed
+        );
     }
 }
 
@@ -88,13 +136,37 @@ fn only_a_padded_hello_learns_the_other_port_which_gives_no_cookie() {
     let (mut gateway, header) = gateway(now);
     gateway.other_port = OTHER_PORT;
     let hello = Message::new(Kind::Hello, KEY.id(), 7);
-    for (padding, payload) in [(&[][..], &[][..]), (&[0], &[]), (&[0; 9], &OTHER_PORT.to_be_bytes())] {
+    for (padding, payload) in [
+        (&[][..], &[][..]),
+        (&[0], &[]),
+        (&[0; 9], &OTHER_PORT.to_be_bytes()),
+    ] {
         let (_, answer) = gateway.handle(VISITOR, hello, padding, now).unwrap();
         assert_eq!(Message::decode(&answer).unwrap().1, payload);
     }
     let reflect = |message: Message| gateway.reflect(VISITOR, &message.encode(&[]));
-    assert_eq!(reflect(hello), Some(Message { kind: Kind::Cookie, address: VISITOR, ..hello }.encode(&[])));
-    assert_eq!([header, Message { id: [0; 8], ..hello }].map(reflect), [None, None]);
+    assert_eq!(
+        reflect(hello),
+        Some(
+            Message {
+                kind: Kind::Cookie,
+                address: VISITOR,
+                ..hello
+            }
+            .encode(&[])
+        )
+    );
+    assert_eq!(
+        [
+            header,
+            Message {
+                id: [0; 8],
+                ..hello
+            }
+        ]
+        .map(reflect),
+        [None, None]
+    );
 }
 
 #[test]
@@ -104,8 +176,14 @@ fn the_registrations_of_one_subscriber_share_a_rate() {
     let mut sent = 0;
     for _ in 0..3 {
         // Each further key of the member would bring a new budget.
-        gateway.owners.values_mut().for_each(|owner| owner.budget = TokenBucket::default());
-        sent += 1000 * (0..6000).filter_map(|_| gateway.handle(OWNER, header, &[0; 957], now)).count();
+        gateway
+            .owners
+            .values_mut()
+            .for_each(|owner| owner.budget = TokenBucket::default());
+        sent += 1000
+            * (0..6000)
+                .filter_map(|_| gateway.handle(OWNER, header, &[0; 957], now))
+                .count();
     }
     assert_eq!(sent, RELAY_RATE_SOURCE as usize);
 }

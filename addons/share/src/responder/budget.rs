@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use sdk::TokenBucket;
 
 use crate::limits::{
-    NEGOTIATION_RATE, NEGOTIATION_RESERVE, NEGOTIATION_SECOND_COST, SOURCE_NEGOTIATION_RATE, SURVEY_COST,
+    NEGOTIATION_RATE, NEGOTIATION_RESERVE, NEGOTIATION_SECOND_COST, SOURCE_NEGOTIATION_RATE,
+    SURVEY_COST,
 };
 
 /// Counts datagrams, because each may cost our NAT a mapping.
@@ -28,8 +29,13 @@ struct Subscriber {
 impl Budget {
     /// Charges a survey if both the owner and the subscriber can afford it. Returns whether they can.
     pub(super) fn take_survey(&mut self, subscriber: IpAddr, now: Instant) -> bool {
-        self.subscribers.retain(|_, used| !(used.probes.is_full(now) && used.time.is_full(now)));
-        let mut used = self.subscribers.get(&subscriber).copied().unwrap_or_default();
+        self.subscribers
+            .retain(|_, used| !(used.probes.is_full(now) && used.time.is_full(now)));
+        let mut used = self
+            .subscribers
+            .get(&subscriber)
+            .copied()
+            .unwrap_or_default();
         let has_probes = used.probes.take(SOURCE_NEGOTIATION_RATE, SURVEY_COST, now)
             || self.total.has(NEGOTIATION_RATE, NEGOTIATION_RESERVE, now);
         let is_allowed = has_probes
@@ -42,7 +48,13 @@ impl Budget {
     }
 
     /// Charges an attempt that has ended. A slow one costs its subscriber the time for which others had to wait.
-    pub(super) fn charge_attempt(&mut self, subscriber: IpAddr, probes: u64, lasted: Duration, now: Instant) {
+    pub(super) fn charge_attempt(
+        &mut self,
+        subscriber: IpAddr,
+        probes: u64,
+        lasted: Duration,
+        now: Instant,
+    ) {
         let used = self.subscribers.entry(subscriber).or_default();
         let cost = (lasted * NEGOTIATION_SECOND_COST as u32).as_secs();
         used.time.charge(SOURCE_NEGOTIATION_RATE, cost, now);

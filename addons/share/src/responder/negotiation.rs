@@ -53,7 +53,13 @@ struct Request {
 
 impl Negotiator {
     pub(super) fn new(run: u64, random: SplitMix64) -> Self {
-        Self { run, random, stage: Stage::Idle, budget: Budget::default(), held: BTreeMap::new() }
+        Self {
+            run,
+            random,
+            stage: Stage::Idle,
+            budget: Budget::default(),
+            held: BTreeMap::new(),
+        }
     }
 
     /// Handles a message with the ID of an open share.
@@ -67,13 +73,18 @@ impl Negotiator {
         now: Instant,
     ) {
         if let (Kind::Ping, Route::Direct { socket, address }) = (message.kind, route)
-            && let Some(held) = self.held.get_mut(&socket).filter(|held| held.winner == address)
+            && let Some(held) = self
+                .held
+                .get_mut(&socket)
+                .filter(|held| held.winner == address)
         {
             held.end = now + HELD_SOCKET_TIMEOUT;
         }
         match (&mut self.stage, message.kind, route) {
             (Stage::Idle, Kind::Offer, _) => {
-                self.stage = self.accept(route, message, payload, owner, actions, now).unwrap_or(Stage::Idle);
+                self.stage = self
+                    .accept(route, message, payload, owner, actions, now)
+                    .unwrap_or(Stage::Idle);
             }
             (Stage::Surveying(_, survey), ..)
                 if survey.expects(&message) && !owner.is_secret(message.address.ip()) =>
@@ -99,7 +110,11 @@ impl Negotiator {
         let deadline = self.advance_stage(actions, now);
         let silent = self.held.extract_if(.., |_, held| held.end <= now);
         actions.extend(silent.map(|(first, _)| Action::Close { first, count: 1 }));
-        self.held.values().map(|held| held.end).chain(deadline).min()
+        self.held
+            .values()
+            .map(|held| held.end)
+            .chain(deadline)
+            .min()
     }
 
     fn accept(
@@ -111,23 +126,41 @@ impl Negotiator {
         actions: &mut Actions,
         now: Instant,
     ) -> Option<Stage> {
-        let Route::Relayed { gateway, visitor, .. } = route else { return None };
+        let Route::Relayed {
+            gateway, visitor, ..
+        } = route
+        else {
+            return None;
+        };
         // A gateway can invent the visitor's address, so only the share's own gateways may cause a search.
         let gateways = owner.gateways(header.id);
         if !gateways.contains(&gateway) || !owner.has_visitor(header.id, route) {
             return None;
         }
         // Most probes go to the visitor's public address, which therefore must be the one that has the cookie.
-        let is_genuine = |offer: &Offer| offer.side.aim().is_some_and(|aim| aim.ip() == visitor.ip());
-        let theirs = Offer::decode(payload, gateway).filter(|offer| !offer.is_answer && is_genuine(offer))?;
+        let is_genuine =
+            |offer: &Offer| offer.side.aim().is_some_and(|aim| aim.ip() == visitor.ip());
+        let theirs = Offer::decode(payload, gateway)
+            .filter(|offer| !offer.is_answer && is_genuine(offer))?;
         let subscriber = BlockSize::SUBSCRIBER.block_of(visitor.ip());
         let first_socket = self.free_sockets()?;
-        let held = self.held.values().filter(|held| held.subscriber == subscriber).count();
+        let held = self
+            .held
+            .values()
+            .filter(|held| held.subscriber == subscriber)
+            .count();
         let has_room = held < SOURCE_HELD_SOCKETS_MAX || self.held.len() < IDLE_HELD_SOCKETS_MAX;
         if !has_room || !self.budget.take_survey(subscriber, now) {
             return None;
         }
-        let request = Request { subscriber, accepted: now, route, header, theirs, first_socket };
+        let request = Request {
+            subscriber,
+            accepted: now,
+            route,
+            header,
+            theirs,
+            first_socket,
+        };
         let hello = Message::new(Kind::Hello, header.id, self.random.draw());
         let survey = Survey::start(hello, gateway, &gateways, owner.local(), actions, now);
         Some(Stage::Surveying(request.into(), survey.into()))
@@ -136,9 +169,15 @@ impl Negotiator {
     /// The first number of a range without a held socket.
     fn free_sockets(&self) -> Option<SocketId> {
         let is_free = |&first: &u16| {
-            self.held.range(SocketId(first)..SocketId(first + ATTEMPT_SOCKETS)).next().is_none()
+            self.held
+                .range(SocketId(first)..SocketId(first + ATTEMPT_SOCKETS))
+                .next()
+                .is_none()
         };
-        (1..=HELD_SOCKETS_MAX).map(|range| range * ATTEMPT_SOCKETS).find(is_free).map(SocketId)
+        (1..=HELD_SOCKETS_MAX)
+            .map(|range| range * ATTEMPT_SOCKETS)
+            .find(is_free)
+            .map(SocketId)
     }
 
     fn advance_stage(&mut self, actions: &mut Actions, now: Instant) -> Option<Instant> {
@@ -147,7 +186,9 @@ impl Negotiator {
                 Stage::Idle => return None,
                 Stage::Surveying(request, survey) => match survey.advance(actions, now) {
                     Progress::Wait(deadline) => return Some(deadline),
-                    Progress::Done(Some(ours)) => request.answer(ours, self.random.draw(), actions, now),
+                    Progress::Done(Some(ours)) => {
+                        request.answer(ours, self.random.draw(), actions, now)
+                    }
                     Progress::Done(None) => Stage::Idle,
                 },
                 Stage::Punching(request, attempt) => match attempt.advance(actions, now) {
@@ -155,12 +196,26 @@ impl Negotiator {
                     Progress::Done(result) => {
                         let subscriber = request.subscriber;
                         let lasted = now.saturating_duration_since(request.accepted);
-                        self.budget.charge_attempt(subscriber, attempt.punch.probes().into(), lasted, now);
-                        if let PunchResult::Won { socket, address: winner } = result
+                        self.budget.charge_attempt(
+                            subscriber,
+                            attempt.punch.probes().into(),
+                            lasted,
+                            now,
+                        );
+                        if let PunchResult::Won {
+                            socket,
+                            address: winner,
+                        } = result
                             && socket != SocketId::MAIN
                         {
-                            self.held
-                                .insert(socket, Held { winner, subscriber, end: now + HELD_SOCKET_TIMEOUT });
+                            self.held.insert(
+                                socket,
+                                Held {
+                                    winner,
+                                    subscriber,
+                                    end: now + HELD_SOCKET_TIMEOUT,
+                                },
+                            );
                         }
                         Stage::Idle
                     }
@@ -173,14 +228,40 @@ impl Negotiator {
 impl Request {
     /// Sends our offer, and starts the attempt at the same time as the visitor.
     fn answer(&self, ours: Side, seed: u64, actions: &mut Actions, now: Instant) -> Stage {
-        let Offer { attempt, level, side: theirs, .. } = self.theirs.clone();
-        let answer = Offer { attempt, is_answer: true, level, side: ours.clone() };
-        actions.push_back(self.route.send(Message { token: 0, ..self.header }, &answer.encode()));
+        let Offer {
+            attempt,
+            level,
+            side: theirs,
+            ..
+        } = self.theirs.clone();
+        let answer = Offer {
+            attempt,
+            is_answer: true,
+            level,
+            side: ours.clone(),
+        };
+        actions.push_back(self.route.send(
+            Message {
+                token: 0,
+                ..self.header
+            },
+            &answer.encode(),
+        ));
         let round_trip = Duration::from_millis(self.header.token).min(ROUND_TRIP_MAX);
         let strategy = strategy_on(level, &ours, &theirs);
         tracing::debug!("negotiated {strategy} between {ours:?} and {theirs:?}");
         let start = now + round_trip / 2 + PUNCH_DELAY;
-        let params = PunchParams { ours, theirs, strategy, first_socket: self.first_socket, seed, start };
-        Stage::Punching(self.clone().into(), Attempt::negotiated(params, punch()).into())
+        let params = PunchParams {
+            ours,
+            theirs,
+            strategy,
+            first_socket: self.first_socket,
+            seed,
+            start,
+        };
+        Stage::Punching(
+            self.clone().into(),
+            Attempt::negotiated(params, punch()).into(),
+        )
     }
 }

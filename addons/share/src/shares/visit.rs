@@ -38,7 +38,9 @@ pub(crate) enum Refusal {
     Expired = 1,
     #[error("the owner has stopped sharing this service: ask for a new link")]
     Stopped,
-    #[error("this link is used up, because it admits only a few visitors: ask its owner for a new one")]
+    #[error(
+        "this link is used up, because it admits only a few visitors: ask its owner for a new one"
+    )]
     UsedUp,
     #[error("the owner cannot admit more visitors now, or its node is down: try again later")]
     Busy,
@@ -66,7 +68,11 @@ impl Shares {
         way: PathKind,
     ) -> Result<Visit, Refusal> {
         let result = self.start_visit(shared, visitor, from, way);
-        let counter = if result.is_ok() { &self.admitted } else { &self.refused };
+        let counter = if result.is_ok() {
+            &self.admitted
+        } else {
+            &self.refused
+        };
         counter.update(|count| count + 1);
         result
     }
@@ -86,13 +92,24 @@ impl Shares {
             PathKind::Browser => usize::from(entry.connections > 0 && !is_own(entry)),
             PathKind::Direct | PathKind::Relayed => entry.connections,
         };
-        if shared.history.borrow().visits.iter().map(count).sum::<usize>() >= VISITORS_MAX {
+        if shared
+            .history
+            .borrow()
+            .visits
+            .iter()
+            .map(count)
+            .sum::<usize>()
+            >= VISITORS_MAX
+        {
             return Err(Refusal::Busy);
         }
         self.count_use(shared, visitor)?;
         let mut history = shared.history.borrow_mut();
         if !history.visits.iter().any(is_own) {
-            tracing::info!("visitor {name} from {from} has opened {}", shared.share.name);
+            tracing::info!(
+                "visitor {name} from {from} has opened {}",
+                shared.share.name
+            );
             if history.visits.len() >= VISITS_MAX {
                 evict_visit(&mut history.visits);
             }
@@ -125,8 +142,11 @@ impl Shares {
 
     /// Counts a use. It is on disk before the visitor is admitted, so that a crash cannot undo it.
     fn count_use(&self, shared: &Shared, visitor: [u8; 16]) -> Result<(), Refusal> {
-        let Some(maximum) = shared.share.uses_max else { return Ok(()) };
-        let users = || std::cell::RefMut::map(shared.history.borrow_mut(), |history| &mut history.users);
+        let Some(maximum) = shared.share.uses_max else {
+            return Ok(());
+        };
+        let users =
+            || std::cell::RefMut::map(shared.history.borrow_mut(), |history| &mut history.users);
         if users().contains(&visitor) {
             return Ok(());
         }
@@ -146,23 +166,38 @@ impl Shares {
 /// the others.
 fn evict_visit(visits: &mut Vec<VisitEntry>) {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
-    for (index, entry) in visits.iter().enumerate().filter(|(_, entry)| entry.connections == 0) {
-        by_source.entry(BlockSize::SUBSCRIBER.block_of(entry.address)).or_default().push(index);
+    for (index, entry) in visits
+        .iter()
+        .enumerate()
+        .filter(|(_, entry)| entry.connections == 0)
+    {
+        by_source
+            .entry(BlockSize::SUBSCRIBER.block_of(entry.address))
+            .or_default()
+            .push(index);
     }
-    if let Some(indices) = by_source.values().max_by_key(|indices| (indices.len(), Reverse(indices[0]))) {
+    if let Some(indices) = by_source
+        .values()
+        .max_by_key(|indices| (indices.len(), Reverse(indices[0])))
+    {
         visits.remove(indices[0]);
     }
 }
 
 /// The number of open files that this process plans with.
 pub(crate) fn files_max() -> u64 {
-    getrlimit(Resource::Nofile).current.map_or(FILES_MAX, |files| files.min(FILES_MAX))
+    getrlimit(Resource::Nofile)
+        .current
+        .map_or(FILES_MAX, |files| files.min(FILES_MAX))
 }
 
 impl Sockets {
     pub(super) fn new() -> Self {
         let [total, share, source] = FILE_DIVISORS.map(|divisor| (files_max() / divisor) as usize);
-        Self { by_share: Quota::with_total(share, total), by_source: Quota::new(source) }
+        Self {
+            by_share: Quota::with_total(share, total),
+            by_source: Quota::new(source),
+        }
     }
 }
 
@@ -170,26 +205,35 @@ impl Visit {
     /// Makes the visit's connection known to [`Shares::has_visitor`].
     pub(crate) fn attach(&mut self, connection: &Connection) {
         self.connection = Some(connection.stable_id());
-        self.shared.connections.borrow_mut().insert(connection.stable_id(), connection.clone());
+        self.shared
+            .connections
+            .borrow_mut()
+            .insert(connection.stable_id(), connection.clone());
     }
 
     /// Opens a connection to the shared service.
     pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, SocketPermit)> {
-        let permit = self.reserve_socket().context("visitors have too many connections")?;
+        let permit = self
+            .reserve_socket()
+            .context("visitors have too many connections")?;
         Ok((self.shared.connect(node, self.source).await?, permit))
     }
 
     pub(crate) fn reserve_socket(&self) -> Option<SocketPermit> {
         let id = self.shared.share.id();
         let source = (id.clone(), BlockSize::SUBSCRIBER.block_of(self.address));
-        Some([self.sockets.by_share.acquire(id)?, self.sockets.by_source.acquire(source)?])
+        Some([
+            self.sockets.by_share.acquire(id)?,
+            self.sockets.by_source.acquire(source)?,
+        ])
     }
 
     /// Changes the visitor's entry in the log.
     pub(crate) fn update(&self, change: impl FnOnce(&mut VisitEntry)) {
         let visits = &mut self.shared.history.borrow_mut().visits;
-        if let Some(entry) =
-            visits.iter_mut().find(|entry| entry.visitor == self.visitor && entry.address == self.address)
+        if let Some(entry) = visits
+            .iter_mut()
+            .find(|entry| entry.visitor == self.visitor && entry.address == self.address)
         {
             entry.last_unix = now_unix();
             change(entry);

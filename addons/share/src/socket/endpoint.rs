@@ -37,7 +37,13 @@ impl quinn::AsyncUdpSocket for Socket {
         let start = buffer.filled().len() - len;
         buffer.filled_mut().copy_within(start.., 0);
         let addr = (to_ipv6(from.ip()), from.port()).into();
-        metas[0] = RecvMeta { addr, len, stride: len, ecn: None, dst_ip: None };
+        metas[0] = RecvMeta {
+            addr,
+            len,
+            stride: len,
+            ecn: None,
+            dst_ip: None,
+        };
         Poll::Ready(Ok(1))
     }
 
@@ -62,7 +68,9 @@ impl Socket {
                 return Poll::Ready(Ok(Some(alias)));
             }
             if !is_spare && let Poll::Ready(from) = self.udp.poll_recv_from(context, buffer) {
-                return Poll::Ready(from.map(|from| Some(canonical(from)).filter(|&from| !is_alias(from))));
+                return Poll::Ready(
+                    from.map(|from| Some(canonical(from)).filter(|&from| !is_alias(from))),
+                );
             }
         }
         Poll::Pending
@@ -74,7 +82,14 @@ impl Socket {
         mut from: SocketAddr,
         mut datagram: &'d [u8],
     ) -> Option<(SocketAddr, &'d [u8])> {
-        if let Some((header @ Message { kind: Kind::Deliver, .. }, payload)) = Message::decode(datagram) {
+        if let Some((
+            header @ Message {
+                kind: Kind::Deliver,
+                ..
+            },
+            payload,
+        )) = Message::decode(datagram)
+        {
             if self.paths().gateways.contains(&from) {
                 self.add_relayed(from, header);
             }
@@ -83,14 +98,26 @@ impl Socket {
             self.paths().relayed.get(&from)?;
         }
         if let Some((message, payload)) = Message::decode(datagram) {
-            let _no_reader = self.messages.send((from, message, Bytes::copy_from_slice(payload)));
+            let _no_reader = self
+                .messages
+                .send((from, message, Bytes::copy_from_slice(payload)));
             return None;
         }
         if let (SocketAddr::V4(from), true) = (from, dht::is_krpc(datagram)) {
-            self.krpc.try_reserve().ok()?.send((from, datagram.to_vec()));
+            self.krpc
+                .try_reserve()
+                .ok()?
+                .send((from, datagram.to_vec()));
             return None;
         }
-        Some((if self.paths().owner.is_some() { OWNER } else { from }, datagram))
+        Some((
+            if self.paths().owner.is_some() {
+                OWNER
+            } else {
+                from
+            },
+            datagram,
+        ))
     }
 }
 

@@ -36,7 +36,11 @@ pub(super) struct Spares {
 impl Default for Spares {
     fn default() -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
-        Self { sockets: BTreeMap::new(), sender, receiver }
+        Self {
+            sockets: BTreeMap::new(),
+            sender,
+            receiver,
+        }
     }
 }
 
@@ -44,8 +48,13 @@ impl Spares {
     /// Opens as many of these sockets as the limit of files allows. An attempt with fewer sockets can still succeed.
     pub(super) fn open(&mut self, first: SocketId, count: u16) {
         let room = ((files_max() / SPARE_FILE_DIVISOR) as usize).saturating_sub(self.sockets.len());
-        for id in (first.0..first.0.saturating_add(count)).map(SocketId).take(room) {
-            let Ok(socket) = bind().map(Arc::new) else { return };
+        for id in (first.0..first.0.saturating_add(count))
+            .map(SocketId)
+            .take(room)
+        {
+            let Ok(socket) = bind().map(Arc::new) else {
+                return;
+            };
             let mut reader = JoinSet::new();
             reader.spawn(read(id, socket.clone(), self.sender.clone()));
             self.sockets.insert(id, (socket, reader));
@@ -53,7 +62,8 @@ impl Spares {
     }
 
     pub(super) fn close(&mut self, first: SocketId, count: u16) {
-        self.sockets.retain(|id, _| !(first.0..first.0.saturating_add(count)).contains(&id.0));
+        self.sockets
+            .retain(|id, _| !(first.0..first.0.saturating_add(count)).contains(&id.0));
     }
 
     pub(super) fn get(&self, id: SocketId) -> Option<&UdpSocket> {
@@ -61,14 +71,17 @@ impl Spares {
     }
 
     pub(super) fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Received> {
-        self.receiver.poll_recv(context).map(|received| received.expect("the sender is a field of self"))
+        self.receiver
+            .poll_recv(context)
+            .map(|received| received.expect("the sender is a field of self"))
     }
 }
 
 /// The alias of a remote address at a spare socket.
 pub(super) fn alias(socket: SocketId, address: SocketAddrV4) -> SocketAddr {
-    let bits =
-        u128::from(socket.0) << 48 | u128::from(address.port()) << 32 | u128::from(address.ip().to_bits());
+    let bits = u128::from(socket.0) << 48
+        | u128::from(address.port()) << 32
+        | u128::from(address.ip().to_bits());
     (Ipv6Addr::from_bits(ALIASES | bits), ALIAS_PORT).into()
 }
 
@@ -76,7 +89,8 @@ pub(super) fn alias(socket: SocketId, address: SocketAddrV4) -> SocketAddr {
 pub(super) fn resolve(alias: SocketAddr) -> Option<(SocketId, SocketAddr)> {
     let bits = to_ipv6(alias.ip()).to_bits();
     let address = (Ipv4Addr::from_bits(bits as u32), (bits >> 32) as u16).into();
-    (is_alias(alias) && alias.port() == ALIAS_PORT).then_some((SocketId((bits >> 48) as u16), address))
+    (is_alias(alias) && alias.port() == ALIAS_PORT)
+        .then_some((SocketId((bits >> 48) as u16), address))
 }
 
 fn bind() -> io::Result<UdpSocket> {
@@ -88,7 +102,11 @@ fn bind() -> io::Result<UdpSocket> {
 async fn read(id: SocketId, socket: Arc<UdpSocket>, sender: mpsc::Sender<Received>) {
     let mut buffer = [0; DATAGRAM_BYTES_MAX as usize];
     while let Ok((length, SocketAddr::V4(from))) = socket.recv_from(&mut buffer).await {
-        if sender.send((alias(id, from), buffer[..length].to_vec())).await.is_err() {
+        if sender
+            .send((alias(id, from), buffer[..length].to_vec()))
+            .await
+            .is_err()
+        {
             return;
         }
     }

@@ -10,7 +10,12 @@ fn receive_hops(receiver: &std::net::UdpSocket) -> i32 {
     let mut control = nix::cmsg_space!(i32);
     let mut byte = [0];
     let mut buffers = [IoSliceMut::new(&mut byte)];
-    let received = recvmsg::<()>(receiver.as_raw_fd(), &mut buffers, Some(&mut control), MsgFlags::empty());
+    let received = recvmsg::<()>(
+        receiver.as_raw_fd(),
+        &mut buffers,
+        Some(&mut control),
+        MsgFlags::empty(),
+    );
     match received.unwrap().cmsgs().unwrap().next() {
         Some(ControlMessageOwned::Ipv4Ttl(hops) | ControlMessageOwned::Ipv6HopLimit(hops)) => hops,
         other => panic!("the kernel must report the limit, but reports {other:?}"),
@@ -27,7 +32,11 @@ async fn only_openers_have_a_low_hop_limit_in_both_ip_versions() {
     for receiver in [v4, v6] {
         let route = Route::main(receiver.local_addr().unwrap());
         let [before, opener, after] = [None, Some(2), None].map(|ttl| {
-            socket.perform(Action::Send { route, datagram: vec![0], ttl });
+            socket.perform(Action::Send {
+                route,
+                datagram: vec![0],
+                ttl,
+            });
             receive_hops(&receiver)
         });
         assert_eq!((opener, after), (2, before), "{route:?}");

@@ -31,16 +31,29 @@ enum Basis {
 impl Attempt {
     /// An attempt that knows only the addresses of the other side. It sends openers at once, and probes from `start`.
     pub(crate) fn introduction(addresses: &[SocketAddr], probe: Message, start: Instant) -> Self {
-        let candidates = addresses.iter().copied().filter_map(Candidate::new).collect();
+        let candidates = addresses
+            .iter()
+            .copied()
+            .filter_map(Candidate::new)
+            .collect();
         let punch = Punch::new(&PunchParams {
             ours: Side::default(),
-            theirs: Side { candidates, ..Side::default() },
+            theirs: Side {
+                candidates,
+                ..Side::default()
+            },
             strategy: Strategy::LowTtl,
             first_socket: SocketId::MAIN,
             seed: 0,
             start,
         });
-        Self { punch, start, probe, basis: Basis::Introduction, budgets: BTreeMap::new() }
+        Self {
+            punch,
+            start,
+            probe,
+            basis: Basis::Introduction,
+            budgets: BTreeMap::new(),
+        }
     }
 
     /// An attempt with the strategy that follows from both offers.
@@ -50,18 +63,30 @@ impl Attempt {
             params.strategy = Strategy::LowTtl;
         }
         let basis = Basis::Negotiation(params.theirs.aim().map(|aim| aim.ip()));
-        Self { punch: Punch::new(&params), start: params.start, probe, basis, budgets: BTreeMap::new() }
+        Self {
+            punch: Punch::new(&params),
+            start: params.start,
+            probe,
+            basis,
+            budgets: BTreeMap::new(),
+        }
     }
 
     /// Queues the actions that are due.
     pub(crate) fn advance(&mut self, actions: &mut Actions, now: Instant) -> Progress<PunchResult> {
         loop {
             match self.punch.poll_output(now) {
-                PunchOutput::OpenSockets { first, count } => actions.push_back(Action::Open { first, count }),
+                PunchOutput::OpenSockets { first, count } => {
+                    actions.push_back(Action::Open { first, count })
+                }
                 PunchOutput::CloseSockets { first, count } => {
                     actions.push_back(Action::Close { first, count })
                 }
-                PunchOutput::Probe { socket, address, ttl } => {
+                PunchOutput::Probe {
+                    socket,
+                    address,
+                    ttl,
+                } => {
                     actions.extend(self.probe(socket, address, ttl, now));
                 }
                 PunchOutput::Wait(deadline) => return Progress::Wait(deadline),
@@ -81,10 +106,17 @@ impl Attempt {
             (Basis::Introduction, Some(_)) => Some(INTRODUCTION_TTL),
             (Basis::Negotiation(_), Some(_)) => ttl,
             (Basis::Negotiation(public), None) if *public == Some(address.ip()) => None,
-            (_, None) => {
-                self.budgets.entry(address).or_default().take(INTRODUCTION_RATE, 1, now).then_some(None)?
-            }
+            (_, None) => self
+                .budgets
+                .entry(address)
+                .or_default()
+                .take(INTRODUCTION_RATE, 1, now)
+                .then_some(None)?,
         };
-        Some(Action::Send { route: Route::Direct { socket, address }, datagram: self.probe.encode(&[]), ttl })
+        Some(Action::Send {
+            route: Route::Direct { socket, address },
+            datagram: self.probe.encode(&[]),
+            ttl,
+        })
     }
 }

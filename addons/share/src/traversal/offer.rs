@@ -36,16 +36,36 @@ impl Offer {
 
     /// Parses an offer that has arrived through `gateway`. It must not direct probes into a local network.
     pub(crate) fn decode(payload: &[u8], gateway: SocketAddr) -> Option<Self> {
-        let Message::PunchRequest { nonce, is_answer, level, profile, candidates, public, last_port } =
-            cbor::decode(payload).ok()?
+        let Message::PunchRequest {
+            nonce,
+            is_answer,
+            level,
+            profile,
+            candidates,
+            public,
+            last_port,
+        } = cbor::decode(payload).ok()?
         else {
             return None;
         };
         let is_valid = public.is_some()
             && candidates.len() <= ADDRESSES_MAX
-            && public.iter().chain(&candidates).all(|named| may_refer(gateway, named.socket_address()));
+            && public
+                .iter()
+                .chain(&candidates)
+                .all(|named| may_refer(gateway, named.socket_address()));
         let level = EscalationLevel::from_number(level).filter(|_| is_valid)?;
-        let side = Side { profile, candidates, public, predicted: last_port };
-        Some(Self { attempt: nonce, is_answer, level, side })
+        let side = Side {
+            profile,
+            candidates,
+            public,
+            predicted: last_port,
+        };
+        Some(Self {
+            attempt: nonce,
+            is_answer,
+            level,
+            side,
+        })
     }
 }

@@ -12,7 +12,8 @@ use wire::{Candidate, Dependence};
 
 use super::{Action, Actions, Progress, Route};
 use crate::limits::{
-    ADDRESSES_MAX, OPERATOR, SURVEY_FIRST_SOCKET, SURVEY_RESEND, SURVEY_ROUND_TIMEOUT, SURVEY_ROUNDS_MAX,
+    ADDRESSES_MAX, OPERATOR, SURVEY_FIRST_SOCKET, SURVEY_RESEND, SURVEY_ROUND_TIMEOUT,
+    SURVEY_ROUNDS_MAX,
 };
 use crate::location::may_refer;
 use crate::message::{Kind, Message};
@@ -71,7 +72,10 @@ impl Survey {
             other.is_ipv4() == gateway.is_ipv4()
                 && OPERATOR.block_of(other.ip()) != OPERATOR.block_of(gateway.ip())
         };
-        for gateway in [gateway].into_iter().chain(others.iter().copied().find(is_independent)) {
+        for gateway in [gateway]
+            .into_iter()
+            .chain(others.iter().copied().find(is_independent))
+        {
             survey.gateways.insert(gateway, gateway);
             survey.ask(SocketId::MAIN, gateway, actions);
         }
@@ -92,18 +96,32 @@ impl Survey {
         actions: &mut Actions,
         now: Instant,
     ) {
-        let Route::Direct { socket, address } = route else { return };
-        let Some(&gateway) = self.gateways.get(&address) else { return };
+        let Route::Direct { socket, address } = route else {
+            return;
+        };
+        let Some(&gateway) = self.gateways.get(&address) else {
+            return;
+        };
         if !self.pending.remove(&(socket, address)) || !may_refer(gateway, cookie.address) {
             return;
         }
         if socket != SocketId::MAIN {
             let position = self.answering.iter().position(|asked| *asked == address);
-            return self.samples.extend(position.map(|position| ((socket, position), cookie.address)));
+            return self
+                .samples
+                .extend(position.map(|position| ((socket, position), cookie.address)));
         }
-        self.seen.insert(Observer::Server(gateway), address, socket, cookie.address, now);
+        self.seen.insert(
+            Observer::Server(gateway),
+            address,
+            socket,
+            cookie.address,
+            now,
+        );
         self.answering.push(address);
-        let other_port = payload.first_chunk().map_or(0, |port| u16::from_be_bytes(*port));
+        let other_port = payload
+            .first_chunk()
+            .map_or(0, |port| u16::from_be_bytes(*port));
         if address == gateway && ![0, gateway.port()].contains(&other_port) {
             let other = SocketAddr::new(gateway.ip(), other_port);
             self.gateways.insert(other, gateway);
@@ -113,7 +131,11 @@ impl Survey {
     }
 
     /// Starts the next round when the last one has ended. The result is `None` if no gateway has answered.
-    pub(crate) fn advance(&mut self, actions: &mut Actions, now: Instant) -> Progress<Option<Side>> {
+    pub(crate) fn advance(
+        &mut self,
+        actions: &mut Actions,
+        now: Instant,
+    ) -> Progress<Option<Side>> {
         if !self.pending.is_empty() && now < self.deadline {
             // A missing answer would make the NAT look harder than it is.
             if now >= self.resend_at {
@@ -129,15 +151,25 @@ impl Survey {
         self.record_samples(now);
         let first = SocketId(SURVEY_FIRST_SOCKET);
         if self.sockets > 0 {
-            actions.push_back(Action::Close { first, count: self.sockets });
+            actions.push_back(Action::Close {
+                first,
+                count: self.sockets,
+            });
         }
-        let Some(count) = self.seen.wants_samples(now).filter(|_| self.rounds < SURVEY_ROUNDS_MAX) else {
+        let Some(count) = self
+            .seen
+            .wants_samples(now)
+            .filter(|_| self.rounds < SURVEY_ROUNDS_MAX)
+        else {
             return Progress::Done(self.side(now));
         };
         actions.push_back(Action::Open { first, count });
         self.answering.truncate(2);
         for socket in (first.0..first.0 + count).map(SocketId) {
-            self.answering.clone().into_iter().for_each(|address| self.ask(socket, address, actions));
+            self.answering
+                .clone()
+                .into_iter()
+                .for_each(|address| self.ask(socket, address, actions));
         }
         self.sockets = count;
         self.rounds += 1;
@@ -151,7 +183,13 @@ impl Survey {
     fn record_samples(&mut self, now: Instant) {
         for ((socket, position), observed) in std::mem::take(&mut self.samples) {
             let asked = self.answering[position];
-            self.seen.insert(Observer::Server(self.gateways[&asked]), asked, socket, observed, now);
+            self.seen.insert(
+                Observer::Server(self.gateways[&asked]),
+                asked,
+                socket,
+                observed,
+                now,
+            );
         }
     }
 
@@ -162,15 +200,23 @@ impl Survey {
     }
 
     fn side(&self, now: Instant) -> Option<Side> {
-        let public = self.seen.public(now).or_else(|| self.seen.tentative(now).first().copied())?;
+        let public = self
+            .seen
+            .public(now)
+            .or_else(|| self.seen.tentative(now).first().copied())?;
         let unspecified = SocketAddr::from((Ipv4Addr::UNSPECIFIED, self.local.port));
-        let mut profile = self.seen.profile(&[&self.local.public[..], &[unspecified]].concat(), now);
+        let mut profile = self
+            .seen
+            .profile(&[&self.local.public[..], &[unspecified]].concat(), now);
         if profile.mapping == Dependence::Unknown {
             // The gateway is old, or a firewall blocks its other port. A NAT that keeps our port keeps it for all.
-            let is_stable =
-                public.socket_address().port() == self.local.port || !self.seen.reflexive(now).is_empty();
-            profile.mapping =
-                if is_stable { Dependence::EndpointIndependent } else { Dependence::AddressAndPortDependent };
+            let is_stable = public.socket_address().port() == self.local.port
+                || !self.seen.reflexive(now).is_empty();
+            profile.mapping = if is_stable {
+                Dependence::EndpointIndependent
+            } else {
+                Dependence::AddressAndPortDependent
+            };
         }
         // The introduction failed, so assume the strictest filter that fits the mapping.
         profile.filtering = if profile.mapping == Dependence::AddressDependent {
@@ -178,7 +224,13 @@ impl Survey {
         } else {
             Dependence::AddressAndPortDependent
         };
-        let candidates = self.local.public.iter().copied().filter_map(Candidate::new).take(ADDRESSES_MAX);
+        let candidates = self
+            .local
+            .public
+            .iter()
+            .copied()
+            .filter_map(Candidate::new)
+            .take(ADDRESSES_MAX);
         Some(Side {
             profile,
             candidates: candidates.collect(),
@@ -200,7 +252,8 @@ mod tests {
         let now = Instant::now();
         let hello = Message::new(Kind::Hello, ID, 1);
         let mut actions = Actions::new();
-        let mut survey = Survey::start(hello, GATEWAYS[0], &[], Local::default(), &mut actions, now);
+        let mut survey =
+            Survey::start(hello, GATEWAYS[0], &[], Local::default(), &mut actions, now);
         let mut last_port = 20_000;
         let side = loop {
             let mut answers = vec![];
@@ -211,7 +264,11 @@ mod tests {
                 }
             }
             for (route, address) in answers.into_iter().rev() {
-                let cookie = Message { kind: Kind::Cookie, address, ..hello };
+                let cookie = Message {
+                    kind: Kind::Cookie,
+                    address,
+                    ..hello
+                };
                 survey.handle_cookie(route, cookie, &1_u16.to_be_bytes(), &mut actions, now);
             }
             if let Progress::Done(side) = survey.advance(&mut actions, now) {

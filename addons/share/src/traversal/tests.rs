@@ -1,7 +1,10 @@
 //! The finder and the responder together, behind all kinds of NATs.
 
 #[path = "../../../../nat/src/punch/tests/nat.rs"]
-#[expect(dead_code, reason = "the tests of `nat` also use the profiles of this model")]
+#[expect(
+    dead_code,
+    reason = "the tests of `nat` also use the profiles of this model"
+)]
 mod model;
 mod world;
 
@@ -15,8 +18,8 @@ use crate::limits::{HELD_SOCKET_TIMEOUT, OFFER_PAUSE_MAX, PORT, SILENT_PATH_TIME
 use crate::message::RendezvousId;
 use crate::responder::Owner;
 use model::Kind::{
-    self, AddressRestricted, Block, ByAddress, Firewall, FullCone, LinuxOpenInput, Open, PortChanging,
-    PortRestricted, Random, Sequential,
+    self, AddressRestricted, Block, ByAddress, Firewall, FullCone, LinuxOpenInput, Open,
+    PortChanging, PortRestricted, Random, Sequential,
 };
 use world::{Loss, World};
 
@@ -71,7 +74,10 @@ impl Owner for Facts {
     }
 
     fn local(&self) -> Local {
-        Local { port: PORT, public: vec![] }
+        Local {
+            port: PORT,
+            public: vec![],
+        }
     }
 
     fn is_secret(&self, ip: IpAddr) -> bool {
@@ -102,9 +108,13 @@ fn a_visitor_connects_directly_wherever_members_do() {
         Random,
         Block(512),
     ];
-    let pairs = kinds.into_iter().flat_map(|visitor| kinds.map(|owner| [visitor, owner]));
+    let pairs = kinds
+        .into_iter()
+        .flat_map(|visitor| kinds.map(|owner| [visitor, owner]));
     for (seed, pair) in (0..).zip(pairs) {
-        let Some(is_expected) = members_connect(pair) else { continue };
+        let Some(is_expected) = members_connect(pair) else {
+            continue;
+        };
         // Guessing fails in two of a hundred attempts. The second one starts a minute later.
         let mut world = World::new(pair, 1 + seed as usize / 10 % 2, seed);
         assert_eq!(world.becomes_direct(80), is_expected, "{pair:?}");
@@ -118,15 +128,26 @@ fn a_visitor_connects_directly_wherever_members_do() {
 
 #[test]
 fn the_first_attempt_almost_always_succeeds() {
-    for pair in [[PortRestricted, Random], [Random, LinuxOpenInput], [Sequential; 2], [Block(512); 2]] {
-        let won = (0..20).filter(|&seed| World::new(pair, 1, seed).becomes_direct(8)).count();
+    for pair in [
+        [PortRestricted, Random],
+        [Random, LinuxOpenInput],
+        [Sequential; 2],
+        [Block(512); 2],
+    ] {
+        let won = (0..20)
+            .filter(|&seed| World::new(pair, 1, seed).becomes_direct(8))
+            .count();
         assert!(won >= 18, "{pair:?} won {won} of 20 attempts");
     }
 }
 
 #[test]
 fn two_gateways_detect_a_nat_with_a_port_per_address() {
-    for pair in [[ByAddress, PortRestricted], [PortRestricted, ByAddress], [ByAddress, Random]] {
+    for pair in [
+        [ByAddress, PortRestricted],
+        [PortRestricted, ByAddress],
+        [ByAddress, Random],
+    ] {
         assert!(World::new(pair, 2, 1).becomes_direct(80), "{pair:?}");
     }
 }
@@ -142,7 +163,11 @@ fn an_old_gateway_is_enough_if_one_nat_keeps_its_ports() {
 
 #[test]
 fn easy_pairs_need_no_offer_and_hopeless_pairs_only_one() {
-    for (pair, offers) in [([LinuxOpenInput; 2], 0), ([Random, AddressRestricted], 0), ([Random; 2], 1)] {
+    for (pair, offers) in [
+        ([LinuxOpenInput; 2], 0),
+        ([Random, AddressRestricted], 0),
+        ([Random; 2], 1),
+    ] {
         let mut world = World::new(pair, 1, 1);
         world.becomes_direct(1);
         world.keep_path(600);
@@ -157,14 +182,22 @@ fn a_visitor_without_an_answer_stays_relayed_and_asks_ever_less_often() {
     world.owner.has_visitor = false;
     assert!(!world.becomes_direct(1));
     world.keep_path(1200);
-    assert!((5..=11).contains(&world.offers.len()), "{} offers", world.offers.len());
+    assert!(
+        (5..=11).contains(&world.offers.len()),
+        "{} offers",
+        world.offers.len()
+    );
     world.owner.has_visitor = true;
     assert!(world.becomes_direct(1500));
 }
 
 #[test]
 fn a_survey_survives_the_loss_of_any_answer() {
-    for pair in [[PortChanging, Random], [Random, PortChanging], [Sequential; 2]] {
+    for pair in [
+        [PortChanging, Random],
+        [Random, PortChanging],
+        [Sequential; 2],
+    ] {
         let mut lossless = World::new(pair, 1, 1);
         assert!(lossless.becomes_direct(8), "{pair:?}");
         for number in 0..lossless.survey_answers {
@@ -186,17 +219,27 @@ fn a_pair_that_seems_hopeless_is_measured_again() {
 
 #[test]
 fn a_negotiated_path_survives_an_outage() {
-    for pair in [[Random, PortRestricted], [PortRestricted, Random], [Sequential; 2]] {
+    for pair in [
+        [Random, PortRestricted],
+        [PortRestricted, Random],
+        [Sequential; 2],
+    ] {
         let mut world = World::new(pair, 1, 1);
         assert!(world.becomes_direct(80));
         world.keep_path(5);
         let path = world.finder.path();
         world.interrupt(20);
         assert_eq!(world.finder.path(), None);
-        assert!(world.becomes_direct(2) && world.finder.path() == path, "{pair:?}");
+        assert!(
+            world.becomes_direct(2) && world.finder.path() == path,
+            "{pair:?}"
+        );
         world.keep_path(5);
         world.interrupt(SILENT_PATH_TIMEOUT.as_secs() + 2);
-        assert!(world.hosts.iter().all(|host| host.sockets.len() == 1), "{pair:?}");
+        assert!(
+            world.hosts.iter().all(|host| host.sockets.len() == 1),
+            "{pair:?}"
+        );
     }
 }
 
@@ -235,9 +278,22 @@ fn spare_sockets_are_closed_when_their_paths_end() {
 #[test]
 fn an_offer_cannot_direct_probes_into_a_lan() {
     let decode = |public: Option<SocketAddr>, candidates: &[SocketAddr]| {
-        let candidates = candidates.iter().copied().filter_map(Candidate::new).collect();
-        let side = Side { public: public.and_then(Candidate::new), candidates, ..Side::default() };
-        let offer = Offer { attempt: 1, is_answer: true, level: EscalationLevel::Wide, side };
+        let candidates = candidates
+            .iter()
+            .copied()
+            .filter_map(Candidate::new)
+            .collect();
+        let side = Side {
+            public: public.and_then(Candidate::new),
+            candidates,
+            ..Side::default()
+        };
+        let offer = Offer {
+            attempt: 1,
+            is_answer: true,
+            level: EscalationLevel::Wide,
+            side,
+        };
         Offer::decode(&offer.encode(), GATEWAYS[0]).is_some_and(|decoded| decoded == offer)
     };
     let lan = "192.168.1.1:53".parse().unwrap();

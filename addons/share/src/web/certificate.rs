@@ -28,8 +28,10 @@ const HOOKS: &str = "/etc/letsencrypt/renewal-hooks/deploy";
 
 /// The arguments of the command.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  sudo hopmesh share certificate share.example.org\n\n\
-    Runs certbot unless it has a certificate with this name, and installs a hook for renewals.")]
+#[command(
+    after_help = "Example:\n  sudo hopmesh share certificate share.example.org\n\n\
+    Runs certbot unless it has a certificate with this name, and installs a hook for renewals."
+)]
 pub(crate) struct Install {
     /// A domain that points to this machine
     #[arg(value_parser = super::domain, required_unless_present = "remove")]
@@ -55,9 +57,13 @@ impl Install {
         let Some(domain) = &self.domain else {
             deliver(options, "").await?;
             if hook.exists() {
-                fs::remove_file(&hook).with_context(|| format!("cannot remove {}", hook.display()))?;
+                fs::remove_file(&hook)
+                    .with_context(|| format!("cannot remove {}", hook.display()))?;
             }
-            return Ok((json!({ "domain": null }), "This machine no longer serves browsers.".into()));
+            return Ok((
+                json!({ "domain": null }),
+                "This machine no longer serves browsers.".into(),
+            ));
         };
         let files = match self.chain.zip(self.key) {
             Some(files) => files.into(),
@@ -68,8 +74,9 @@ impl Install {
                 ["fullchain.pem", "privkey.pem"].map(|name| lineage.join(name))
             }
         };
-        let [chain, key] = files
-            .map(|path| fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display())));
+        let [chain, key] = files.map(|path| {
+            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+        });
         let pem = [chain?, key?].join("\n");
         let certificate = Certificate::parse(domain, pem.as_bytes())?;
         ensure!(
@@ -81,9 +88,15 @@ impl Install {
                 "This machine serves {domain}. Members can now run `hopmesh share NAME --https {domain}`."
             )
         } else {
-            format!("This machine will serve {domain} when hopmesh-share@{} starts.", options.network)
+            format!(
+                "This machine will serve {domain} when hopmesh-share@{} starts.",
+                options.network
+            )
         };
-        Ok((json!({ "domain": domain, "is_wildcard": certificate.is_wildcard }), text))
+        Ok((
+            json!({ "domain": domain, "is_wildcard": certificate.is_wildcard }),
+            text,
+        ))
     }
 }
 
@@ -91,15 +104,22 @@ impl Install {
 pub(super) fn read(directory: &Path) -> Result<Option<Certificate>> {
     let text = match fs::read_to_string(directory.join(FILE)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        text => text.context("cannot read the certificate; run `sudo hopmesh share certificate` again")?,
+        text => {
+            text.context("cannot read the certificate; run `sudo hopmesh share certificate` again")?
+        }
     };
-    text.split_once('\n').map(|(domain, pem)| Certificate::parse(domain, pem.as_bytes())).transpose()
+    text.split_once('\n')
+        .map(|(domain, pem)| Certificate::parse(domain, pem.as_bytes()))
+        .transpose()
 }
 
 /// Returns certbot's folder for the domain.
 async fn obtain(options: &Options, domain: &str, arguments: &[String]) -> Result<PathBuf> {
     let lineage = Path::new(LINEAGES).join(domain);
-    if lineage.try_exists().context("cannot read the certificates of certbot; use sudo")? {
+    if lineage
+        .try_exists()
+        .context("cannot read the certificates of certbot; use sudo")?
+    {
         return Ok(lineage);
     }
     // Certificate authorities allow only a few failed attempts in an hour.
@@ -122,7 +142,11 @@ async fn obtain(options: &Options, domain: &str, arguments: &[String]) -> Result
 
 fn write_hook(hook: &Path, options: &Options, domain: &str) -> io::Result<()> {
     let quote = |path: PathBuf| format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"));
-    let mut program = format!("{} --network {}", quote(std::env::current_exe()?), options.network);
+    let mut program = format!(
+        "{} --network {}",
+        quote(std::env::current_exe()?),
+        options.network
+    );
     if let Some(directory) = &options.state_dir {
         program += &format!(" --state-dir {}", quote(directory.canonicalize()?));
     }
@@ -138,8 +162,12 @@ fn write_hook(hook: &Path, options: &Options, domain: &str) -> io::Result<()> {
 /// Stores the file even if the agent is stopped, so that no renewal is lost. Returns whether the agent runs.
 async fn deliver(options: &Options, content: &str) -> Result<bool> {
     let directory = options.create_directory(PROGRAM)?;
-    write_as_owner(&directory, content)
-        .with_context(|| format!("cannot write to {}; use sudo, and check the disk", directory.display()))?;
+    write_as_owner(&directory, content).with_context(|| {
+        format!(
+            "cannot write to {}; use sudo, and check the disk",
+            directory.display()
+        )
+    })?;
     let is_running = UnixStream::connect(options.socket(PROGRAM)).is_ok();
     if is_running {
         call::<()>(options, PROGRAM, &Request::ReloadCertificate).await?;
@@ -152,7 +180,11 @@ async fn deliver(options: &Options, content: &str) -> Result<bool> {
 fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
     // The directory itself may be such a link. Only root may choose its target.
     let entry = directory.symlink_metadata()?;
-    let owner = if entry.uid() == 0 { directory.metadata()? } else { entry };
+    let owner = if entry.uid() == 0 {
+        directory.metadata()?
+    } else {
+        entry
+    };
     let write = || {
         if geteuid().is_root() {
             set_thread_groups(&[])?;
@@ -161,5 +193,10 @@ fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
         }
         durable::write(&directory.join(FILE), content.as_bytes(), durable::PRIVATE)
     };
-    std::thread::scope(|scope| scope.spawn(write).join().expect("writing a file does not panic"))
+    std::thread::scope(|scope| {
+        scope
+            .spawn(write)
+            .join()
+            .expect("writing a file does not panic")
+    })
 }

@@ -20,7 +20,9 @@ use tokio_util::either::Either;
 use super::{DOMAIN_RECORD, Offer, WebLink, proof, serve_owner};
 use crate::agent::Agent;
 use crate::gateway::GATEWAY_RECORD;
-use crate::limits::{HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT};
+use crate::limits::{
+    HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT,
+};
 use crate::link::Protocol;
 use crate::shares::{PathKind, Refusal, Shared, SocketPermit, Visit};
 
@@ -40,11 +42,17 @@ pub(crate) async fn create_link(
     domain: Option<&str>,
     protocol: Protocol,
 ) -> Result<WebLink> {
-    ensure!(protocol == Protocol::Tcp, "browsers cannot use a UDP service: leave out --https");
+    ensure!(
+        protocol == Protocol::Tcp,
+        "browsers cannot use a UDP service: leave out --https"
+    );
     let Candidate { name, id, domain } = choose(agent, domain).await?;
     let failure = || format!("{name} cannot serve {domain}");
     let (stream, offer) = connect(agent, &id).await.with_context(failure)?;
-    ensure!(offer.domain == domain, "{name} no longer serves {domain}: run this command again");
+    ensure!(
+        offer.domain == domain,
+        "{name} no longer serves {domain}: run this command again"
+    );
     let secret = Secret(sdk::random());
     let host = secret.host(&domain, offer.is_wildcard);
     let is_remote = id != agent.node.id;
@@ -54,15 +62,28 @@ pub(crate) async fn create_link(
     }
     // An impostor can pretend to be old. We trust an admin without this check, because it already controls the network.
     if is_remote && !offer.has_proof && agent.is_admin(&id).await != Some(true) {
-        bail!("{}: it is too old to prove its certificate: update hopmesh-share there", failure());
+        bail!(
+            "{}: it is too old to prove its certificate: update hopmesh-share there",
+            failure()
+        );
     }
     check_dns(&host, &name, &offer.addresses).await?;
-    Ok(WebLink { url: offer.url(secret), gateway: name, gateway_id: id, secret: secret.0, needs_proof })
+    Ok(WebLink {
+        url: offer.url(secret),
+        gateway: name,
+        gateway_id: id,
+        secret: secret.0,
+        needs_proof,
+    })
 }
 
 /// Checks that a domain points to this machine.
 pub(crate) async fn check_own_domain(agent: &Agent, domain: &str) -> Result<()> {
-    let addresses: Vec<_> = agent.public_addresses().iter().map(|address| address.ip()).collect();
+    let addresses: Vec<_> = agent
+        .public_addresses()
+        .iter()
+        .map(|address| address.ip())
+        .collect();
     check_dns(domain, THIS_MACHINE, &addresses).await
 }
 
@@ -92,22 +113,43 @@ async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
 
 /// The members that announce a domain, with this machine first.
 fn candidates(agent: &Agent) -> Vec<Candidate> {
-    let own = |domain| Candidate { name: THIS_MACHINE.into(), id: agent.node.id.clone(), domain };
+    let own = |domain| Candidate {
+        name: THIS_MACHINE.into(),
+        id: agent.node.id.clone(),
+        domain,
+    };
     let parse = |record: &api::Record| {
         let domain = super::domain(str::from_utf8(&record.value).ok()?).ok()?;
-        Some(Candidate { name: record.owner.clone(), id: record.owner_id.clone(), domain })
+        Some(Candidate {
+            name: record.owner.clone(),
+            id: record.owner_id.clone(),
+            domain,
+        })
     };
     let records = agent.web.records.borrow();
-    let others =
-        records.values().filter(|record| record.name == DOMAIN_RECORD && record.owner_id != agent.node.id);
-    agent.web.domain().map(own).into_iter().chain(others.filter_map(parse)).collect()
+    let others = records
+        .values()
+        .filter(|record| record.name == DOMAIN_RECORD && record.owner_id != agent.node.id);
+    agent
+        .web
+        .domain()
+        .map(own)
+        .into_iter()
+        .chain(others.filter_map(parse))
+        .collect()
 }
 
 fn explain_absence(agent: &Agent, wanted: Option<&str>) -> String {
     let records = agent.web.records.borrow();
-    let other =
-        records.values().find(|record| record.name == GATEWAY_RECORD).map(|record| record.owner.as_str());
-    let public = if agent.public_addresses().is_empty() { other } else { Some(THIS_MACHINE) };
+    let other = records
+        .values()
+        .find(|record| record.name == GATEWAY_RECORD)
+        .map(|record| record.owner.as_str());
+    let public = if agent.public_addresses().is_empty() {
+        other
+    } else {
+        Some(THIS_MACHINE)
+    };
     let reason = match (public, wanted) {
         (None, _) => {
             "browsers need a member that has a public address and runs hopmesh-share, and there is none"
@@ -132,8 +174,15 @@ async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()
             "{machine} has no public address: if a router forwards ports to it, set HOPMESH_SHARE_PUBLIC_ADDRESS there"
         );
     };
-    let found = timeout(WEB_TIMEOUT, lookup_host((host, 0))).await.ok().and_then(Result::ok);
-    let found: Vec<_> = found.into_iter().flatten().map(|address| address.ip()).collect();
+    let found = timeout(WEB_TIMEOUT, lookup_host((host, 0)))
+        .await
+        .ok()
+        .and_then(Result::ok);
+    let found: Vec<_> = found
+        .into_iter()
+        .flatten()
+        .map(|address| address.ip())
+        .collect();
     let Some(actual) = found.first() else {
         bail!(
             "{host} was not found in the DNS: add a record that points to {expected}, the address of {machine}"
@@ -141,7 +190,9 @@ async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()
     };
     // Debian maps a machine's own name to 127.0.1.1, which hides the answer of the DNS.
     ensure!(
-        found.iter().any(|address| addresses.contains(address) || address.is_loopback()),
+        found
+            .iter()
+            .any(|address| addresses.contains(address) || address.is_loopback()),
         "{host} points to {actual}, but {machine} has the address {expected}: change the DNS record"
     );
     Ok(())
@@ -152,7 +203,9 @@ type Stream = Either<TcpStream, UnixStream>;
 
 /// Serves browsers until the share ends, if it has a link for them.
 pub(crate) async fn serve(agent: Rc<Agent>, shared: Rc<Shared>) {
-    let Some(link) = &shared.share.web else { return };
+    let Some(link) = &shared.share.web else {
+        return;
+    };
     tokio::select! {
         biased;
         _ = shared.ended() => {}
@@ -181,18 +234,30 @@ async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> 
             }
             Err(error) => error,
         };
-        report(Err(format!("{} does not serve the link for browsers: {reason:#}", link.gateway)));
+        report(Err(format!(
+            "{} does not serve the link for browsers: {reason:#}",
+            link.gateway
+        )));
         sleep(pause).await;
         pause = WEB_RETRY_MAX.min(2 * pause);
     }
 }
 
-async fn register(agent: &Rc<Agent>, link: &WebLink) -> Result<impl AsyncRead + AsyncWrite + Unpin + use<>> {
+async fn register(
+    agent: &Rc<Agent>,
+    link: &WebLink,
+) -> Result<impl AsyncRead + AsyncWrite + Unpin + use<>> {
     let (stream, offer) = connect(agent, &link.gateway_id).await?;
     let secret = Secret(link.secret);
-    ensure!(offer.url(secret) == link.url, "its domain or port has changed: create a new link");
+    ensure!(
+        offer.url(secret) == link.url,
+        "its domain or port has changed: create a new link"
+    );
     let mut stream = if link.needs_proof {
-        ensure!(offer.has_proof, "it no longer proves its certificate: update hopmesh-share there");
+        ensure!(
+            offer.has_proof,
+            "it no longer proves its certificate: update hopmesh-share there"
+        );
         Either::Left(proof::demand(&secret.host(&offer.domain, offer.is_wildcard), stream).await?)
     } else {
         Either::Right(stream)
@@ -215,8 +280,12 @@ async fn connect(agent: &Rc<Agent>, gateway: &str) -> Result<(Stream, Offer)> {
         let offer: Result<Offer, String> = control::read(&mut stream, WEB_OFFER_BYTES_MAX).await?;
         Ok((stream, offer.map_err(|reason| anyhow!(printable(&reason)))?))
     };
-    let silent = || format!("it does not answer on tcp/{WEB_PORT}: check that it runs hopmesh-share");
-    timeout(WEB_TIMEOUT, greet).await.ok().with_context(silent)?
+    let silent =
+        || format!("it does not answer on tcp/{WEB_PORT}: check that it runs hopmesh-share");
+    timeout(WEB_TIMEOUT, greet)
+        .await
+        .ok()
+        .with_context(silent)?
 }
 
 async fn dial(agent: &Agent, gateway: &str) -> Result<TcpStream> {
@@ -226,7 +295,10 @@ async fn dial(agent: &Agent, gateway: &str) -> Result<TcpStream> {
     loop {
         if let Some(peer) = peers.all().into_iter().find(|peer| peer.id == gateway) {
             check_policy(agent, &peer.name).await?;
-            return peers.connect(&peer, WEB_PORT).await.context("check that it runs hopmesh-share");
+            return peers
+                .connect(&peer, WEB_PORT)
+                .await
+                .context("check that it runs hopmesh-share");
         }
         changes.changed().await?;
     }
@@ -235,9 +307,22 @@ async fn dial(agent: &Agent, gateway: &str) -> Result<TcpStream> {
 async fn check_policy(agent: &Agent, gateway: &str) -> Result<()> {
     let client = agent.node.client()?;
     let port = WEB_PORT.to_string();
-    let request = api::AllowedRequest { source: String::new(), destination: gateway.into(), port };
-    if client.policy().allowed(request).await.is_ok_and(|reply| !reply.get_ref().is_allowed) {
-        let status = client.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
+    let request = api::AllowedRequest {
+        source: String::new(),
+        destination: gateway.into(),
+        port,
+    };
+    if client
+        .policy()
+        .allowed(request)
+        .await
+        .is_ok_and(|reply| !reply.get_ref().is_allowed)
+    {
+        let status = client
+            .diagnosis()
+            .status(api::StatusRequest::default())
+            .await?
+            .into_inner();
         let own = status.node.unwrap_or_default().name;
         bail!(
             "the access policy lacks a rule; an admin adds it with `hopmesh policy edit`:\n\n\
@@ -260,14 +345,28 @@ async fn admit(
     if agent.is_paused() {
         return Err(Denial::Unavailable);
     }
-    let visit = agent.shares.admit(shared, browser.id, browser.address, PathKind::Browser).map_err(denial)?;
-    let (service, permit) = visit.connect(&agent.node).await.map_err(|_| Denial::Unavailable)?;
+    let visit = agent
+        .shares
+        .admit(shared, browser.id, browser.address, PathKind::Browser)
+        .map_err(denial)?;
+    let (service, permit) = visit
+        .connect(&agent.node)
+        .await
+        .map_err(|_| Denial::Unavailable)?;
     Ok((service, (visit, permit)))
 }
 
 impl Offer {
     pub(crate) fn url(&self, secret: Secret) -> String {
-        let port = if self.port == HTTPS_PORT { String::new() } else { format!(":{}", self.port) };
-        format!("https://{}{port}{}", secret.host(&self.domain, self.is_wildcard), secret.path())
+        let port = if self.port == HTTPS_PORT {
+            String::new()
+        } else {
+            format!(":{}", self.port)
+        };
+        format!(
+            "https://{}{port}{}",
+            secret.host(&self.domain, self.is_wildcard),
+            secret.path()
+        )
     }
 }

@@ -11,6 +11,14 @@ use crate::limits::WEB_TIMEOUT;
 const SILENT: &str = "it does not show its certificate";
 
 /// Makes the gateway prove its certificate on this connection.
-pub(super) async fn demand<S: AsyncRead + AsyncWrite + Unpin>(host: &str, stream: S) -> Result<TlsStream<S>> {
-    timeout(WEB_TIMEOUT, Authorities::of_system()?.verify_gateway(host, stream)).await.context(SILENT)?
+pub(super) async fn demand<S: AsyncRead + AsyncWrite + Unpin>(
+    host: &str,
+    stream: S,
+) -> Result<TlsStream<S>> {
+    timeout(
+        WEB_TIMEOUT,
+        Authorities::of_system()?.verify_gateway(host, stream),
+    )
+    .await
+    .context(SILENT)?
 }

@@ -17,7 +17,10 @@ use crate::units;
 #[serde(untagged, deny_unknown_fields)]
 enum EnvFile {
     Short(String),
-    Long { path: String, required: Option<bool> },
+    Long {
+        path: String,
+        required: Option<bool>,
+    },
 }
 
 pub(crate) fn read(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, document: &Document) -> Container {
@@ -62,9 +65,10 @@ pub(crate) fn pairs(written: Environment) -> Vec<(String, Option<String>)> {
     };
     match written {
         Environment::List(items) => items.into_iter().map(split).collect(),
-        Environment::KvPair(map) => {
-            map.into_iter().map(|(name, value)| (name, value.map(|it| it.to_string()))).collect()
-        }
+        Environment::KvPair(map) => map
+            .into_iter()
+            .map(|(name, value)| (name, value.map(|it| it.to_string())))
+            .collect(),
     }
 }
 
@@ -73,7 +77,9 @@ fn environment(keys: &mut Keys<'_>, document: &Document) -> Labels {
     keys.each("env_file", |file| {
         let (path, is_required) = match file {
             EnvFile::Short(path) => (document.folder.join(path), true),
-            EnvFile::Long { path, required } => (document.folder.join(path), required.unwrap_or(true)),
+            EnvFile::Long { path, required } => {
+                (document.folder.join(path), required.unwrap_or(true))
+            }
         };
         if is_required || path.exists() {
             let mut known = document.variables.clone();
@@ -82,7 +88,10 @@ fn environment(keys: &mut Keys<'_>, document: &Document) -> Labels {
         }
         Ok(())
     });
-    for (name, value) in keys.take("environment", |written| Ok(pairs(written))).unwrap_or_default() {
+    for (name, value) in keys
+        .take("environment", |written| Ok(pairs(written)))
+        .unwrap_or_default()
+    {
         match value.or_else(|| document.variables.get(&name).map(str::to_owned)) {
             Some(value) => values.insert(name, value),
             None => values.remove(&name),
@@ -96,24 +105,37 @@ fn pull(policy: PullPolicy) -> Result<Pull> {
         PullPolicy::Always => Ok(Pull::Always),
         PullPolicy::Never => Ok(Pull::Never),
         PullPolicy::Missing => Ok(Pull::Missing),
-        PullPolicy::Build => bail!("no machine builds images: build and push it, and remove this key"),
+        PullPolicy::Build => {
+            bail!("no machine builds images: build and push it, and remove this key")
+        }
     }
 }
 
 fn security(keys: &mut Keys<'_>) -> Security {
     let mut capabilities = |key| -> BTreeSet<_> {
-        keys.each(key, |name: String| Ok(name.to_uppercase().trim_start_matches("CAP_").into()))
-            .into_iter()
-            .collect()
+        keys.each(key, |name: String| {
+            Ok(name.to_uppercase().trim_start_matches("CAP_").into())
+        })
+        .into_iter()
+        .collect()
     };
-    let mut security =
-        Security { added: capabilities("cap_add"), dropped: capabilities("cap_drop"), ..Security::default() };
+    let mut security = Security {
+        added: capabilities("cap_add"),
+        dropped: capabilities("cap_drop"),
+        ..Security::default()
+    };
     security.account = keys.text("user").filter(|user| !user.is_empty());
     security.groups = keys.each("group_add", |group: String| units::count(&group));
     security.is_read_only = keys.scalar("read_only", units::boolean).unwrap_or_default();
     keys.each("security_opt", |option: String| {
-        let is_default = matches!(option.strip_prefix("no-new-privileges"), Some("" | ":true" | "=true"));
-        ensure!(is_default, "{option} would change the machine's sandbox: remove it");
+        let is_default = matches!(
+            option.strip_prefix("no-new-privileges"),
+            Some("" | ":true" | "=true")
+        );
+        ensure!(
+            is_default,
+            "{option} would change the machine's sandbox: remove it"
+        );
         Ok(())
     });
     security
@@ -125,7 +147,10 @@ fn words(command: Command) -> Result<Vec<String>> {
         Command::Simple(line) => {
             // Compose has no comments in a command, so the library must not see one.
             let words = shlex::split(&line.replace('#', "\0")).context("a quote is not closed")?;
-            Ok(words.into_iter().map(|word| word.replace('\0', "#")).collect())
+            Ok(words
+                .into_iter()
+                .map(|word| word.replace('\0', "#"))
+                .collect())
         }
     }
 }
@@ -136,7 +161,9 @@ fn set_command(
     command: Option<Vec<String>>,
 ) -> Result<()> {
     let is_cleared = entrypoint.is_some() || command.is_some();
-    let has_no_entrypoint = entrypoint.as_ref().is_some_and(|words| words.concat().is_empty());
+    let has_no_entrypoint = entrypoint
+        .as_ref()
+        .is_some_and(|words| words.concat().is_empty());
     if has_no_entrypoint {
         container.command = command.unwrap_or_default();
     } else {
@@ -144,7 +171,10 @@ fn set_command(
         container.arguments = command.unwrap_or_default();
     }
     let is_empty = container.command.is_empty() && container.arguments.is_empty();
-    ensure!(!is_cleared || !is_empty, "it cannot be empty: give the whole command as `entrypoint`");
+    ensure!(
+        !is_cleared || !is_empty,
+        "it cannot be empty: give the whole command as `entrypoint`"
+    );
     Ok(())
 }
 
@@ -155,7 +185,10 @@ fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
         None => return Ok(()),
         Some(HealthcheckTest::Single(line)) => shell(&line),
         Some(HealthcheckTest::Multiple(words)) => {
-            match words.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
+            match words
+                .split_first()
+                .map(|(kind, rest)| (kind.as_str(), rest))
+            {
                 Some(("NONE", _)) => return Ok(()),
                 Some(("CMD", command)) => command.to_vec(),
                 Some(("CMD-SHELL", line)) => shell(&line.join(" ")),
@@ -165,7 +198,9 @@ fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
     };
     let seconds = |text: Option<String>, default| {
         anyhow::Ok(
-            Some(units::seconds(&text.unwrap_or_default())?).filter(|time| *time > 0).unwrap_or(default),
+            Some(units::seconds(&text.unwrap_or_default())?)
+                .filter(|time| *time > 0)
+                .unwrap_or(default),
         )
     };
     let probe = Probe {
@@ -174,11 +209,18 @@ fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
         period_s: seconds(check.interval, HEALTH_INTERVAL_S)?,
         timeout_s: seconds(check.timeout, HEALTH_INTERVAL_S)?,
         successes: 1,
-        failures: u32::try_from(check.retries).ok().filter(|retries| *retries > 0).unwrap_or(HEALTH_RETRIES),
+        failures: u32::try_from(check.retries)
+            .ok()
+            .filter(|retries| *retries > 0)
+            .unwrap_or(HEALTH_RETRIES),
     };
     if seconds(check.start_period, 0)? > 0 {
         let period_s = seconds(check.start_interval, HEALTH_START_INTERVAL_S)?;
-        container.startup = Some(Probe { period_s, failures: u32::MAX, ..probe.clone() });
+        container.startup = Some(Probe {
+            period_s,
+            failures: u32::MAX,
+            ..probe.clone()
+        });
     }
     container.readiness = Some(probe);
     Ok(())
@@ -187,12 +229,19 @@ fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
 fn set_resources(container: &mut Container, keys: &mut Keys<'_>, mut resources: Keys<'_>) {
     let mut limits = resources.section("limits");
     let mut reserved = resources.section("reservations");
-    container.memory_bytes =
-        limits.scalar("memory", units::bytes).or(keys.scalar("mem_limit", units::bytes)).unwrap_or(0);
-    container.millicpus =
-        limits.scalar("cpus", units::millicpus).or(keys.scalar("cpus", units::millicpus)).unwrap_or(0);
-    container.memory_request_bytes =
-        reserved.scalar("memory", units::bytes).or(keys.scalar("mem_reservation", units::bytes));
+    container.memory_bytes = limits
+        .scalar("memory", units::bytes)
+        .or(keys.scalar("mem_limit", units::bytes))
+        .unwrap_or(0);
+    container.millicpus = limits
+        .scalar("cpus", units::millicpus)
+        .or(keys.scalar("cpus", units::millicpus))
+        .unwrap_or(0);
+    container.memory_request_bytes = reserved
+        .scalar("memory", units::bytes)
+        .or(keys.scalar("mem_reservation", units::bytes));
     container.millicpus_request = reserved.scalar("cpus", units::millicpus);
-    [limits, reserved, resources].into_iter().for_each(Keys::finish);
+    [limits, reserved, resources]
+        .into_iter()
+        .for_each(Keys::finish);
 }

@@ -33,9 +33,15 @@ impl Document {
             let values = problems.note(".env", variables.read_file(&defaults));
             variables.add_defaults(values.unwrap_or_default());
         }
-        let mut document = Self { tree, folder, variables };
+        let mut document = Self {
+            tree,
+            folder,
+            variables,
+        };
         if let Ok(name) = document.written_name() {
-            document.variables.add_defaults([("COMPOSE_PROJECT_NAME".into(), name)].into());
+            document
+                .variables
+                .add_defaults([("COMPOSE_PROJECT_NAME".into(), name)].into());
         }
         interpolate(&mut document.tree, "", &document.variables, problems);
         Ok(document)
@@ -50,7 +56,12 @@ impl Document {
     fn written_name(&self) -> Result<String> {
         match self.tree["name"].as_str() {
             Some(name) => self.variables.interpolate(name),
-            None => Ok(self.folder.file_name().unwrap_or_default().to_string_lossy().into()),
+            None => Ok(self
+                .folder
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into()),
         }
     }
 }
@@ -59,9 +70,15 @@ impl Document {
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     let name = path.display();
     let unreadable = |error| anyhow!("cannot read {name}: {error}");
-    ensure!(path.metadata().map_err(unreadable)?.is_file(), "{name} is not a regular file");
+    ensure!(
+        path.metadata().map_err(unreadable)?.is_file(),
+        "{name} is not a regular file"
+    );
     let mut bytes = vec![];
-    File::open(path).map_err(unreadable)?.take(FILES_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    File::open(path)
+        .map_err(unreadable)?
+        .take(FILES_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
     ensure!(
         bytes.len() <= FILES_BYTES_MAX,
         "{name} exceeds {} MiB: put it into the image",
@@ -72,8 +89,14 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
 
 /// Applies the merge key `<<`. The library leaves it in a mapping that is itself merged, so inner ones come first.
 fn merge(value: &mut Value) -> Result<()> {
-    value.as_sequence_mut().into_iter().flatten().try_for_each(merge)?;
-    let Some(mapping) = value.as_mapping_mut() else { return Ok(()) };
+    value
+        .as_sequence_mut()
+        .into_iter()
+        .flatten()
+        .try_for_each(merge)?;
+    let Some(mapping) = value.as_mapping_mut() else {
+        return Ok(());
+    };
     mapping.values_mut().try_for_each(merge)?;
     if mapping.contains_key("<<") {
         value.apply_merge()?;
@@ -86,19 +109,31 @@ fn interpolate(value: &mut Value, place: &str, variables: &Variables, problems: 
         Value::Null => {}
         Value::Bool(flag) => *value = flag.to_string().into(),
         Value::Number(number) => *value = number.to_string().into(),
-        Value::String(text) => *text = problems.note(place, variables.interpolate(text)).unwrap_or_default(),
-        Value::Sequence(items) => {
-            items.iter_mut().for_each(|item| interpolate(item, place, variables, problems))
+        Value::String(text) => {
+            *text = problems
+                .note(place, variables.interpolate(text))
+                .unwrap_or_default()
         }
+        Value::Sequence(items) => items
+            .iter_mut()
+            .for_each(|item| interpolate(item, place, variables, problems)),
         Value::Mapping(mapping) => {
             for (key, item) in mapping {
-                interpolate(item, &join(place, key.as_str().unwrap_or_default()), variables, problems);
+                interpolate(
+                    item,
+                    &join(place, key.as_str().unwrap_or_default()),
+                    variables,
+                    problems,
+                );
             }
         }
         Value::Tagged(tagged) => {
             problems.add(
                 place,
-                format!("{} merges files: use the output of `docker compose config`", tagged.tag),
+                format!(
+                    "{} merges files: use the output of `docker compose config`",
+                    tagged.tag
+                ),
             );
             *value = Value::Null;
         }

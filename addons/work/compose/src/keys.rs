@@ -10,12 +10,22 @@ use serde::de::DeserializeOwned;
 use serde_norway::{Mapping, Value};
 
 /// The nested keys for which `docker-compose-types` expects a number or a boolean instead of a text.
-const TYPED: [&str; 7] =
-    ["create_host_path", "disable", "nocopy", "read_only", "required", "restart", "retries"];
+const TYPED: [&str; 7] = [
+    "create_host_path",
+    "disable",
+    "nocopy",
+    "read_only",
+    "required",
+    "restart",
+    "retries",
+];
 
 /// The alternatives to keys that have no meaning here.
 const ALTERNATIVES: [(&[&str], &str); 9] = [
-    (&["build", "develop"], "no machine builds images: build and push it, and give only `image`"),
+    (
+        &["build", "develop"],
+        "no machine builds images: build and push it, and give only `image`",
+    ),
     (
         &[
             "privileged",
@@ -34,15 +44,36 @@ const ALTERNATIVES: [(&[&str], &str); 9] = [
         &["network_mode"],
         "each replica has its own address on the mesh: remove it, and use the names of services",
     ),
-    (&["extends", "include"], "only one file is read: use the output of `docker compose config`"),
-    (&["volumes_from"], "mount the same named volume in both services"),
-    (&["dns"], "replicas use their machine's DNS server: remove it, and see `hopmesh dns`"),
-    (&["init", "stop_signal"], "remove it, and handle signals in the entry point; it receives SIGTERM"),
     (
-        &["ulimits", "pids_limit", "memswap_limit", "cpu_shares", "sysctls"],
+        &["extends", "include"],
+        "only one file is read: use the output of `docker compose config`",
+    ),
+    (
+        &["volumes_from"],
+        "mount the same named volume in both services",
+    ),
+    (
+        &["dns"],
+        "replicas use their machine's DNS server: remove it, and see `hopmesh dns`",
+    ),
+    (
+        &["init", "stop_signal"],
+        "remove it, and handle signals in the entry point; it receives SIGTERM",
+    ),
+    (
+        &[
+            "ulimits",
+            "pids_limit",
+            "memswap_limit",
+            "cpu_shares",
+            "sysctls",
+        ],
         "the machine's offer decides this: remove it",
     ),
-    (&["ipam", "ipv4_address", "ipv6_address"], "the mesh assigns addresses: remove it, and use names"),
+    (
+        &["ipam", "ipv4_address", "ipv6_address"],
+        "the mesh assigns addresses: remove it, and use names",
+    ),
 ];
 
 /// The problems of a file, each with its place.
@@ -52,7 +83,10 @@ pub(crate) struct Problems(RefCell<BTreeSet<String>>);
 impl Problems {
     pub(crate) fn add(&self, place: &str, problem: impl Display) {
         let text = format!("{problem:#}");
-        self.0.borrow_mut().extend(text.lines().map(|line| format!("{place}: {}", line.trim_end())));
+        self.0.borrow_mut().extend(
+            text.lines()
+                .map(|line| format!("{place}: {}", line.trim_end())),
+        );
     }
 
     /// The value of a result. An error becomes a problem.
@@ -61,8 +95,17 @@ impl Problems {
     }
 
     pub(crate) fn finish(&self, path: &Path) -> Result<()> {
-        let lines: String = self.0.borrow().iter().map(|problem| format!("\n  {problem}")).collect();
-        ensure!(lines.is_empty(), "cannot run {}, so nothing has changed:{lines}", path.display());
+        let lines: String = self
+            .0
+            .borrow()
+            .iter()
+            .map(|problem| format!("\n  {problem}"))
+            .collect();
+        ensure!(
+            lines.is_empty(),
+            "cannot run {}, so nothing has changed:{lines}",
+            path.display()
+        );
         Ok(())
     }
 }
@@ -77,10 +120,21 @@ pub(crate) struct Keys<'a> {
 impl<'a> Keys<'a> {
     pub(crate) fn new(place: &str, value: Value, problems: &'a Problems) -> Self {
         if !value.is_null() && !value.is_mapping() {
-            problems.add(if place.is_empty() { "the file" } else { place }, "write it as keys with values");
+            problems.add(
+                if place.is_empty() { "the file" } else { place },
+                "write it as keys with values",
+            );
         }
-        let rest = if let Value::Mapping(mapping) = value { mapping } else { Mapping::new() };
-        Self { place: place.into(), rest, problems }
+        let rest = if let Value::Mapping(mapping) = value {
+            mapping
+        } else {
+            Mapping::new()
+        };
+        Self {
+            place: place.into(),
+            rest,
+            problems,
+        }
     }
 
     /// Parses and converts the value of a key. `None` if it is absent or has a problem.
@@ -89,12 +143,19 @@ impl<'a> Keys<'a> {
         key: &str,
         convert: impl FnOnce(T) -> Result<U>,
     ) -> Option<U> {
-        let value = self.rest.shift_remove(key).filter(|value| !value.is_null())?;
+        let value = self
+            .rest
+            .shift_remove(key)
+            .filter(|value| !value.is_null())?;
         self.note(key, parse(value).and_then(convert))
     }
 
     /// Like [`Self::take`] for a scalar.
-    pub(crate) fn scalar<U>(&mut self, key: &str, convert: impl FnOnce(&str) -> Result<U>) -> Option<U> {
+    pub(crate) fn scalar<U>(
+        &mut self,
+        key: &str,
+        convert: impl FnOnce(&str) -> Result<U>,
+    ) -> Option<U> {
         self.take(key, |text: String| convert(&text))
     }
 
@@ -108,8 +169,13 @@ impl<'a> Keys<'a> {
         key: &str,
         mut convert: impl FnMut(T) -> Result<U>,
     ) -> Vec<U> {
-        let items =
-            self.take(key, |value: Value| if value.is_string() { Ok(vec![value]) } else { parse(value) });
+        let items = self.take(key, |value: Value| {
+            if value.is_string() {
+                Ok(vec![value])
+            } else {
+                parse(value)
+            }
+        });
         items
             .into_iter()
             .flatten()
@@ -119,7 +185,11 @@ impl<'a> Keys<'a> {
 
     /// The keys below a key.
     pub(crate) fn section(&mut self, key: &str) -> Self {
-        Self::new(&join(&self.place, key), self.rest.shift_remove(key).unwrap_or_default(), self.problems)
+        Self::new(
+            &join(&self.place, key),
+            self.rest.shift_remove(key).unwrap_or_default(),
+            self.problems,
+        )
     }
 
     /// The named mappings below a key. The items of a list count as names of empty mappings.
@@ -128,7 +198,11 @@ impl<'a> Keys<'a> {
             let names = value.as_sequence().into_iter().flatten();
             *value = Value::Mapping(names.map(|name| (name.clone(), Value::Null)).collect());
         }
-        let Self { place, rest, problems } = self.section(key);
+        let Self {
+            place,
+            rest,
+            problems,
+        } = self.section(key);
         let named = |(name, value)| {
             let name = problems.note(&place, parse::<String>(name))?;
             let keys = Self::new(&join(&place, &name), value, problems);
@@ -140,12 +214,15 @@ impl<'a> Keys<'a> {
     /// Accepts a key only with one of these values, which describe what happens anyway.
     pub(crate) fn only(&mut self, key: &str, values: &[&str]) {
         let refusal = || anyhow!("only {} is supported: remove it", values.join(" or "));
-        self.scalar(key, |text| values.contains(&text).then_some(()).ok_or_else(refusal));
+        self.scalar(key, |text| {
+            values.contains(&text).then_some(()).ok_or_else(refusal)
+        });
     }
 
     /// Takes keys that do not change how a service behaves.
     pub(crate) fn ignore(&mut self, keys: &[&str]) {
-        self.rest.retain(|key, _| key.as_str().is_none_or(|key| !keys.contains(&key)));
+        self.rest
+            .retain(|key, _| key.as_str().is_none_or(|key| !keys.contains(&key)));
     }
 
     pub(crate) fn has(&self, key: &str) -> bool {
@@ -160,11 +237,13 @@ impl<'a> Keys<'a> {
     pub(crate) fn finish(self) {
         for (key, _) in self.rest.iter().filter(|(_, value)| crate::is_set(value)) {
             let key = key.as_str().unwrap_or("?");
-            let alternative =
-                ALTERNATIVES.iter().find(|(keys, _)| keys.contains(&key)).map(|(_, text)| *text);
+            let alternative = ALTERNATIVES
+                .iter()
+                .find(|(keys, _)| keys.contains(&key))
+                .map(|(_, text)| *text);
             if !key.starts_with("x-") {
-                let problem =
-                    alternative.unwrap_or("this key is unknown or not supported: correct or remove it");
+                let problem = alternative
+                    .unwrap_or("this key is unknown or not supported: correct or remove it");
                 self.problems.add(&join(&self.place, key), problem);
             }
         }
@@ -173,26 +252,38 @@ impl<'a> Keys<'a> {
 
 /// The place of a key below another.
 pub(crate) fn join(place: &str, key: &str) -> String {
-    if place.is_empty() { key.into() } else { format!("{place}.{key}") }
+    if place.is_empty() {
+        key.into()
+    } else {
+        format!("{place}.{key}")
+    }
 }
 
 /// Parses a value in which every scalar is a text.
 pub(crate) fn parse<T: DeserializeOwned>(mut value: Value) -> Result<T> {
     let as_texts = T::deserialize(&value);
     restore_types(&mut value);
-    as_texts.or_else(|_| T::deserialize(&value)).map_err(|error| match error.to_string() {
-        text if text.contains("untagged") => {
-            anyhow!("Compose's reference describes no such value: correct it")
-        }
-        text => anyhow!("{text}"),
-    })
+    as_texts
+        .or_else(|_| T::deserialize(&value))
+        .map_err(|error| match error.to_string() {
+            text if text.contains("untagged") => {
+                anyhow!("Compose's reference describes no such value: correct it")
+            }
+            text => anyhow!("{text}"),
+        })
 }
 
 fn restore_types(value: &mut Value) {
     for (key, item) in value.as_mapping_mut().into_iter().flatten() {
-        match item.as_str().filter(|_| key.as_str().is_some_and(|key| TYPED.contains(&key))) {
+        match item
+            .as_str()
+            .filter(|_| key.as_str().is_some_and(|key| TYPED.contains(&key)))
+        {
             Some(text) => {
-                let typed = text.parse::<i64>().map(Value::from).or(text.parse::<bool>().map(Value::from));
+                let typed = text
+                    .parse::<i64>()
+                    .map(Value::from)
+                    .or(text.parse::<bool>().map(Value::from));
                 *item = typed.unwrap_or_else(|_| text.into());
             }
             None => restore_types(item),

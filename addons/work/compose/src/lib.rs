@@ -65,8 +65,13 @@ pub struct Project {
 pub fn load(path: &Path, settings: &Settings) -> Result<Project> {
     let problems = Problems::default();
     let mut document = Document::read(path, &settings.variables, &problems)?;
-    let name = problems.note("name", document.name(settings.name.as_deref())).unwrap_or("project".into());
-    let mut project = Project { name, ..Project::default() };
+    let name = problems
+        .note("name", document.name(settings.name.as_deref()))
+        .unwrap_or("project".into());
+    let mut project = Project {
+        name,
+        ..Project::default()
+    };
     let mut top = Keys::new("", std::mem::take(&mut document.tree), &problems);
     top.ignore(&["name", "version"]);
     let sources = Sources::read(&mut top, &document, &project.name);
@@ -80,7 +85,13 @@ pub fn load(path: &Path, settings: &Settings) -> Result<Project> {
         }
     }
     top.finish();
-    problems.note("services", services.keys().next().ok_or(anyhow!("the file has none that is active")));
+    problems.note(
+        "services",
+        services
+            .keys()
+            .next()
+            .ok_or(anyhow!("the file has none that is active")),
+    );
     service::connect(&mut services, &project.name, &problems);
     for (name, service) in services {
         let place = format!("services.{name}");
@@ -115,7 +126,11 @@ pub fn namespace(name: &str) -> Result<String> {
 
 /// Whether an object comes from a Compose file of this project. kubectl may have put others into its namespace.
 pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
-    let is_labelled = |labels: &Labels| labels.get(PROJECT_LABEL).is_some_and(|name| name == project);
+    let is_labelled = |labels: &Labels| {
+        labels
+            .get(PROJECT_LABEL)
+            .is_some_and(|name| name == project)
+    };
     Key::split(&key.name).1 == project
         && match &manifest.content {
             Content::Workload(workload) => is_labelled(&workload.template.labels),
@@ -128,9 +143,12 @@ pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
 impl Project {
     /// Whether an object of this project is a name that one of the file's services no longer has.
     pub fn has_dropped(&self, key: &Key, content: &Content) -> bool {
-        let Content::Service { selector, .. } = content else { return false };
-        let workload =
-            selector.get(SERVICE_LABEL).map(|service| self::key(Kind::Workload, service, &self.name));
+        let Content::Service { selector, .. } = content else {
+            return false;
+        };
+        let workload = selector
+            .get(SERVICE_LABEL)
+            .map(|service| self::key(Kind::Workload, service, &self.name));
         !self.has(key) && workload.is_some_and(|workload| self.has(&workload))
     }
 
@@ -142,7 +160,10 @@ impl Project {
     fn add(&mut self, key: Key, content: Content) -> Result<()> {
         let is_new = !self.has(&key);
         let name = Key::split(&key.name).0;
-        ensure!(is_new || key.kind == Kind::Claim, "another service also has the name {name}: rename one");
+        ensure!(
+            is_new || key.kind == Kind::Claim,
+            "another service also has the name {name}: rename one"
+        );
         self.objects.extend(is_new.then_some((key, content)));
         Ok(())
     }
@@ -150,12 +171,17 @@ impl Project {
 
 /// The key of an object of a project.
 fn key(kind: Kind, name: &str, project: &str) -> Key {
-    Key { kind, name: format!("{}--{project}", label(name)) }
+    Key {
+        kind,
+        name: format!("{}--{project}", label(name)),
+    }
 }
 
 /// Makes a name a DNS label without `--`.
 fn label(name: &str) -> String {
-    let words = name.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let words = name
+        .split(|letter: char| !letter.is_ascii_alphanumeric())
+        .filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
 }
 

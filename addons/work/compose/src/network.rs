@@ -50,20 +50,33 @@ pub(crate) fn declared(top: &mut Keys<'_>, project: &mut Project) -> Vec<String>
     let mut names = vec![];
     for (name, mut keys) in top.sections("networks") {
         keys.only("driver", &["bridge", "overlay"]);
-        let refuse =
-            |remedy: &str, text: &str| if crate::units::boolean(text)? { bail!("{remedy}") } else { Ok(()) };
+        let refuse = |remedy: &str, text: &str| {
+            if crate::units::boolean(text)? {
+                bail!("{remedy}")
+            } else {
+                Ok(())
+            }
+        };
         keys.scalar("internal", |text| {
-            refuse("the machine decides this: remove it, and see `hopmesh work offer --no-internet`", text)
+            refuse(
+                "the machine decides this: remove it, and see `hopmesh work offer --no-internet`",
+                text,
+            )
         });
         keys.scalar("external", |text| {
-            refuse("remove it; a service of another project has the name SERVICE.PROJECT", text)
+            refuse(
+                "remove it; a service of another project has the name SERVICE.PROJECT",
+                text,
+            )
         });
         keys.ignore(&["name", "labels", "attachable", "enable_ipv6"]);
         keys.finish();
         names.push(name);
     }
     if names.iter().any(|name| name != "default") {
-        project.notes.insert("Networks do not separate services here: only the access policy does.".into());
+        project
+            .notes
+            .insert("Networks do not separate services here: only the access policy does.".into());
     }
     names
 }
@@ -82,7 +95,9 @@ impl Network {
             let is_declared = name == "default" || networks.contains(&name);
             keys.note(
                 "networks",
-                is_declared.then_some(()).with_context(|| format!("declare {name} in the file's `networks`")),
+                is_declared
+                    .then_some(())
+                    .with_context(|| format!("declare {name} in the file's `networks`")),
             );
             settings.each("aliases", |alias: String| network.add_name(&alias));
             settings.finish();
@@ -96,14 +111,22 @@ impl Network {
     /// DNS ignores case, and reads `_` as `-` in the name of a service.
     pub(crate) fn add_name(&mut self, name: &str) -> Result<()> {
         let is_resolvable = label(name) == name.to_lowercase().replace('_', "-");
-        ensure!(is_resolvable, "{name:?} cannot be found in DNS: use a name such as {}", label(name));
+        ensure!(
+            is_resolvable,
+            "{name:?} cannot be found in DNS: use a name such as {}",
+            label(name)
+        );
         self.names.insert(label(name));
         Ok(())
     }
 
     /// The headless service for a name. As in Docker, it does not depend on health.
     pub(crate) fn service(&self, selector: Labels, has_ports: bool) -> Content {
-        let ports = if has_ports { self.ports.clone() } else { vec![] };
+        let ports = if has_ports {
+            self.ports.clone()
+        } else {
+            vec![]
+        };
         let options = |(port, _): &(Port, u16)| PortOptions {
             node_port: Some(port.number).filter(|number| NODE_PORTS.contains(number)),
             ..PortOptions::default()
@@ -113,33 +136,58 @@ impl Network {
             ports: ports.iter().map(options).collect(),
             ..ServiceOptions::default()
         };
-        Content::Service { selector, ports, options }
+        Content::Service {
+            selector,
+            ports,
+            options,
+        }
     }
 
     fn publish(&mut self, written: WrittenPort, project: &mut Project) -> Result<()> {
         let text = match written {
             WrittenPort::Short(text) => text,
-            WrittenPort::Long(LongPort { target, published, host_ip, protocol, .. }) => {
+            WrittenPort::Long(LongPort {
+                target,
+                published,
+                host_ip,
+                protocol,
+                ..
+            }) => {
                 format!("{host_ip}:{published}:{target}/{protocol}")
             }
         };
         let (numbers, protocol) = text.split_once('/').unwrap_or((&text, ""));
         let protocol = protocol.to_lowercase();
-        ensure!(["", "tcp", "udp"].contains(&protocol.as_str()), "{text}: only TCP and UDP are supported");
+        ensure!(
+            ["", "tcp", "udp"].contains(&protocol.as_str()),
+            "{text}: only TCP and UDP are supported"
+        );
         let mut parts = numbers.rsplitn(3, ':');
         let targets = range(parts.next().unwrap_or_default())?;
-        let published = parts.next().filter(|part| !part.is_empty()).map_or(Ok(targets.clone()), range)?;
+        let published = parts
+            .next()
+            .filter(|part| !part.is_empty())
+            .map_or(Ok(targets.clone()), range)?;
         ensure!(
             targets.len() == 1 || targets.len() == published.len(),
             "{text}: the two ranges differ in length"
         );
-        if parts.next().is_some_and(|address| !["", "0.0.0.0", "::", "[::]"].contains(&address)) {
+        if parts
+            .next()
+            .is_some_and(|address| !["", "0.0.0.0", "::", "[::]"].contains(&address))
+        {
             project.notes.insert(
                 "The address before a port has no effect: the access policy decides who can connect.".into(),
             );
         }
         for (number, target) in published.zip(targets) {
-            self.add_port(Port { number, is_udp: protocol == "udp" }, target)?;
+            self.add_port(
+                Port {
+                    number,
+                    is_udp: protocol == "udp",
+                },
+                target,
+            )?;
         }
         Ok(())
     }
@@ -150,7 +198,8 @@ impl Network {
             from.is_udp == other.is_udp && from.number == own && from.number != to
         };
         for &known in self.ports.iter().filter(|known| **known != (port, target)) {
-            let collides = known.0 == port || hides(known, (port, target)) || hides((port, target), known);
+            let collides =
+                known.0 == port || hides(known, (port, target)) || hides((port, target), known);
             ensure!(
                 !collides,
                 "{}:{target} collides with {}:{}: publish another number",
@@ -173,15 +222,25 @@ impl Network {
 pub(crate) fn resolver(keys: &mut Keys<'_>) -> Resolver {
     let host = |(written, value): (String, Option<String>)| {
         let text = value.map_or(written.clone(), |value| format!("{written}:{value}"));
-        let (name, address) = text.split_once(':').with_context(|| format!("{text} is not NAME=ADDRESS"))?;
+        let (name, address) = text
+            .split_once(':')
+            .with_context(|| format!("{text} is not NAME=ADDRESS"))?;
         ensure!(
             address != "host-gateway",
             "a replica reaches its machine only through the mesh: use `hopmesh publish` there"
         );
-        let address: IpAddr = address.trim_matches(['[', ']']).parse().with_context(|| text.clone())?;
+        let address: IpAddr = address
+            .trim_matches(['[', ']'])
+            .parse()
+            .with_context(|| text.clone())?;
         Ok((address, vec![name.to_owned()]))
     };
-    let hosts = |written: Environment| crate::container::pairs(written).into_iter().map(host).collect();
+    let hosts = |written: Environment| {
+        crate::container::pairs(written)
+            .into_iter()
+            .map(host)
+            .collect()
+    };
     Resolver {
         searches: keys.each("dns_search", Ok),
         options: keys.each("dns_opt", Ok),
@@ -191,7 +250,11 @@ pub(crate) fn resolver(keys: &mut Keys<'_>) -> Resolver {
 
 fn range(text: &str) -> Result<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let range = first.parse().ok().zip(last.parse().ok()).map(|(first, last)| first..=last);
+    let range = first
+        .parse()
+        .ok()
+        .zip(last.parse().ok())
+        .map(|(first, last)| first..=last);
     range
         .filter(|range| *range.start() > 0 && !range.is_empty())
         .with_context(|| format!("{text:?} is not a port"))

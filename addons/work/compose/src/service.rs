@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, bail, ensure};
 use docker_compose_types::DependsOnOptions;
 use work_model::{
-    Condition, Content, Dependency, Job, Key, Kind, Labels, Mode, Restart, Strategy, Template, Workload,
+    Condition, Content, Dependency, Job, Key, Kind, Labels, Mode, Restart, Strategy, Template,
+    Workload,
 };
 
 use crate::document::Document;
@@ -33,8 +34,14 @@ struct Need {
 /// Whether the service has no profile, or one that `COMPOSE_PROFILES` names.
 pub(crate) fn is_active(keys: &mut Keys<'_>, document: &Document) -> bool {
     let profiles: Vec<String> = keys.each("profiles", Ok);
-    let mut active = document.variables.get("COMPOSE_PROFILES").unwrap_or_default().split(',').map(str::trim);
-    profiles.is_empty() || active.any(|name| name == "*" || profiles.iter().any(|profile| profile == name))
+    let mut active = document
+        .variables
+        .get("COMPOSE_PROFILES")
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim);
+    profiles.is_empty()
+        || active.any(|name| name == "*" || profiles.iter().any(|profile| profile == name))
 }
 
 impl Service {
@@ -46,20 +53,32 @@ impl Service {
         project: &mut Project,
     ) -> Self {
         let mut deploy = keys.section("deploy");
-        let replicas =
-            deploy.scalar("replicas", units::count).or(keys.scalar("scale", units::count)).unwrap_or(1);
+        let replicas = deploy
+            .scalar("replicas", units::count)
+            .or(keys.scalar("scale", units::count))
+            .unwrap_or(1);
         let mut main = container::read(keys, &mut deploy, sources.document);
         sources.mount(keys, (name, replicas), &mut main, project);
         let mut network = Network::read(name, keys, networks, project);
         let hostname = keys.text("hostname");
         // A name with dots is only the container's own.
-        let _has_dots = hostname.as_deref().map(|hostname| network.add_name(hostname));
-        let labels = keys.take("labels", |written| Ok(container::pairs(written))).unwrap_or_default();
+        let _has_dots = hostname
+            .as_deref()
+            .map(|hostname| network.add_name(hostname));
+        let labels = keys
+            .take("labels", |written| Ok(container::pairs(written)))
+            .unwrap_or_default();
         let template = Template {
             containers: vec![main],
-            labels: [(PROJECT_LABEL.into(), project.name.clone()), (SERVICE_LABEL.into(), label(name))]
-                .into(),
-            annotations: labels.into_iter().map(|(name, value)| (name, value.unwrap_or_default())).collect(),
+            labels: [
+                (PROJECT_LABEL.into(), project.name.clone()),
+                (SERVICE_LABEL.into(), label(name)),
+            ]
+            .into(),
+            annotations: labels
+                .into_iter()
+                .map(|(name, value)| (name, value.unwrap_or_default()))
+                .collect(),
             hostname,
             resolver: network::resolver(keys),
             stop_grace_s: keys.scalar("stop_grace_period", units::seconds),
@@ -77,7 +96,12 @@ impl Service {
         deploy.ignore(&["labels"]);
         deploy.finish();
         keys.ignore(&["attach"]);
-        Self { name: name.into(), workload, network, needs: needs(keys) }
+        Self {
+            name: name.into(),
+            workload,
+            network,
+            needs: needs(keys),
+        }
     }
 
     /// The workload, and a service for each name.
@@ -86,28 +110,48 @@ impl Service {
         let service = |name: &String| {
             (
                 key(Kind::Service, name, project),
-                self.network.service(labels.clone(), *name == label(&self.name)),
+                self.network
+                    .service(labels.clone(), *name == label(&self.name)),
             )
         };
         let mut objects: Vec<_> = self.network.names.iter().map(service).collect();
-        let workload = Workload { grace_s, ..self.workload };
-        objects.push((key(Kind::Workload, &self.name, project), Content::Workload(workload.into())));
+        let workload = Workload {
+            grace_s,
+            ..self.workload
+        };
+        objects.push((
+            key(Kind::Workload, &self.name, project),
+            Content::Workload(workload.into()),
+        ));
         objects
     }
 }
 
 /// Resolves the references between services.
-pub(crate) fn connect(services: &mut BTreeMap<String, Service>, project: &str, problems: &Problems) {
+pub(crate) fn connect(
+    services: &mut BTreeMap<String, Service>,
+    project: &str,
+    problems: &Problems,
+) {
     share_constraints(services, problems);
     for name in services.keys().cloned().collect::<Vec<_>>() {
         let place = format!("services.{name}.depends_on");
         if waits_for_itself(services, &name) {
-            problems.add(&place, "the service waits for itself: remove one dependency of the cycle");
+            problems.add(
+                &place,
+                "the service waits for itself: remove one dependency of the cycle",
+            );
         }
         let needs = services[&name].needs.clone();
-        let resolve = |need: Need| problems.note(&place, resolve(services, need, project)).flatten();
+        let resolve = |need: Need| {
+            problems
+                .note(&place, resolve(services, need, project))
+                .flatten()
+        };
         let dependencies = needs.into_iter().filter_map(resolve).collect();
-        services.entry(name).and_modify(|service| service.workload.dependencies = dependencies);
+        services
+            .entry(name)
+            .and_modify(|service| service.workload.dependencies = dependencies);
     }
 }
 
@@ -115,9 +159,14 @@ pub(crate) fn connect(services: &mut BTreeMap<String, Service>, project: &str, p
 fn share_constraints(services: &mut BTreeMap<String, Service>, problems: &Problems) {
     let mut pending: Vec<_> = services.keys().cloned().collect();
     while let Some(name) = pending.pop() {
-        let Workload { selector, template, .. } = services[&name].workload.clone();
+        let Workload {
+            selector, template, ..
+        } = services[&name].workload.clone();
         let is_common = |claim: &str| template.claims().any(|own| own == claim);
-        for other in services.values_mut().filter(|other| other.workload.template.claims().any(is_common)) {
+        for other in services
+            .values_mut()
+            .filter(|other| other.workload.template.claims().any(is_common))
+        {
             for (key, value) in &selector {
                 match other.workload.selector.get(key) {
                     None => {
@@ -143,9 +192,17 @@ fn resolve(
     need: Need,
     project: &str,
 ) -> Result<Option<Dependency>> {
-    let Need { service: name, condition, is_required, alias } = need;
+    let Need {
+        service: name,
+        condition,
+        is_required,
+        alias,
+    } = need;
     let Some(other) = services.get_mut(&name) else {
-        ensure!(!is_required, "there is no service {name}, or COMPOSE_PROFILES lacks its profile");
+        ensure!(
+            !is_required,
+            "there is no service {name}, or COMPOSE_PROFILES lacks its profile"
+        );
         return Ok(None);
     };
     alias.map_or(Ok(()), |alias| other.network.add_name(&alias))?;
@@ -158,16 +215,25 @@ fn resolve(
         condition != Condition::Succeeded || workload.job().is_some(),
         "{name} never completes: remove its `restart`"
     );
-    Ok((workload.replicas > 0)
-        .then(|| Dependency { workload: key(Kind::Workload, &name, project).name, condition }))
+    Ok((workload.replicas > 0).then(|| Dependency {
+        workload: key(Kind::Workload, &name, project).name,
+        condition,
+    }))
 }
 
 fn waits_for_itself(services: &BTreeMap<String, Service>, name: &str) -> bool {
     let mut reached = BTreeSet::new();
     let mut pending = vec![name];
     while let Some(current) = pending.pop() {
-        let needed = services.get(current).into_iter().flat_map(|service| &service.needs);
-        pending.extend(needed.map(|need| need.service.as_str()).filter(|next| reached.insert(*next)));
+        let needed = services
+            .get(current)
+            .into_iter()
+            .flat_map(|service| &service.needs);
+        pending.extend(
+            needed
+                .map(|need| need.service.as_str())
+                .filter(|next| reached.insert(*next)),
+        );
     }
     reached.contains(name)
 }
@@ -181,16 +247,26 @@ fn needs(keys: &mut Keys<'_>) -> Vec<Need> {
     };
     let mut needs = keys.each("links", |link: String| {
         let (service, alias) = link.split_once(':').unwrap_or((&link, &link));
-        Ok(Need { alias: Some(alias.into()), ..started(service) })
+        Ok(Need {
+            alias: Some(alias.into()),
+            ..started(service)
+        })
     });
     match keys.take("depends_on", Ok) {
         None => {}
-        Some(DependsOnOptions::Simple(names)) => needs.extend(names.iter().map(|name| started(name))),
+        Some(DependsOnOptions::Simple(names)) => {
+            needs.extend(names.iter().map(|name| started(name)))
+        }
         Some(DependsOnOptions::Conditional(map)) => {
             for (name, options) in map {
                 let is_required = options.required.unwrap_or(true);
-                let condition = keys.note("depends_on", condition(&options.condition, options.restart));
-                needs.extend(condition.map(|condition| Need { condition, is_required, ..started(&name) }));
+                let condition =
+                    keys.note("depends_on", condition(&options.condition, options.restart));
+                needs.extend(condition.map(|condition| Need {
+                    condition,
+                    is_required,
+                    ..started(&name)
+                }));
             }
         }
     }
@@ -206,19 +282,29 @@ fn condition(text: &str, restart: Option<bool>) -> Result<Condition> {
         "service_started" => Ok(Condition::Started),
         "service_healthy" => Ok(Condition::Ready),
         "service_completed_successfully" => Ok(Condition::Succeeded),
-        _ => bail!("{text} is not service_started, service_healthy or service_completed_successfully"),
+        _ => bail!(
+            "{text} is not service_started, service_healthy or service_completed_successfully"
+        ),
     }
 }
 
 /// A service that does not restart after a success is a job, even if it never ends.
 fn mode(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, replicas: u32) -> Mode {
     let job = |restart, failures_max| {
-        Mode::Job(Job { parallelism: replicas, restart, failures_max, ..Job::default() })
+        Mode::Job(Job {
+            parallelism: replicas,
+            restart,
+            failures_max,
+            ..Job::default()
+        })
     };
     let parse = |text: &str, attempts: Option<u32>| match text {
         "always" | "unless-stopped" | "any" if attempts.is_none() => Ok(Mode::Replicated),
         "no" | "none" | "false" | "" => Ok(job(Restart::Never, 0)),
-        "on-failure" => Ok(job(Restart::OnFailure, attempts.filter(|count| *count > 0).unwrap_or(u32::MAX))),
+        "on-failure" => Ok(job(
+            Restart::OnFailure,
+            attempts.filter(|count| *count > 0).unwrap_or(u32::MAX),
+        )),
         _ => bail!(
             "write no, always, unless-stopped or on-failure; only the last can have a number of attempts"
         ),
@@ -230,16 +316,25 @@ fn mode(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, replicas: u32) -> Mode {
     let has_policy = deploy.has("restart_policy");
     let mut policy = deploy.section("restart_policy");
     let attempts = policy.scalar("max_attempts", units::count);
-    let condition = policy.text("condition").or(has_policy.then(|| "any".into()));
+    let condition = policy
+        .text("condition")
+        .or(has_policy.then(|| "any".into()));
     let long = condition.and_then(|text| policy.note("condition", parse(&text, attempts)));
     // Compose applies these only in a swarm.
     policy.ignore(&["delay", "window"]);
     policy.finish();
     let is_global = deploy.scalar("mode", |text| {
-        ensure!(["replicated", "global"].contains(&text), "write replicated or global");
+        ensure!(
+            ["replicated", "global"].contains(&text),
+            "write replicated or global"
+        );
         Ok(text == "global")
     });
-    if is_global == Some(true) { Mode::Daemon } else { long.or(short).unwrap_or(job(Restart::Never, 0)) }
+    if is_global == Some(true) {
+        Mode::Daemon
+    } else {
+        long.or(short).unwrap_or(job(Restart::Never, 0))
+    }
 }
 
 fn selector(keys: &mut Keys<'_>, mut placement: Keys<'_>) -> Labels {
@@ -254,11 +349,14 @@ fn selector(keys: &mut Keys<'_>, mut placement: Keys<'_>) -> Labels {
         Ok((name.with_context(invalid)?.into(), value.trim().into()))
     });
     placement.finish();
-    let architecture = keys.scalar("platform", |text| match text.split('/').collect::<Vec<_>>()[..] {
-        ["linux", architecture, ..] => {
-            Ok(("kubernetes.io/arch".into(), architecture.replace("x86_64", "amd64")))
+    let architecture = keys.scalar("platform", |text| {
+        match text.split('/').collect::<Vec<_>>()[..] {
+            ["linux", architecture, ..] => Ok((
+                "kubernetes.io/arch".into(),
+                architecture.replace("x86_64", "amd64"),
+            )),
+            _ => bail!("write it as linux/amd64 or linux/arm64"),
         }
-        _ => bail!("write it as linux/amd64 or linux/arm64"),
     });
     constraints.into_iter().chain(architecture).collect()
 }

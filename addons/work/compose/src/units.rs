@@ -11,7 +11,9 @@ pub(crate) fn boolean(text: &str) -> Result<bool> {
 }
 
 pub(crate) fn count(text: &str) -> Result<u32> {
-    text.parse().ok().with_context(|| format!("{text:?} is not a whole number"))
+    text.parse()
+        .ok()
+        .with_context(|| format!("{text:?} is not a whole number"))
 }
 
 /// The units are powers of 1024.
@@ -22,8 +24,9 @@ pub(crate) fn bytes(text: &str) -> Result<u64> {
         .into_iter()
         .zip(0..)
         .find(|(name, _)| *name == unit.trim_end_matches(['i', 'b']));
-    let (number, (_, power)) =
-        number.zip(power).with_context(|| format!("{text:?} is not a size such as 512m"))?;
+    let (number, (_, power)) = number
+        .zip(power)
+        .with_context(|| format!("{text:?} is not a size such as 512m"))?;
     Ok((number * 1024_f64.powi(power)) as u64)
 }
 
@@ -36,15 +39,24 @@ pub(crate) fn millicpus(text: &str) -> Result<u32> {
 
 /// A duration such as `1m30s`, rounded up to seconds.
 pub(crate) fn seconds(text: &str) -> Result<u32> {
-    const UNITS: [(&str, f64); 6] =
-        [("ns", 1e-9), ("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+    const UNITS: [(&str, f64); 6] = [
+        ("ns", 1e-9),
+        ("us", 1e-6),
+        ("ms", 1e-3),
+        ("s", 1.0),
+        ("m", 60.0),
+        ("h", 3600.0),
+    ];
     let mut rest = if text == "0" { "" } else { text };
     let mut total = 0.0;
     while !rest.is_empty() {
         let (number, after) = split_number(rest);
-        let unit = UNITS.iter().find_map(|(name, factor)| Some((after.strip_prefix(name)?, factor)));
-        let (number, (after, factor)) =
-            number.zip(unit).with_context(|| format!("{text:?} is not a duration such as 1m30s"))?;
+        let unit = UNITS
+            .iter()
+            .find_map(|(name, factor)| Some((after.strip_prefix(name)?, factor)));
+        let (number, (after, factor)) = number
+            .zip(unit)
+            .with_context(|| format!("{text:?} is not a duration such as 1m30s"))?;
         total += number * factor;
         rest = after;
     }
@@ -60,6 +72,8 @@ pub(crate) fn mode(text: &str) -> Result<u32> {
 }
 
 fn split_number(text: &str) -> (Option<f64>, &str) {
-    let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
+    let end = text
+        .find(|letter: char| !letter.is_ascii_digit() && letter != '.')
+        .unwrap_or(text.len());
     (text[..end].parse().ok(), &text[end..])
 }

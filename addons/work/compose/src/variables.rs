@@ -38,7 +38,13 @@ impl Variables {
         let mut rest = text.trim_start_matches('\u{feff}').trim_start();
         while !rest.is_empty() {
             let start = text.len() - rest.len();
-            let place = || format!("line {} of {}", text[..start].matches('\n').count() + 1, path.display());
+            let place = || {
+                format!(
+                    "line {} of {}",
+                    text[..start].matches('\n').count() + 1,
+                    path.display()
+                )
+            };
             if let Some((name, value)) = known.assignment(&mut rest).with_context(place)? {
                 if self.get(name).is_none() {
                     known.0.insert(name.into(), value.clone());
@@ -51,13 +57,17 @@ impl Variables {
     }
 
     fn expand(&self, mut text: &str, depth: usize) -> Result<String> {
-        ensure!(depth <= NESTING_MAX, "variables may be nested {NESTING_MAX} times");
+        ensure!(
+            depth <= NESTING_MAX,
+            "variables may be nested {NESTING_MAX} times"
+        );
         let mut result = String::new();
         while let Some((before, after)) = text.split_once('$') {
             result += before;
             let (name, rest) = split_name(after);
             text = if let Some(inner) = after.strip_prefix('{') {
-                let end = closing_brace(inner).context("a `${` has no `}`: write `$$` for a dollar sign")?;
+                let end = closing_brace(inner)
+                    .context("a `${` has no `}`: write `$$` for a dollar sign")?;
                 result += &self.evaluate(&inner[..end], depth)?;
                 &inner[end + 1..]
             } else if name.is_empty() {
@@ -67,7 +77,10 @@ impl Variables {
                 result += self.get(name).unwrap_or_default();
                 rest
             };
-            ensure!(result.len() <= TEXT_BYTES_MAX, "the text exceeds {TEXT_BYTES_MAX} bytes");
+            ensure!(
+                result.len() <= TEXT_BYTES_MAX,
+                "the text exceeds {TEXT_BYTES_MAX} bytes"
+            );
         }
         Ok(result + text)
     }
@@ -76,13 +89,21 @@ impl Variables {
     fn evaluate(&self, expression: &str, depth: usize) -> Result<String> {
         let (name, rest) = split_name(expression);
         let operation = rest.strip_prefix(':').unwrap_or(rest);
-        let value = self.get(name).filter(|value| !value.is_empty() || !rest.starts_with(':'));
+        let value = self
+            .get(name)
+            .filter(|value| !value.is_empty() || !rest.starts_with(':'));
         let (operator, operand) = operation.split_at_checked(1).unwrap_or_default();
         let is_valid = !name.is_empty() && (rest.is_empty() || ["-", "+", "?"].contains(&operator));
-        ensure!(is_valid, "${{{expression}}} is not a variable: write `$$` for a dollar sign");
+        ensure!(
+            is_valid,
+            "${{{expression}}} is not a variable: write `$$` for a dollar sign"
+        );
         match (operator, value) {
             ("-", None) | ("+", Some(_)) => self.expand(operand, depth + 1),
-            ("?", None) => bail!("set {name} in the shell or in .env. {}", self.expand(operand, depth + 1)?),
+            ("?", None) => bail!(
+                "set {name} in the shell or in .env. {}",
+                self.expand(operand, depth + 1)?
+            ),
             (_, value) => Ok(value.unwrap_or_default().into()),
         }
     }
@@ -95,26 +116,50 @@ impl Variables {
         if line.starts_with('#') {
             return Ok(None);
         }
-        let (name, value) =
-            line.split_once(['=', ':']).map_or((line, None), |(name, value)| (name, Some(value)));
+        let (name, value) = line
+            .split_once(['=', ':'])
+            .map_or((line, None), |(name, value)| (name, Some(value)));
         let name = name.strip_prefix("export ").unwrap_or(name).trim();
-        ensure!(!name.is_empty() && !name.contains(char::is_whitespace), "write it as NAME=VALUE");
-        let Some(value) = value else { return Ok(self.get(name).map(|value| (name, value.into()))) };
+        ensure!(
+            !name.is_empty() && !name.contains(char::is_whitespace),
+            "write it as NAME=VALUE"
+        );
+        let Some(value) = value else {
+            return Ok(self.get(name).map(|value| (name, value.into())));
+        };
         let trimmed = value.trim_start();
-        let Some(quote) = trimmed.chars().next().filter(|first| ['"', '\''].contains(first)) else {
-            let value = value.split_once(" #").map_or(value, |(value, _comment)| value);
+        let Some(quote) = trimmed
+            .chars()
+            .next()
+            .filter(|first| ['"', '\''].contains(first))
+        else {
+            let value = value
+                .split_once(" #")
+                .map_or(value, |(value, _comment)| value);
             return Ok(Some((name, self.interpolate(value.trim())?)));
         };
         let (content, rest) = unquote(&whole[line.len() - trimmed.len() + 1..], quote)?;
         *text = rest;
-        Ok(Some((name, if quote == '"' { self.interpolate(&content)? } else { content })))
+        Ok(Some((
+            name,
+            if quote == '"' {
+                self.interpolate(&content)?
+            } else {
+                content
+            },
+        )))
     }
 }
 
 fn split_name(text: &str) -> (&str, &str) {
-    let end =
-        text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').unwrap_or(text.len());
-    text.split_at(if text.starts_with(|first: char| first.is_ascii_digit()) { 0 } else { end })
+    let end = text
+        .find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_')
+        .unwrap_or(text.len());
+    text.split_at(if text.starts_with(|first: char| first.is_ascii_digit()) {
+        0
+    } else {
+        end
+    })
 }
 
 fn closing_brace(text: &str) -> Option<usize> {

@@ -19,12 +19,24 @@ fn try_load(yaml: &str, others: &[(&str, &str)]) -> Result<Project> {
     for (name, content) in [("compose.yaml", yaml)].iter().chain(others) {
         fs::write(folder.join(name), content)?;
     }
-    let variables = [("FROM_SHELL".into(), "shell".into()), ("EMPTY".into(), String::new())].into();
+    let variables = [
+        ("FROM_SHELL".into(), "shell".into()),
+        ("EMPTY".into(), String::new()),
+    ]
+    .into();
     let check = |key: &Key, _: &Content| {
         ensure!(!key.name.starts_with("invalid"), "the agent refuses it");
         Ok(())
     };
-    load(&folder.join("compose.yaml"), &Settings { name: None, variables, grace_s: 60, check })
+    load(
+        &folder.join("compose.yaml"),
+        &Settings {
+            name: None,
+            variables,
+            grace_s: 60,
+            check,
+        },
+    )
 }
 
 fn project(yaml: &str) -> Project {
@@ -41,12 +53,22 @@ fn one(keys: &str) -> String {
 }
 
 fn object<'a>(project: &'a Project, kind: Kind, name: &str) -> &'a Content {
-    let key = Key { kind, name: format!("{name}--{}", project.name) };
-    &project.objects.iter().find(|(known, _)| *known == key).expect("the project has this object").1
+    let key = Key {
+        kind,
+        name: format!("{name}--{}", project.name),
+    };
+    &project
+        .objects
+        .iter()
+        .find(|(known, _)| *known == key)
+        .expect("the project has this object")
+        .1
 }
 
 fn workload(project: &Project, name: &str) -> Workload {
-    let Content::Workload(workload) = object(project, Kind::Workload, name) else { unreachable!() };
+    let Content::Workload(workload) = object(project, Kind::Workload, name) else {
+        unreachable!()
+    };
     (**workload).clone()
 }
 
@@ -137,11 +159,13 @@ fn interpolates_as_compose_does() {
 #[test]
 fn environment_overrides_the_files_in_their_order() {
     let files = [
-        ("one", "# note\nA=1\nB=1 # note\nC=1\nexport D='$A\n#'\nE=\"$A\\t\\$A\"\r\nFROM_SHELL"),
+        (
+            "one",
+            "# note\nA=1\nB=1 # note\nC=1\nexport D='$A\n#'\nE=\"$A\\t\\$A\"\r\nFROM_SHELL",
+        ),
         ("two", "B=2$A\nC=2"),
     ];
-    let keys =
-        "env_file: [one, {path: two}, {path: three, required: false}], environment: {C: 3, F: true, UNSET: }";
+    let keys = "env_file: [one, {path: two}, {path: three, required: false}], environment: {C: 3, F: true, UNSET: }";
     let environment = container(&try_load(&one(keys), &files).unwrap()).environment;
     let expected = [
         ("A", "1"),
@@ -152,7 +176,12 @@ fn environment_overrides_the_files_in_their_order() {
         ("F", "true"),
         ("FROM_SHELL", "shell"),
     ];
-    assert_eq!(environment, expected.map(|(name, value)| (name.into(), value.into())).into());
+    assert_eq!(
+        environment,
+        expected
+            .map(|(name, value)| (name.into(), value.into()))
+            .into()
+    );
 }
 
 #[test]
@@ -161,32 +190,64 @@ fn command_replaces_only_the_arguments_of_the_image() {
         let container = container(&project(&one(keys)));
         (container.command.join("|"), container.arguments.join("|"))
     };
-    assert_eq!(parts(r#"command: "a 'b c' #d""#), (String::new(), "a|b c|#d".into()));
-    assert_eq!(parts("entrypoint: [sh, -c], command: [a b, 1]"), ("sh|-c".into(), "a b|1".into()));
-    assert_eq!(parts("entrypoint: [], command: a"), ("a".into(), String::new()));
+    assert_eq!(
+        parts(r#"command: "a 'b c' #d""#),
+        (String::new(), "a|b c|#d".into())
+    );
+    assert_eq!(
+        parts("entrypoint: [sh, -c], command: [a b, 1]"),
+        ("sh|-c".into(), "a b|1".into())
+    );
+    assert_eq!(
+        parts("entrypoint: [], command: a"),
+        ("a".into(), String::new())
+    );
 }
 
 #[test]
 fn a_service_without_restart_is_a_job() {
     let mode = |keys| workload(&project(&one(keys)), "a").mode;
     let job = |parallelism, restart, failures_max| {
-        Mode::Job(Job { parallelism, restart, failures_max, ..Job::default() })
+        Mode::Job(Job {
+            parallelism,
+            restart,
+            failures_max,
+            ..Job::default()
+        })
     };
     assert_eq!(mode("deploy: {replicas: 2}"), job(2, Restart::Never, 0));
-    assert_eq!(mode("restart: 'on-failure:3'"), job(1, Restart::OnFailure, 3));
+    assert_eq!(
+        mode("restart: 'on-failure:3'"),
+        job(1, Restart::OnFailure, 3)
+    );
     assert_eq!(mode("restart: unless-stopped"), Mode::Replicated);
-    assert_eq!(mode("restart: no, deploy: {restart_policy: {condition: any}}"), Mode::Replicated);
+    assert_eq!(
+        mode("restart: no, deploy: {restart_policy: {condition: any}}"),
+        Mode::Replicated
+    );
     assert_eq!(mode("deploy: {mode: global}"), Mode::Daemon);
 }
 
 #[test]
 fn a_health_check_never_restarts_a_container() {
-    let keys = "healthcheck: {test: a || b, interval: 1m30s, retries: '${UNSET:-5}', start_period: 9s}";
+    let keys =
+        "healthcheck: {test: a || b, interval: 1m30s, retries: '${UNSET:-5}', start_period: 9s}";
     let container = container(&project(&one(keys)));
     let probe = container.readiness.unwrap();
-    assert_eq!(probe.handler, Handler::Exec(["/bin/sh", "-c", "a || b"].map(String::from).into()));
-    assert_eq!((probe.period_s, probe.timeout_s, probe.failures), (90, 30, 5));
-    assert_eq!(container.startup.map(|probe| (probe.period_s, probe.failures)), Some((5, u32::MAX)));
+    assert_eq!(
+        probe.handler,
+        Handler::Exec(["/bin/sh", "-c", "a || b"].map(String::from).into())
+    );
+    assert_eq!(
+        (probe.period_s, probe.timeout_s, probe.failures),
+        (90, 30, 5)
+    );
+    assert_eq!(
+        container
+            .startup
+            .map(|probe| (probe.period_s, probe.failures)),
+        Some((5, u32::MAX))
+    );
     assert_eq!(container.liveness, None);
 }
 
@@ -204,8 +265,12 @@ services:
     depends_on: {{My_DB: {{condition: service_healthy}}, tools: {{condition: service_started, required: false}}}}"
         )
     };
-    let dependencies = workload(&project(&file("healthcheck: {test: [CMD, ready]}")), "a").dependencies;
-    let named: Vec<_> = dependencies.iter().map(|one| (one.workload.as_str(), one.condition)).collect();
+    let dependencies =
+        workload(&project(&file("healthcheck: {test: [CMD, ready]}")), "a").dependencies;
+    let named: Vec<_> = dependencies
+        .iter()
+        .map(|one| (one.workload.as_str(), one.condition))
+        .collect();
     assert_eq!(named, [("my-db--my-shop", Condition::Ready)]);
     assert!(problems(&file("restart: always")).contains("has no `healthcheck.test`"));
 }
@@ -221,43 +286,86 @@ fn each_name_is_a_service_and_the_first_has_the_ports() {
             unreachable!()
         };
         assert!(options.includes_unready && !options.has_cluster_address);
-        ports.iter().map(|(Port { number, is_udp }, target)| (*number, *target, *is_udp)).collect::<Vec<_>>()
+        ports
+            .iter()
+            .map(|(Port { number, is_udp }, target)| (*number, *target, *is_udp))
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         ports("a"),
-        [(8080, 80, false), (90, 90, false), (70, 60, true), (71, 61, true), (51, 50, false)]
+        [
+            (8080, 80, false),
+            (90, 90, false),
+            (70, 60, true),
+            (71, 61, true),
+            (51, 50, false)
+        ]
     );
     assert!(ports("b").is_empty() && ports("c").is_empty());
-    assert!(project.notes.iter().any(|note| note.contains("address before a port")));
-    assert!(problems("services: {a_b: {image: box}, a-b: {image: box}}").contains("also has the name a-b"));
+    assert!(
+        project
+            .notes
+            .iter()
+            .any(|note| note.contains("address before a port"))
+    );
+    assert!(
+        problems("services: {a_b: {image: box}, a-b: {image: box}}")
+            .contains("also has the name a-b")
+    );
 }
 
 #[test]
 fn a_file_drops_only_the_old_names_of_its_own_services() {
     let old = project("services: {a: {image: box, container_name: alias}, b: {image: box}}");
     let new = project(&one(""));
-    let dropped = old.objects.iter().filter(|(key, content)| new.has_dropped(key, content));
-    assert_eq!(dropped.map(|(key, _)| &*key.name).collect::<Vec<_>>(), ["alias--my-shop"]);
+    let dropped = old
+        .objects
+        .iter()
+        .filter(|(key, content)| new.has_dropped(key, content));
+    assert_eq!(
+        dropped.map(|(key, _)| &*key.name).collect::<Vec<_>>(),
+        ["alias--my-shop"]
+    );
 }
 
 #[test]
 fn volumes_become_claims_and_read_only_mounts_become_files() {
-    let keys =
-        "volumes: ['data:/data', 'old:/old:ro,nocopy', './site:/site:ro'], secrets: [key], tmpfs: /run/a";
-    let yaml =
-        one(keys) + "\nvolumes: {data: , old: {external: true}}\nsecrets: {key: {environment: FROM_SHELL}}";
+    let keys = "volumes: ['data:/data', 'old:/old:ro,nocopy', './site:/site:ro'], secrets: [key], tmpfs: /run/a";
+    let yaml = one(keys)
+        + "\nvolumes: {data: , old: {external: true}}\nsecrets: {key: {environment: FROM_SHELL}}";
     let project = try_load(&yaml, &[("site/index", "hi")]).unwrap();
-    let Container { volumes, files, directories, modes, .. } = container(&project);
+    let Container {
+        volumes,
+        files,
+        directories,
+        modes,
+        ..
+    } = container(&project);
     assert_eq!(modes["/site/index"], 0o444);
     assert_eq!(volumes["/data"].claim.as_deref(), Some("data--my-shop"));
     assert!(volumes["/data"].is_seeded && volumes["/run/a"].is_memory);
     assert!(volumes["/old"].is_read_only && !volumes["/old"].is_seeded);
-    assert_eq!(project.external, [Key { kind: Kind::Claim, name: "old".into() }]);
-    assert_eq!((&*files["/site/index"], &*files["/run/secrets/key"]), ("aGk=", "c2hlbGw="));
+    assert_eq!(
+        project.external,
+        [Key {
+            kind: Kind::Claim,
+            name: "old".into()
+        }]
+    );
+    assert_eq!(
+        (&*files["/site/index"], &*files["/run/secrets/key"]),
+        ("aGk=", "c2hlbGw=")
+    );
     assert!(directories.contains("/site"));
     for (key, content) in project.objects {
-        let manifest = Manifest { content, kubernetes: None };
-        assert!(owns("my-shop", &key, &manifest) && !owns("shop", &key, &manifest), "{key:?}");
+        let manifest = Manifest {
+            content,
+            kubernetes: None,
+        };
+        assert!(
+            owns("my-shop", &key, &manifest) && !owns("shop", &key, &manifest),
+            "{key:?}"
+        );
     }
 }
 
@@ -278,15 +386,21 @@ services:
     assert_eq!(workload(&project, "c").selector["node"], "nas");
     assert!(workload(&project, "d").selector.is_empty());
     assert!(
-        problems(&file("deploy: {placement: {constraints: [node.hostname==pi]}}"))
-            .contains("shares a volume")
+        problems(&file(
+            "deploy: {placement: {constraints: [node.hostname==pi]}}"
+        ))
+        .contains("shares a volume")
     );
 }
 
 #[test]
 fn limits_are_not_reservations() {
-    let keys = "cpus: 0.5, deploy: {resources: {limits: {memory: 1.5G}, reservations: {memory: 64mb}}}";
+    let keys =
+        "cpus: 0.5, deploy: {resources: {limits: {memory: 1.5G}, reservations: {memory: 64mb}}}";
     let container = container(&project(&one(keys)));
-    assert_eq!((container.memory_bytes, container.memory_request_bytes), (3 << 29, Some(64 << 20)));
+    assert_eq!(
+        (container.memory_bytes, container.memory_request_bytes),
+        (3 << 29, Some(64 << 20))
+    );
     assert_eq!(container.millicpus, 500);
 }

@@ -19,7 +19,8 @@ use crate::limits::{REPLY_MAX, REQUEST_TIMEOUT};
 use crate::template::CLIENT_PORT;
 use crate::{Assignment, now_ms};
 
-const SILENT: &str = "etcd does not answer; a majority of its members must be running and reachable";
+const SILENT: &str =
+    "etcd does not answer; a majority of its members must be running and reachable";
 
 /// A connection to one member.
 pub(crate) struct Client(SendRequest<String>);
@@ -48,34 +49,49 @@ impl Client {
                 tokio::spawn(connection);
                 let mut client = Self(sender);
                 let prefix = format!("{uid:x}-");
-                let is_ours = client.members().await?.iter().any(|member| member.name.starts_with(&prefix));
+                let is_ours = client
+                    .members()
+                    .await?
+                    .iter()
+                    .any(|member| member.name.starts_with(&prefix));
                 ensure!(is_ours, "{address} belongs to the etcd of another workload");
                 Ok(client)
             })
         });
-        Ok(timeout(REQUEST_TIMEOUT, select_ok(attempts)).await.context(SILENT)?.context(SILENT)?.0)
+        Ok(timeout(REQUEST_TIMEOUT, select_ok(attempts))
+            .await
+            .context(SILENT)?
+            .context(SILENT)?
+            .0)
     }
 
     /// The current members.
     pub(crate) async fn members(&mut self) -> Result<Vec<Entry>> {
         // etcd 3.4 answers from the member's local state. A quorum read brings that state up to date first.
         self.read("/hopmesh").await?;
-        Ok(Vec::deserialize(&self.call("cluster/member/list", json!({})).await?["members"])?)
+        Ok(Vec::deserialize(
+            &self.call("cluster/member/list", json!({})).await?["members"],
+        )?)
     }
 
     /// Reads a key through a quorum.
     pub(crate) async fn read(&mut self, key: &str) -> Result<Value> {
-        self.call("kv/range", json!({ "key": BASE64.encode(key.as_bytes()) })).await
+        self.call("kv/range", json!({ "key": BASE64.encode(key.as_bytes()) }))
+            .await
     }
 
     /// Sends one request. A request that returns an error may still take effect.
     pub(crate) async fn call(&mut self, path: &str, body: Value) -> Result<Value> {
         let exchange = async {
-            let request =
-                hyper::Request::post(format!("/v3/{path}")).header("host", "etcd").body(body.to_string())?;
+            let request = hyper::Request::post(format!("/v3/{path}"))
+                .header("host", "etcd")
+                .body(body.to_string())?;
             self.0.ready().await?;
             let (head, body) = self.0.send_request(request).await?.into_parts();
-            let body = Limited::new(body, REPLY_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
+            let body = Limited::new(body, REPLY_MAX)
+                .collect()
+                .await
+                .map_err(anyhow::Error::from_boxed)?;
             let reply: Value = serde_json::from_slice(&body.to_bytes())?;
             if !head.status.is_success() || !reply["error"].is_null() {
                 bail!("etcd has refused {path}: {}", reply["error"]);
@@ -99,17 +115,30 @@ impl Lock {
     pub(crate) fn new(name: &str, assignment: &Assignment) -> Self {
         let Founder { node, disk, .. } = &assignment.machine;
         let owner = BASE64.encode(format!("{node} {disk:x}").as_bytes());
-        Self { key: format!("/hopmesh/{name}"), owner, lease: None, state: work_placement::Lock::default() }
+        Self {
+            key: format!("/hopmesh/{name}"),
+            owner,
+            lease: None,
+            state: work_placement::Lock::default(),
+        }
     }
 
     /// Takes or renews the lock, and returns the new fence.
     pub(crate) async fn acquire(&mut self, client: &mut Client) -> Result<u64> {
         let sent_ms = now_ms();
         let lease = match &self.lease {
-            Some(id) => client.call("lease/keepalive", json!({ "ID": id })).await?["result"].clone(),
-            None => client.call("lease/grant", json!({ "TTL": LOCK_TTL_MS / 1000 })).await?,
+            Some(id) => {
+                client.call("lease/keepalive", json!({ "ID": id })).await?["result"].clone()
+            }
+            None => {
+                client
+                    .call("lease/grant", json!({ "TTL": LOCK_TTL_MS / 1000 }))
+                    .await?
+            }
         };
-        let ttl_s = lease["TTL"].as_str().and_then(|ttl| ttl.parse::<u32>().ok());
+        let ttl_s = lease["TTL"]
+            .as_str()
+            .and_then(|ttl| ttl.parse::<u32>().ok());
         self.lease = ttl_s.map(|_| lease["ID"].clone());
         let ttl_s = ttl_s.context("the lease in etcd has expired")?;
         let current = client.read(&self.key).await?;
@@ -121,12 +150,18 @@ impl Lock {
         let entry = &current["kvs"][0];
         if entry["lease"] != lease["ID"] {
             let is_free = entry.is_null() || entry["value"] == self.owner;
-            if !is_free || !self.replace(client, entry["mod_revision"].as_str().unwrap_or("0")).await? {
+            if !is_free
+                || !self
+                    .replace(client, entry["mod_revision"].as_str().unwrap_or("0"))
+                    .await?
+            {
                 bail!("another machine has the lock");
             }
         }
         self.state.confirm(sent_ms, u64::from(ttl_s) * 1000);
-        self.state.fence_ms(now_ms()).context("etcd has answered too late")
+        self.state
+            .fence_ms(now_ms())
+            .context("etcd has answered too late")
     }
 
     /// Writes the key unless it has changed since this revision.

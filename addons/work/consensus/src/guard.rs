@@ -49,7 +49,11 @@ impl Guard {
     /// Creates a guard without connecting to etcd.
     pub fn new(assignment: Assignment) -> Self {
         let lock = Lock::new(&format!("slots/{}", assignment.ordinal), &assignment);
-        Self { assignment, lock, client: None }
+        Self {
+            assignment,
+            lock,
+            client: None,
+        }
     }
 
     /// Waits until the pod may start, and completes its environment and its fence. `report` gets each new reason for waiting.
@@ -82,7 +86,9 @@ impl Guard {
             };
             match renewal {
                 Ok(()) => sleep(Duration::from_millis(LOCK_INTERVAL_MS)).await,
-                Err(error) if now_ms() >= fence_ms => return format!("it has lost its lock: {error}"),
+                Err(error) if now_ms() >= fence_ms => {
+                    return format!("it has lost its lock: {error}");
+                }
                 Err(_) => sleep(RETRY).await,
             }
         }
@@ -103,7 +109,11 @@ impl Guard {
         let variables = if self.assignment.is_member() {
             member::admit(&self.assignment, repair).await?
         } else {
-            self.assignment.endpoints().map(|urls| ("ETCD_ENDPOINTS".to_owned(), urls)).into_iter().collect()
+            self.assignment
+                .endpoints()
+                .map(|urls| ("ETCD_ENDPOINTS".to_owned(), urls))
+                .into_iter()
+                .collect()
         };
         for container in &mut pod.containers {
             container.environment.extend(variables.clone());
@@ -129,18 +139,27 @@ impl Assignment {
 
     /// The URLs for clients. They name slots, so they stay valid when a member is replaced.
     fn endpoints(&self) -> Option<String> {
-        let urls: Vec<_> =
-            (0..).zip(&self.head.founders).map(|(ordinal, _)| self.client_url(ordinal)).collect();
+        let urls: Vec<_> = (0..)
+            .zip(&self.head.founders)
+            .map(|(ordinal, _)| self.client_url(ordinal))
+            .collect();
         (!urls.is_empty()).then(|| urls.join(","))
     }
 
     pub(crate) fn client_url(&self, ordinal: u32) -> String {
-        format!("http://{ordinal}.{}{SUFFIX}.{}:{CLIENT_PORT}", owner(&self.workload), self.domain)
+        format!(
+            "http://{ordinal}.{}{SUFFIX}.{}:{CLIENT_PORT}",
+            owner(&self.workload),
+            self.domain
+        )
     }
 
     /// The peer URL of a member. It names a pod on one machine, regardless of the pod's address and health.
     pub(crate) fn peer_url(&self, ordinal: u32, node_name: &str) -> String {
-        format!("http://{}-{ordinal}.{node_name}.{}:{PEER_PORT}", self.workload, self.domain)
+        format!(
+            "http://{}-{ordinal}.{node_name}.{}:{PEER_PORT}",
+            self.workload, self.domain
+        )
     }
 
     pub(crate) fn own_url(&self) -> String {
@@ -150,16 +169,29 @@ impl Assignment {
     /// Whether a pod of this etcd has this peer URL.
     pub(crate) fn is_at(&self, pod: &Replica, url: &str) -> bool {
         pod.workload == self.workload
-            && pod.node.as_ref().is_some_and(|node| self.peer_url(pod.ordinal, node) == url)
+            && pod
+                .node
+                .as_ref()
+                .is_some_and(|node| self.peer_url(pod.ordinal, node) == url)
     }
 
     /// Connects to one of the wanted members.
     pub(crate) async fn connect(&self, is_wanted: impl Fn(&Replica) -> bool) -> Result<Client> {
         let name = format!("{}{SUFFIX}", owner(&self.workload));
-        let address =
-            |pod: &Replica| pod.addresses.first().copied().filter(|_| pod.workload == name && is_wanted(pod));
-        let addresses: Vec<_> =
-            self.state.borrow().replicas.iter().filter_map(address).take(ENDPOINTS_MAX).collect();
+        let address = |pod: &Replica| {
+            pod.addresses
+                .first()
+                .copied()
+                .filter(|_| pod.workload == name && is_wanted(pod))
+        };
+        let addresses: Vec<_> = self
+            .state
+            .borrow()
+            .replicas
+            .iter()
+            .filter_map(address)
+            .take(ENDPOINTS_MAX)
+            .collect();
         Client::connect(&addresses, self.head.uid).await
     }
 }

@@ -22,5 +22,7 @@ pub use template::{found, is_installed, members, owner};
 
 /// The time on `CLOCK_BOOTTIME`, which placement and fences use. It continues while the machine sleeps.
 pub fn now_ms() -> u64 {
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default().as_millis() as u64
+    Duration::try_from(clock_gettime(ClockId::Boottime))
+        .unwrap_or_default()
+        .as_millis() as u64
 }

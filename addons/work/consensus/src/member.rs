@@ -49,27 +49,57 @@ pub(crate) async fn admit(assignment: &Assignment, repair: &mut Repair) -> Resul
         Some(membership) if membership.stage != Stage::Removed => membership,
         Some(_) | None => {
             let (id, peers) = repair.join(assignment).await?;
-            Membership { id: Some(id), url: assignment.own_url(), peers, stage: Stage::New }
+            Membership {
+                id: Some(id),
+                url: assignment.own_url(),
+                peers,
+                stage: Stage::New,
+            }
         }
     };
     membership.save(assignment)?;
-    let Membership { id, url, peers, stage } = membership;
+    let Membership {
+        id,
+        url,
+        peers,
+        stage,
+    } = membership;
     let uid = format!("{:x}", assignment.head.uid);
     let name = |url: &str| {
-        format!("{uid}-{}", url.trim_start_matches("http://").split('.').next().unwrap_or_default())
+        format!(
+            "{uid}-{}",
+            url.trim_start_matches("http://")
+                .split('.')
+                .next()
+                .unwrap_or_default()
+        )
     };
-    let peers: Vec<_> = peers.iter().map(|url| format!("{}={url}", name(url))).collect();
+    let peers: Vec<_> = peers
+        .iter()
+        .map(|url| format!("{}={url}", name(url)))
+        .collect();
     let environment = [
         ("MAY_BE_EMPTY", (stage == Stage::New).to_string()),
         ("ETCD_NAME", name(&url)),
-        ("ETCD_DATA_DIR", format!("{DATA}/member-{uid}-{}", id.as_deref().unwrap_or("founder"))),
-        ("ETCD_ADVERTISE_CLIENT_URLS", assignment.client_url(assignment.ordinal)),
+        (
+            "ETCD_DATA_DIR",
+            format!("{DATA}/member-{uid}-{}", id.as_deref().unwrap_or("founder")),
+        ),
+        (
+            "ETCD_ADVERTISE_CLIENT_URLS",
+            assignment.client_url(assignment.ordinal),
+        ),
         ("ETCD_INITIAL_ADVERTISE_PEER_URLS", url),
         ("ETCD_INITIAL_CLUSTER", peers.join(",")),
-        ("ETCD_INITIAL_CLUSTER_STATE", if id.is_none() { "new" } else { "existing" }.to_owned()),
+        (
+            "ETCD_INITIAL_CLUSTER_STATE",
+            if id.is_none() { "new" } else { "existing" }.to_owned(),
+        ),
         ("ETCD_INITIAL_CLUSTER_TOKEN", uid),
     ];
-    Ok(environment.map(|(name, value)| (name.to_owned(), value)).into())
+    Ok(environment
+        .map(|(name, value)| (name.to_owned(), value))
+        .into())
 }
 
 /// Returns when a quorum no longer lists the member. Removes the member if it stays silent while the others
@@ -79,7 +109,11 @@ pub(crate) async fn supervise(assignment: &Assignment) -> String {
     let mut repair = Repair::new(assignment);
     let mut silent_since_ms = now_ms();
     loop {
-        if assignment.connect(|pod| assignment.is_at(pod, &url)).await.is_ok() {
+        if assignment
+            .connect(|pod| assignment.is_at(pod, &url))
+            .await
+            .is_ok()
+        {
             Membership::advance(assignment, Stage::Answered);
             sleep(CHECK_INTERVAL).await;
             silent_since_ms = now_ms();
@@ -106,16 +140,26 @@ impl Membership {
     fn found(assignment: &Assignment) -> Option<Self> {
         let founders = &assignment.head.founders;
         let Founder { node, disk, .. } = &assignment.machine;
-        let own =
-            founders.get(assignment.ordinal as usize).filter(|own| own.node == *node && own.disk == *disk)?;
+        let own = founders
+            .get(assignment.ordinal as usize)
+            .filter(|own| own.node == *node && own.disk == *disk)?;
         let url = |(ordinal, founder): (u32, &Founder)| assignment.peer_url(ordinal, &founder.name);
         let peers = (0..).zip(founders).map(url).collect();
-        Some(Self { id: None, url: url((assignment.ordinal, own)), peers, stage: Stage::New })
+        Some(Self {
+            id: None,
+            url: url((assignment.ordinal, own)),
+            peers,
+            stage: Stage::New,
+        })
     }
 
     fn advance(assignment: &Assignment, stage: Stage) {
         let saved = Self::load(assignment).and_then(|stored| match stored {
-            Some(membership) if membership.stage != stage => Self { stage, ..membership }.save(assignment),
+            Some(membership) if membership.stage != stage => Self {
+                stage,
+                ..membership
+            }
+            .save(assignment),
             Some(_) | None => Ok(()),
         });
         if let Err(error) = saved {
@@ -125,7 +169,10 @@ impl Membership {
 
     /// The file outlives the workload, because it is the only proof that this machine has founded the etcd.
     fn path(assignment: &Assignment) -> PathBuf {
-        assignment.directory.join(format!("etcd-{:x}-{}.json", assignment.head.uid, assignment.ordinal))
+        assignment.directory.join(format!(
+            "etcd-{:x}-{}.json",
+            assignment.head.uid, assignment.ordinal
+        ))
     }
 
     fn load(assignment: &Assignment) -> Result<Option<Self>> {
@@ -157,19 +204,32 @@ pub(crate) struct Repair {
 
 impl Repair {
     pub(crate) fn new(assignment: &Assignment) -> Self {
-        Self { lock: Lock::new("members", assignment), silent: None }
+        Self {
+            lock: Lock::new("members", assignment),
+            silent: None,
+        }
     }
 
     /// Adds this machine. Returns its member ID and the peer URLs of all members.
     pub(crate) async fn join(&mut self, assignment: &Assignment) -> Result<(String, Vec<String>)> {
         let url = assignment.own_url();
-        ensure!(!is_leaving(assignment, &url), "its machine hands the slot over");
+        ensure!(
+            !is_leaving(assignment, &url),
+            "its machine hands the slot over"
+        );
         let mut client = self.vacate(assignment).await?;
         let add = async |client: &mut Client, members: Vec<Entry>| {
-            ensure!(predecessor(assignment, &members).is_none(), "another machine has joined first");
-            let added = client.call("cluster/member/add", json!({ "peerURLs": [url] })).await?;
-            let id: u64 =
-                added["member"]["ID"].as_str().context("etcd has returned no member ID")?.parse()?;
+            ensure!(
+                predecessor(assignment, &members).is_none(),
+                "another machine has joined first"
+            );
+            let added = client
+                .call("cluster/member/add", json!({ "peerURLs": [url] }))
+                .await?;
+            let id: u64 = added["member"]["ID"]
+                .as_str()
+                .context("etcd has returned no member ID")?
+                .parse()?;
             tracing::info!("added {url} to its etcd");
             let others = members.into_iter().flat_map(|member| member.peer_urls);
             Ok((id.to_string(), others.chain([url.clone()]).collect()))
@@ -180,30 +240,46 @@ impl Repair {
     /// Removes the member of this slot, if it is silent or asks for a successor.
     pub(crate) async fn vacate(&mut self, assignment: &Assignment) -> Result<Client> {
         let silent = self.silent.take();
-        let mut client = assignment.connect(|pod| pod.ordinal != assignment.ordinal).await?;
+        let mut client = assignment
+            .connect(|pod| pod.ordinal != assignment.ordinal)
+            .await?;
         let members = client.members().await?;
-        let Some(old @ Entry { id, peer_urls: [url], .. }) = predecessor(assignment, &members) else {
+        let Some(
+            old @ Entry {
+                id,
+                peer_urls: [url],
+                ..
+            },
+        ) = predecessor(assignment, &members)
+        else {
             return Ok(client);
         };
         let is_healthy = probe(assignment, old).await.is_ok();
         if is_healthy {
             ensure!(is_leaving(assignment, url), "{url} is a healthy member");
         } else {
-            let (_, since_ms) = self
-                .silent
-                .insert(silent.filter(|silent| silent.0 == *id).unwrap_or_else(|| (id.clone(), now_ms())));
+            let (_, since_ms) = self.silent.insert(
+                silent
+                    .filter(|silent| silent.0 == *id)
+                    .unwrap_or_else(|| (id.clone(), now_ms())),
+            );
             ensure!(now_ms() >= *since_ms + SILENT_MS, "{url} may still return");
         }
         let size = assignment.head.founders.len();
         let remove = async |client: &mut Client, members: Vec<Entry>| {
             let remaining_min = if is_healthy { size - 1 } else { size / 2 + 1 };
-            ensure!(members.len() > remaining_min, "another member is being replaced");
+            ensure!(
+                members.len() > remaining_min,
+                "another member is being replaced"
+            );
             if is_healthy {
                 try_join_all(members.iter().map(|member| probe(assignment, member)))
                     .await
                     .context("another member is not healthy")?;
             }
-            client.call("cluster/member/remove", json!({ "ID": id })).await
+            client
+                .call("cluster/member/remove", json!({ "ID": id }))
+                .await
         };
         self.change(&mut client, remove).await?;
         tracing::info!("removed {url} from its etcd");
@@ -226,17 +302,25 @@ impl Repair {
 
 fn predecessor<'a>(assignment: &Assignment, members: &'a [Entry]) -> Option<&'a Entry> {
     members.iter().find(|member| {
-        member.peer_urls[0].starts_with(&format!("http://{}-{}.", assignment.workload, assignment.ordinal))
+        member.peer_urls[0].starts_with(&format!(
+            "http://{}-{}.",
+            assignment.workload, assignment.ordinal
+        ))
     })
 }
 
 async fn probe(assignment: &Assignment, member: &Entry) -> Result<Client> {
-    assignment.connect(|pod| assignment.is_at(pod, &member.peer_urls[0])).await
+    assignment
+        .connect(|pod| assignment.is_at(pod, &member.peer_urls[0]))
+        .await
 }
 
 fn is_leaving(assignment: &Assignment, url: &str) -> bool {
     let state = assignment.state.borrow();
-    state.replicas.iter().any(|pod| pod.phase == Phase::Stopping && assignment.is_at(pod, url))
+    state
+        .replicas
+        .iter()
+        .any(|pod| pod.phase == Phase::Stopping && assignment.is_at(pod, url))
 }
 
 #[cfg(test)]
@@ -253,13 +337,25 @@ mod tests {
     #[tokio::test]
     async fn an_etcd_is_founded_only_once() -> Result<()> {
         let directory = tempfile::tempdir()?;
-        let founders =
-            ["a", "b", "c"].map(|name| Founder { node: name.into(), name: name.into(), disk: 1 }).into();
-        let machine = |node: &str, disk| Founder { node: node.into(), name: "a".into(), disk };
+        let founders = ["a", "b", "c"]
+            .map(|name| Founder {
+                node: name.into(),
+                name: name.into(),
+                disk: 1,
+            })
+            .into();
+        let machine = |node: &str, disk| Founder {
+            node: node.into(),
+            name: "a".into(),
+            disk,
+        };
         let assignment = Assignment {
             workload: "db-etcd".into(),
             ordinal: 0,
-            head: Head { founders, ..Head::default() },
+            head: Head {
+                founders,
+                ..Head::default()
+            },
             is_exclusive: false,
             machine: machine("a", 1),
             domain: "home.internal".into(),
@@ -267,17 +363,29 @@ mod tests {
             state: tokio::sync::watch::channel(work_model::State::default()).1,
         };
         assert_eq!(
-            start(&Assignment { machine: machine("a", 2), ..assignment.clone() }).await,
+            start(&Assignment {
+                machine: machine("a", 2),
+                ..assignment.clone()
+            })
+            .await,
             None,
             "a founder with a new disk must not start"
         );
         assert_eq!(
-            start(&Assignment { machine: machine("d", 1), ..assignment.clone() }).await,
+            start(&Assignment {
+                machine: machine("d", 1),
+                ..assignment.clone()
+            })
+            .await,
             None,
             "only a founder may start a new etcd"
         );
         assert_eq!(
-            start(&Assignment { ordinal: 1, ..assignment.clone() }).await,
+            start(&Assignment {
+                ordinal: 1,
+                ..assignment.clone()
+            })
+            .await,
             None,
             "a founder must not start in another founder's slot"
         );
@@ -297,21 +405,36 @@ mod tests {
         };
         assert!(runs_without_data().await?);
         Membership::advance(&assignment, Stage::Answered);
-        assert!(!runs_without_data().await?, "a member that has lost its volume must not run");
+        assert!(
+            !runs_without_data().await?,
+            "a member that has lost its volume must not run"
+        );
         Membership::advance(&assignment, Stage::Removed);
-        assert_eq!(start(&assignment).await, None, "a replaced member must not start");
+        assert_eq!(
+            start(&assignment).await,
+            None,
+            "a replaced member must not start"
+        );
         Ok(())
     }
 
     #[test]
     fn reads_a_membership_file_of_the_oldest_version() {
-        let text =
-            include_str!("../../../../tests/compatibility/3b3775b/host/work/etcd-abfcaef56bdca070-1.json");
-        let Membership { id, url, peers, stage } = serde_json::from_str(text).unwrap();
+        let text = include_str!(
+            "../../../../tests/compatibility/3b3775b/host/work/etcd-abfcaef56bdca070-1.json"
+        );
+        let Membership {
+            id,
+            url,
+            peers,
+            stage,
+        } = serde_json::from_str(text).unwrap();
         assert!(
             id.is_none() && stage == Stage::Answered,
             "the member must be a founder that has already answered"
         );
-        assert!(url.ends_with(".host.home.internal:2380") && peers.len() == 3 && peers.contains(&url));
+        assert!(
+            url.ends_with(".host.home.internal:2380") && peers.len() == 3 && peers.contains(&url)
+        );
     }
 }

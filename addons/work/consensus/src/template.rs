@@ -42,19 +42,38 @@ pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
         return None;
     }
     let volume = |path: &str, name: &str, is_persistent| {
-        (path.to_owned(), Volume { name: name.to_owned(), is_persistent, ..Volume::default() })
+        (
+            path.to_owned(),
+            Volume {
+                name: name.to_owned(),
+                is_persistent,
+                ..Volume::default()
+            },
+        )
     };
     let container = Container {
         name: "etcd".to_owned(),
-        command: ["/bin/sh", "-ec", include_str!("member.sh"), PROGRAM].map(String::from).into(),
-        environment: SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        command: ["/bin/sh", "-ec", include_str!("member.sh"), PROGRAM]
+            .map(String::from)
+            .into(),
+        environment: SETTINGS
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
         volumes: [volume(DATA, "data", true), volume(RUN, "run", false)].into(),
         memory_bytes: MEMBER_MEMORY_BYTES,
         ..Container::default()
     };
-    let ports = vec![Port { number: CLIENT_PORT, is_udp: false }];
+    let ports = vec![Port {
+        number: CLIENT_PORT,
+        is_udp: false,
+    }];
     let health = "http:/health".to_owned();
-    let template = Template { containers: vec![container], ports, health, ..Template::default() };
+    let template = Template {
+        containers: vec![container],
+        ports,
+        health,
+        ..Template::default()
+    };
     // Members need separate machines, so they cannot follow a workload to a single one.
     let mut selector = workload.selector.clone();
     selector.remove("node");
@@ -80,14 +99,32 @@ pub fn found(
         return Ok(());
     }
     // Two machines could add different founders to an existing workload at once.
-    let is_new = head.founders.is_empty() && view.workloads.values().all(|spec| spec.uid != head.uid);
-    let Some((_, Workload { replicas, selector, .. })) = members("", workload).filter(|_| is_new) else {
+    let is_new =
+        head.founders.is_empty() && view.workloads.values().all(|spec| spec.uid != head.uid);
+    let Some((
+        _,
+        Workload {
+            replicas, selector, ..
+        },
+    )) = members("", workload).filter(|_| is_new)
+    else {
         return Err(Error::Invalid(
-            "the size of a workload's etcd cannot change; stop the workload and run it again".to_owned(),
+            "the size of a workload's etcd cannot change; stop the workload and run it again"
+                .to_owned(),
         ));
     };
-    let needs = Resources { memory_bytes: MEMBER_MEMORY_BYTES, millicpus: 0 };
-    let spec = Spec { uid: head.uid, replicas, selector, forbidden, needs, ..Spec::default() };
+    let needs = Resources {
+        memory_bytes: MEMBER_MEMORY_BYTES,
+        millicpus: 0,
+    };
+    let spec = Spec {
+        uid: head.uid,
+        replicas,
+        selector,
+        forbidden,
+        needs,
+        ..Spec::default()
+    };
     head.founders = work_placement::founders(view, &spec).map_err(|unable| {
         let able = view.machines.len() - unable.len();
         let reasons: String = unable.iter().map(|(name, obstacle)| format!("\n  {name} {obstacle}")).collect();

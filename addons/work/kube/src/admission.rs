@@ -22,14 +22,20 @@ pub(crate) fn remove_derived(
     state: &State,
     report: &mut Report,
 ) {
-    let stored =
-        state.objects.get(key).map(|stored| export::object(key, &stored.manifest).1).unwrap_or_default();
+    let stored = state
+        .objects
+        .get(key)
+        .map(|stored| export::object(key, &stored.manifest).1)
+        .unwrap_or_default();
     if object.at("spec.nodeName") == current.object.at("spec.nodeName") {
         object.set("spec.nodeName", stored.at("spec.nodeName").clone());
     }
     if current.id.resource == Resource::Node {
         let mut labels = object.at("metadata.labels").labels();
-        let machines = state.machines.iter().filter(|machine| machine.name == current.id.name);
+        let machines = state
+            .machines
+            .iter()
+            .filter(|machine| machine.name == current.id.name);
         for (key, value) in machines.flat_map(|machine| own_labels(machine, state)) {
             let is_kept = labels.remove(&key) == Some(value);
             report.require(
@@ -43,10 +49,15 @@ pub(crate) fn remove_derived(
 
 /// Removes the values that an exported object carries, and that the server sets again.
 pub(crate) fn remove_assigned(key: &Key, object: &mut Value) {
-    if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+    if let Some(annotations) = object
+        .pointer_mut("/metadata/annotations")
+        .and_then(Value::as_object_mut)
+    {
         annotations.remove(REVISION);
     }
-    if key.kind == Kind::Service && *object.at("spec.clusterIP") == cluster_address(&key.name).to_string() {
+    if key.kind == Kind::Service
+        && *object.at("spec.clusterIP") == cluster_address(&key.name).to_string()
+    {
         object.set("spec.clusterIP", ());
     }
 }
@@ -59,21 +70,37 @@ pub(crate) fn allocate_node_ports(
     state: &State,
 ) -> Result<()> {
     let is_needed = content::has_node_ports(&service["spec"]);
-    let number = |port: &Value| u16::try_from(port["nodePort"].integer()?).ok().filter(|number| *number > 0);
+    let number = |port: &Value| {
+        u16::try_from(port["nodePort"].integer()?)
+            .ok()
+            .filter(|number| *number > 0)
+    };
     let others = state.objects.iter().filter(|(other, _)| *other != key);
-    let mut taken: BTreeSet<_> = others.flat_map(|(_, other)| node_ports(&other.manifest.content)).collect();
+    let mut taken: BTreeSet<_> = others
+        .flat_map(|(_, other)| node_ports(&other.manifest.content))
+        .collect();
     taken.extend(service.at("spec.ports").items().iter().filter_map(number));
     // Two machines may allocate at the same time, so each name starts its search elsewhere.
     let start = cluster_address(&key.name).to_bits() as usize % NODE_PORTS.len();
     for port in items_mut(service, "spec.ports") {
-        let earlier =
-            current.at("spec.ports").items().iter().find(|old| old["name"] == port["name"]).and_then(number);
+        let earlier = current
+            .at("spec.ports")
+            .items()
+            .iter()
+            .find(|old| old["name"] == port["name"])
+            .and_then(number);
         if !is_needed && number(port) == earlier {
             port.set("nodePort", ());
         } else if is_needed && number(port).is_none() {
             let candidates = NODE_PORTS.cycle().skip(start).take(NODE_PORTS.len());
-            let free = earlier.into_iter().chain(candidates).find(|candidate| taken.insert(*candidate));
-            port.set("nodePort", free.context("all node ports are taken: delete a service")?);
+            let free = earlier
+                .into_iter()
+                .chain(candidates)
+                .find(|candidate| taken.insert(*candidate));
+            port.set(
+                "nodePort",
+                free.context("all node ports are taken: delete a service")?,
+            );
         }
     }
     Ok(())
@@ -93,7 +120,10 @@ pub(crate) fn check_immutable(
         }
         (old, new) => current["immutable"] == true && old != new,
     };
-    report.require(!is_changed, format_args!("{id} is immutable: delete it, and create it again"));
+    report.require(
+        !is_changed,
+        format_args!("{id} is immutable: delete it, and create it again"),
+    );
 }
 
 /// Refuses an anti-affinity between two workloads, because placement separates only the replicas of one.
@@ -104,21 +134,26 @@ pub(crate) fn check_anti_affinity(
     state: &State,
     report: &mut Report,
 ) {
-    let Content::Workload(own) = content else { return };
+    let Content::Workload(own) = content else {
+        return;
+    };
     for (key, stored) in &state.objects {
-        let Content::Workload(other) = &stored.manifest.content else { continue };
+        let Content::Workload(other) = &stored.manifest.content else {
+            continue;
+        };
         let (name, namespace) = Key::split(&key.name);
         if namespace == id.namespace
             && name != id.name
             && (own.is_one_per_machine || other.is_one_per_machine)
         {
             let (other_id, shown) = export::object(key, &stored.manifest);
-            let must_be_apart =
-                content::avoids(object.at(&id.resource.in_template("spec")), &other.template.labels)
-                    || content::avoids(
-                        shown.at(&other_id.resource.in_template("spec")),
-                        &own.template.labels,
-                    );
+            let must_be_apart = content::avoids(
+                object.at(&id.resource.in_template("spec")),
+                &other.template.labels,
+            ) || content::avoids(
+                shown.at(&other_id.resource.in_template("spec")),
+                &own.template.labels,
+            );
             report.require(
                 !must_be_apart,
                 format_args!(
@@ -140,21 +175,35 @@ pub(crate) fn keep_hidden(
     let (id, shown) = export::object(key, previous);
     let mut earlier = Report::default();
     let old = content::convert(&id, &shown, &mut earlier);
-    let Ok(known) = earlier.finish() else { return new };
+    let Ok(known) = earlier.finish() else {
+        return new;
+    };
     report.warnings.retain(|warning| !known.contains(warning));
     // Uncordoning also ends a drain.
-    if matches!(new, Content::Node { is_cordoned: false, .. } | Content::Service { .. })
-        || key.kind == Kind::Policy
+    if matches!(
+        new,
+        Content::Node {
+            is_cordoned: false,
+            ..
+        } | Content::Service { .. }
+    ) || key.kind == Kind::Policy
     {
         return new;
     }
-    let mut kept =
-        report.take(patch::rebase_content(&previous.content, &old, &new)).unwrap_or_else(|| new.clone());
-    if let (Content::Workload(kept), Content::Workload(old), Content::Workload(new)) = (&mut kept, &old, &new)
+    let mut kept = report
+        .take(patch::rebase_content(&previous.content, &old, &new))
+        .unwrap_or_else(|| new.clone());
+    if let (Content::Workload(kept), Content::Workload(old), Content::Workload(new)) =
+        (&mut kept, &old, &new)
     {
         // The health check of `hopmesh work run` is shown as this probe.
-        let probes =
-            [old, new].map(|workload| workload.template.containers.first().map(|one| &one.readiness));
+        let probes = [old, new].map(|workload| {
+            workload
+                .template
+                .containers
+                .first()
+                .map(|one| &one.readiness)
+        });
         if probes[0] != probes[1] {
             kept.template.health.clear();
         }
@@ -175,10 +224,16 @@ pub(crate) fn keep_hidden(
 
 /// Applies the settings of a workload's service account that its pods do not set themselves.
 pub(crate) fn inherit_from_account(id: &Id, object: &Value, content: &mut Content, state: &State) {
-    let Content::Workload(workload) = content else { return };
+    let Content::Workload(workload) = content else {
+        return;
+    };
     let spec = object.at(&id.resource.in_template("spec"));
-    let key = workload.template.account.clone().map(|name| Key { kind: Kind::Account, name });
-    let account = key.and_then(|key| Some(export::object(&key, &state.objects.get(&key)?.manifest).1));
+    let key = workload.template.account.clone().map(|name| Key {
+        kind: Kind::Account,
+        name,
+    });
+    let account =
+        key.and_then(|key| Some(export::object(&key, &state.objects.get(&key)?.manifest).1));
     let Some(account) = account else { return };
     workload.template.has_token = content::has_token(spec, &account);
     if spec["imagePullSecrets"].is_blank() {
@@ -205,6 +260,12 @@ pub(crate) fn heirs(account: &Key, state: &State) -> Vec<(Key, Manifest)> {
 }
 
 fn node_ports(content: &Content) -> Vec<u16> {
-    let Content::Service { options, .. } = content else { return Vec::new() };
-    options.ports.iter().filter_map(|port| port.node_port).collect()
+    let Content::Service { options, .. } = content else {
+        return Vec::new();
+    };
+    options
+        .ports
+        .iter()
+        .filter_map(|port| port.node_port)
+        .collect()
 }

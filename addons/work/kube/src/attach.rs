@@ -28,16 +28,30 @@ const CLOSE: u8 = 255;
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
-pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Request) -> Result<Response> {
+pub(crate) async fn logs(
+    cluster: &impl Cluster,
+    replica: &Replica,
+    request: &Request,
+) -> Result<Response> {
     let unsupported = ["limitBytes", "previous", "sinceSeconds", "sinceTime"];
     if let Some(option) = unsupported.into_iter().find(|option| request.flag(option)) {
-        return Err(Status::invalid(format!("Hopmesh does not support the log option {option}: use --tail")));
+        return Err(Status::invalid(format!(
+            "Hopmesh does not support the log option {option}: use --tail"
+        )));
     }
     let container = request.parameter("container");
     let follow = request.flag("follow");
     let tail = request.number("tailLines")?;
     let log = cluster
-        .attach(replica, Attach::Logs { container, follow, tail, timestamps: request.flag("timestamps") })
+        .attach(
+            replica,
+            Attach::Logs {
+                container,
+                follow,
+                tail,
+                timestamps: request.flag("timestamps"),
+            },
+        )
         .await?;
     let chunks = stream::unfold(log, async |mut log| match Frame::read(&mut log).await {
         Ok(Frame::Output(bytes) | Frame::Error(bytes)) => Some((bytes.into(), log)),
@@ -54,26 +68,37 @@ pub(crate) async fn process(
     request: &Request,
 ) -> Result<Response> {
     let is_offered = |protocol: &&str| {
-        request.header(SEC_WEBSOCKET_PROTOCOL).split(',').any(|name| name.trim() == *protocol)
+        request
+            .header(SEC_WEBSOCKET_PROTOCOL)
+            .split(',')
+            .any(|name| name.trim() == *protocol)
     };
     let upgrade = request.head.extensions.get::<OnUpgrade>().cloned();
     let Some((upgrade, protocol)) = upgrade.zip(PROTOCOLS.into_iter().find(is_offered)) else {
-        return Err(Status::invalid("this request needs a WebSocket: use kubectl 1.30 or later"));
+        return Err(Status::invalid(
+            "this request needs a WebSocket: use kubectl 1.30 or later",
+        ));
     };
     let head = hyper::Request::from_parts(request.head.clone(), ());
     let mut response =
         create_response_with_body(&head, || http::empty().into_body()).map_err(Status::invalid)?;
-    response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+    response
+        .headers_mut()
+        .insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
     let is_command = matches!(target, Attach::Exec { .. });
     // A client that only watches the main process must not close its input.
     let closes_input = is_command && !request.flag("stdin");
     let process = cluster.attach(replica, target).await;
     let permit = request.permit.clone();
     tokio::task::spawn_local(async move {
-        let (_permit, Ok(connection)) = (permit, upgrade.await) else { return };
-        let config =
-            WebSocketConfig::default().max_message_size(Some(BODY_MAX)).max_frame_size(Some(BODY_MAX));
-        let mut socket = Socket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
+        let (_permit, Ok(connection)) = (permit, upgrade.await) else {
+            return;
+        };
+        let config = WebSocketConfig::default()
+            .max_message_size(Some(BODY_MAX))
+            .max_frame_size(Some(BODY_MAX));
+        let mut socket =
+            Socket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
         // A failure is reported in the WebSocket. After a refused upgrade, kubectl would try SPDY and print that error.
         let status = match process {
             Ok(process) => relay(&mut socket, process, closes_input).await,
@@ -100,8 +125,11 @@ async fn relay(socket: &mut Socket, process: Stream, closes_input: bool) -> Opti
             let _ended = Frame::Input(Vec::new()).write(&mut writer).await;
         }
         while let Some(Ok(message)) = messages.next().await {
-            let message =
-                if message.is_binary() || message.is_text() { message.into_data() } else { continue };
+            let message = if message.is_binary() || message.is_text() {
+                message.into_data()
+            } else {
+                continue;
+            };
             for frame in input_frames(&message) {
                 let _ended = frame.write(&mut writer).await;
             }
@@ -115,28 +143,39 @@ async fn relay(socket: &mut Socket, process: Stream, closes_input: bool) -> Opti
 
 fn input_frames(message: &[u8]) -> Vec<Frame> {
     match message {
-        [STDIN, bytes @ ..] => bytes.chunks(FRAME_MAX).map(|chunk| Frame::Input(chunk.to_vec())).collect(),
+        [STDIN, bytes @ ..] => bytes
+            .chunks(FRAME_MAX)
+            .map(|chunk| Frame::Input(chunk.to_vec()))
+            .collect(),
         [CLOSE, STDIN] => vec![Frame::Input(Vec::new())],
         [RESIZE, size @ ..] => {
             let size: Value = serde_json::from_slice(size).unwrap_or_default();
             let side = |name: &str| u16::try_from(size[name].as_u64()?).ok();
             Vec::from_iter(
-                side("Width").zip(side("Height")).map(|(columns, rows)| Frame::Resize(columns, rows)),
+                side("Width")
+                    .zip(side("Height"))
+                    .map(|(columns, rows)| Frame::Resize(columns, rows)),
             )
         }
         _ => Vec::new(),
     }
 }
 
-async fn relay_output(mut reader: ReadHalf<Stream>, mut sink: impl Sink<Message> + Unpin) -> Option<Value> {
+async fn relay_output(
+    mut reader: ReadHalf<Stream>,
+    mut sink: impl Sink<Message> + Unpin,
+) -> Option<Value> {
     loop {
         match Frame::read(&mut reader).await {
             Ok(Frame::Output(bytes)) => sink.send(message(STDOUT, &bytes)).await.ok()?,
             Ok(Frame::Error(bytes)) => sink.send(message(STDERR, &bytes)).await.ok()?,
             Ok(Frame::Exit(0)) => return Some(json!({"status": "Success"})),
             Ok(Frame::Exit(code)) => {
-                let details = json!({"causes": [{"reason": "ExitCode", "message": code.to_string()}]});
-                return Some(json!({"status": "Failure", "reason": "NonZeroExitCode", "details": details}));
+                let details =
+                    json!({"causes": [{"reason": "ExitCode", "message": code.to_string()}]});
+                return Some(
+                    json!({"status": "Failure", "reason": "NonZeroExitCode", "details": details}),
+                );
             }
             _ => return Some(Status::unavailable("the connection to the pod has ended").to_json()),
         }
@@ -144,11 +183,21 @@ async fn relay_output(mut reader: ReadHalf<Stream>, mut sink: impl Sink<Message>
 }
 
 async fn finish(mut socket: Socket, status: &Value) {
-    if socket.send(message(STATUS, status.to_string().as_bytes())).await.is_ok() {
-        let normal = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+    if socket
+        .send(message(STATUS, status.to_string().as_bytes()))
+        .await
+        .is_ok()
+    {
+        let normal = CloseFrame {
+            code: CloseCode::Normal,
+            reason: "".into(),
+        };
         let _left = socket.close(Some(normal)).await;
         // Closing with unread input would reset the connection, and the client could lose the end of the output.
-        let _late = timeout(CLIENT_TIMEOUT, async { while let Some(Ok(_)) = socket.next().await {} }).await;
+        let _late = timeout(CLIENT_TIMEOUT, async {
+            while let Some(Ok(_)) = socket.next().await {}
+        })
+        .await;
     }
 }
 

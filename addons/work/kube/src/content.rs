@@ -44,7 +44,10 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
         Resource::ConfigMap => data(&object["binaryData"], &object["data"], report),
         Resource::Secret => {
             let is_token = object["type"] == "kubernetes.io/service-account-token";
-            report.require(!is_token, "a token is valid only in its own pod: omit the secret");
+            report.require(
+                !is_token,
+                "a token is valid only in its own pod: omit the secret",
+            );
             data(&object["data"], &object["stringData"], report)
         }
         Resource::Node => Content::Node {
@@ -53,8 +56,14 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
             labels: object.at("metadata.labels").labels(),
         },
         Resource::PersistentVolumeClaim => {
-            let is_shared = !object.at("spec.accessModes").items().contains(&"ReadWriteOncePod".into());
-            report.require(is_shared, "Hopmesh cannot keep a claim to one pod: use ReadWriteOnce");
+            let is_shared = !object
+                .at("spec.accessModes")
+                .items()
+                .contains(&"ReadWriteOncePod".into());
+            report.require(
+                is_shared,
+                "Hopmesh cannot keep a claim to one pod: use ReadWriteOnce",
+            );
             Content::Empty
         }
         Resource::ClusterRoleBinding | Resource::RoleBinding => {
@@ -84,8 +93,15 @@ pub(crate) fn parse(id: &Id, object: &Value) -> Result<Content> {
 
 fn data(encoded: &Value, plain: &Value, report: &mut Report) -> Content {
     let mut values = encoded.labels();
-    values.extend(plain.fields().map(|(key, text)| (key.clone(), BASE64.encode(text.text().as_bytes()))));
-    for key in values.keys().filter(|key| key.contains('/') || key.trim_matches('.').is_empty()) {
+    values.extend(
+        plain
+            .fields()
+            .map(|(key, text)| (key.clone(), BASE64.encode(text.text().as_bytes()))),
+    );
+    for key in values
+        .keys()
+        .filter(|key| key.contains('/') || key.trim_matches('.').is_empty())
+    {
         report.refuse(format!("the key {key:?} must be a file name"));
     }
     Content::Data(values)
@@ -93,7 +109,13 @@ fn data(encoded: &Value, plain: &Value, report: &mut Report) -> Content {
 
 fn port(object: &Value, field: &str) -> Result<Port> {
     match object[field].as_u64().map(u16::try_from) {
-        Some(Ok(number @ 1..)) => Ok(Port { number, is_udp: object["protocol"] == "UDP" }),
-        _ => bail!("{field} must be a number from 1 to 65535, not {}", object[field]),
+        Some(Ok(number @ 1..)) => Ok(Port {
+            number,
+            is_udp: object["protocol"] == "UDP",
+        }),
+        _ => bail!(
+            "{field} must be a number from 1 to 65535, not {}",
+            object[field]
+        ),
     }
 }

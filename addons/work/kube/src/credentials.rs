@@ -37,7 +37,11 @@ impl Credentials {
     /// The names and contents of the pod's files.
     #[must_use]
     pub fn files(&self) -> [(&'static str, &str); 3] {
-        [("ca.crt", &self.authority), ("namespace", Key::split(&self.account).1), ("token", &self.token)]
+        [
+            ("ca.crt", &self.authority),
+            ("namespace", Key::split(&self.account).1),
+            ("token", &self.token),
+        ]
     }
 
     pub(crate) fn acceptor(&self) -> Result<TlsAcceptor> {
@@ -54,7 +58,8 @@ impl Credentials {
             format!("{API_SERVICE}.default.svc.{CLUSTER_DOMAIN}"),
         ];
         let authority = Authority::generate("Hopmesh workloads")?;
-        let server = authority.issue(API_SERVICE, cluster_address(API_SERVICE).into(), &dns_names)?;
+        let server =
+            authority.issue(API_SERVICE, cluster_address(API_SERVICE).into(), &dns_names)?;
 
         Ok(Self {
             account: account.into(),

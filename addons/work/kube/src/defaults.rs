@@ -16,7 +16,9 @@ pub(crate) const SERVER_FIELDS: [&str; 6] = [
 ];
 
 pub(crate) fn normalise(id: &Id, mut sent: Value) -> Value {
-    SERVER_FIELDS.into_iter().for_each(|path| sent.set(path, ()));
+    SERVER_FIELDS
+        .into_iter()
+        .for_each(|path| sent.set(path, ()));
     sent.set("metadata", sent["metadata"].clone().compact());
     if sent["spec"].is_object() {
         sent.set("spec", sent["spec"].clone().compact());
@@ -52,7 +54,9 @@ fn defaults(id: &Id, sent: &Value) -> Value {
         Resource::Deployment => {
             json!({"replicas": 1, "strategy": rolling(json!({"maxSurge": "25%", "maxUnavailable": "25%"}))})
         }
-        Resource::StatefulSet => json!({"replicas": 1, "updateStrategy": rolling(json!({"partition": 0}))}),
+        Resource::StatefulSet => {
+            json!({"replicas": 1, "updateStrategy": rolling(json!({"partition": 0}))})
+        }
         Resource::DaemonSet => {
             json!({"updateStrategy": rolling(json!({"maxSurge": 0, "maxUnavailable": 1}))})
         }

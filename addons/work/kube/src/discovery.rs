@@ -22,12 +22,21 @@ pub(crate) fn document(path: &str) -> Option<Response> {
             "major": "1", "minor": "32", "gitVersion": VERSION, "gitCommit": "", "gitTreeState": "", "buildDate": "",
             "goVersion": "", "compiler": "", "platform": "",
         }),
-        "api" => json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}),
-        "apis" => json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": named_groups(groups.keys())}),
+        "api" => {
+            json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []})
+        }
+        "apis" => {
+            json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": named_groups(groups.keys())})
+        }
         // kubectl validates a `List` itself, against this protobuf message. An empty one accepts everything.
         "openapi/v2" => return Some(http::empty()),
         "openapi/v3" => {
-            let link = |root| (root, json!({"serverRelativeURL": format!("/openapi/v3/{root}")}));
+            let link = |root| {
+                (
+                    root,
+                    json!({"serverRelativeURL": format!("/openapi/v3/{root}")}),
+                )
+            };
             json!({"paths": groups.keys().map(link).collect::<Value>()})
         }
         _ if let Some(root) = path.strip_prefix("openapi/v3/") => openapi(root, groups.get(root)?),
@@ -43,7 +52,10 @@ pub(crate) fn document(path: &str) -> Option<Response> {
 fn groups() -> BTreeMap<String, Vec<Value>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for resource in Resource::ALL {
-        groups.entry(resource.root()).or_default().extend(with_subresources(resource));
+        groups
+            .entry(resource.root())
+            .or_default()
+            .extend(with_subresources(resource));
     }
     let bare = |kind: &str, plural: &str, is_namespaced: bool, verbs: &[&str]| json!({"name": plural, "singularName": kind.to_lowercase(), "kind": kind, "namespaced": is_namespaced, "verbs": verbs});
     for one in &unsupported::KINDS {
@@ -55,7 +67,10 @@ fn groups() -> BTreeMap<String, Vec<Value>> {
         ));
     }
     let (root, plural) = REVIEWS.rsplit_once('/').expect("the path has slashes");
-    groups.insert(root.into(), vec![bare("SelfSubjectAccessReview", plural, false, &["create"])]);
+    groups.insert(
+        root.into(),
+        vec![bare("SelfSubjectAccessReview", plural, false, &["create"])],
+    );
     groups
 }
 
@@ -77,7 +92,9 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
     let verbs: &[&str] = match stored_as {
         None => &["get", "list", "watch"],
         Some(Kind::Node) => &["get", "list", "patch", "update", "watch"],
-        Some(_) => &["create", "delete", "get", "list", "patch", "update", "watch"],
+        Some(_) => &[
+            "create", "delete", "get", "list", "patch", "update", "watch",
+        ],
     };
     let category = matches!(stored_as, Some(Kind::Workload | Kind::Service)).then_some("all");
     let mut entries = vec![json!({
@@ -90,7 +107,11 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
         json!({"name": name, "singularName": "", "namespaced": true, "group": group, "version": "v1", "kind": kind, "verbs": verbs})
     };
     if resource.is_scalable() {
-        entries.push(subresource("autoscaling", "Scale", &["get", "patch", "update"]));
+        entries.push(subresource(
+            "autoscaling",
+            "Scale",
+            &["get", "patch", "update"],
+        ));
     } else if resource == Resource::Pod {
         // Without this subresource, `kubectl drain` would restart the pods on the same machine and report
         // success.
@@ -102,15 +123,26 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
 /// The parameter `fieldValidation` makes kubectl leave validation to the server. The schemas are for `kubectl explain`.
 fn openapi(root: &str, resources: &[Value]) -> Value {
     const KIND: &str = "x-kubernetes-group-version-kind";
-    let (group, version) = root.trim_start_matches("apis/").split_once('/').unwrap_or_default();
+    let (group, version) = root
+        .trim_start_matches("apis/")
+        .split_once('/')
+        .unwrap_or_default();
     let group = if group == "api" { "" } else { group };
     let mut paths = json!({});
     let mut schemas = json!({});
-    for resource in resources.iter().filter(|resource| !resource["name"].text().contains('/')) {
+    for resource in resources
+        .iter()
+        .filter(|resource| !resource["name"].text().contains('/'))
+    {
         let name = resource["kind"].text();
         let kind = json!({"group": group, "version": version, "kind": name});
-        let scope = if resource["namespaced"] == true { "/namespaces/{namespace}" } else { "" };
-        let parameter = json!({"name": "fieldValidation", "in": "query", "schema": {"type": "string"}});
+        let scope = if resource["namespaced"] == true {
+            "/namespaces/{namespace}"
+        } else {
+            ""
+        };
+        let parameter =
+            json!({"name": "fieldValidation", "in": "query", "schema": {"type": "string"}});
         paths[format!("/{root}{scope}/{}/{{name}}", resource["name"].text())] =
             json!({"patch": {"parameters": [parameter], "responses": {}, KIND: kind}});
         schemas[name] = schema::openapi(name);

@@ -16,8 +16,17 @@ use crate::{patch, schema};
 
 /// Returns the object that kubectl sent only if it matches the manifest's content. Otherwise a member could
 /// show one program and run another.
-pub(crate) fn object(key: &Key, Manifest { content, kubernetes }: &Manifest) -> (Id, Value) {
-    let mut sent = kubernetes.as_ref().map(|state| state["object"].clone()).unwrap_or_default();
+pub(crate) fn object(
+    key: &Key,
+    Manifest {
+        content,
+        kubernetes,
+    }: &Manifest,
+) -> (Id, Value) {
+    let mut sent = kubernetes
+        .as_ref()
+        .map(|state| state["object"].clone())
+        .unwrap_or_default();
     let id = Id::from_key(resource(key.kind, content, sent["kind"].text()), &key.name);
     if !schema::is_valid(&sent, &id.resource.kind()) {
         sent = json!({});
@@ -34,25 +43,37 @@ pub(crate) fn object(key: &Key, Manifest { content, kubernetes }: &Manifest) -> 
     overwrite(&mut derived, &id, content);
     let derived = normalise(&id, derived);
     // The content may have settings that no object shows. Then it is enough that `sent` adds nothing false.
-    let is_true = claimed.zip(content::parse(&id, &derived).ok()).is_some_and(|(claimed, plain)| {
-        patch::rebase_content(content, &plain, &claimed).is_ok_and(|rebased| rebased == *content)
-    });
+    let is_true =
+        claimed
+            .zip(content::parse(&id, &derived).ok())
+            .is_some_and(|(claimed, plain)| {
+                patch::rebase_content(content, &plain, &claimed)
+                    .is_ok_and(|rebased| rebased == *content)
+            });
     (id, if is_true { sent } else { derived })
 }
 
 /// Quantities, without those that are 0.
 pub(crate) fn amounts(memory_bytes: u64, millicpus: u32) -> Value {
     let power = (memory_bytes.trailing_zeros() as usize / 10).min(3);
-    let memory = format!("{}{}", memory_bytes >> (10 * power), ["", "Ki", "Mi", "Gi"][power]);
+    let memory = format!(
+        "{}{}",
+        memory_bytes >> (10 * power),
+        ["", "Ki", "Mi", "Gi"][power]
+    );
     let cpu = (f64::from(millicpus) / 1000.0).to_string();
-    json!({"memory": (memory_bytes > 0).then_some(memory), "cpu": (millicpus > 0).then_some(cpu)}).compact()
+    json!({"memory": (memory_bytes > 0).then_some(memory), "cpu": (millicpus > 0).then_some(cpu)})
+        .compact()
 }
 
 /// `sent` is the kind that kubectl has sent.
 fn resource(kind: Kind, content: &Content, sent: &str) -> Resource {
     let Content::Workload(workload) = content else {
         let is_stored_as = |resource: &Resource| resource.definition().2 == Some(kind);
-        return Resource::ALL.into_iter().find(is_stored_as).expect("each kind has a resource");
+        return Resource::ALL
+            .into_iter()
+            .find(is_stored_as)
+            .expect("each kind has a resource");
     };
     match (&workload.mode, sent) {
         (Mode::Replicated | Mode::Job(_), "Pod") if workload.replicas == 1 => Resource::Pod,
@@ -78,7 +99,11 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             merge(object, &json!({"metadata": {"annotations": annotations}}));
             object.set("spec", workload_spec(id, workload));
         }
-        Content::Service { selector, ports, options } => {
+        Content::Service {
+            selector,
+            ports,
+            options,
+        } => {
             let mut spec = service_spec(ports, options);
             spec.set("selector", json!(selector));
             object.set("spec", spec);
@@ -86,8 +111,13 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
         Content::Policy { selector, ports } => {
             let port = |port: &Port| json!({"port": port.number, "protocol": protocol(port)});
             let rule = |one| json!({"ports": [port(one)]});
-            let rules = ports.as_ref().map_or(json!([{}]), |ports| ports.iter().map(rule).collect());
-            object.set("spec", json!({"podSelector": {"matchLabels": selector}, "ingress": rules}));
+            let rules = ports
+                .as_ref()
+                .map_or(json!([{}]), |ports| ports.iter().map(rule).collect());
+            object.set(
+                "spec",
+                json!({"podSelector": {"matchLabels": selector}, "ingress": rules}),
+            );
         }
         Content::Data(values) => {
             let mut data = json!({"data": null, "binaryData": null, "stringData": null});
@@ -101,8 +131,15 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             }
             merge(object, &data);
         }
-        Content::Node { is_cordoned, is_drained, labels } => {
-            object.set("spec.unschedulable", (*is_cordoned || *is_drained).then_some(true));
+        Content::Node {
+            is_cordoned,
+            is_drained,
+            labels,
+        } => {
+            object.set(
+                "spec.unschedulable",
+                (*is_cordoned || *is_drained).then_some(true),
+            );
             object.set("metadata.labels", json!(labels));
         }
         Content::Empty if id.resource == Resource::NetworkPolicy => {
@@ -125,7 +162,11 @@ fn workload_spec(id: &Id, workload: &Workload) -> Value {
         _ if id.resource == Resource::Pod => template["spec"].clone(),
         Mode::Replicated => {
             let is_plain = id.resource == Resource::ReplicationController;
-            let selector = if is_plain { labels.clone() } else { json!({"matchLabels": labels}) };
+            let selector = if is_plain {
+                labels.clone()
+            } else {
+                json!({"matchLabels": labels})
+            };
             json!({"replicas": workload.replicas, "selector": selector, "template": template, "volumeClaimTemplates": claims})
         }
         Mode::Daemon => json!({"selector": {"matchLabels": labels}, "template": template}),
@@ -150,7 +191,10 @@ fn service_spec(ports: &[(Port, u16)], options: &ServiceOptions) -> Value {
         })
     };
     let (kind, is_headless) = match options {
-        ServiceOptions { external_name: Some(_), .. } => ("ExternalName", false),
+        ServiceOptions {
+            external_name: Some(_),
+            ..
+        } => ("ExternalName", false),
         _ if options.ports.iter().any(|port| port.node_port.is_some()) => ("NodePort", false),
         _ => ("ClusterIP", !options.has_cluster_address),
     };

@@ -39,18 +39,31 @@ pub(crate) fn serve(
     replica: Replica,
     request: &Request,
 ) -> Result<Response> {
-    let upgrade =
-        request.head.extensions.get::<OnUpgrade>().filter(|_| request.header(UPGRADE) == SPDY).cloned();
-    let upgrade =
-        upgrade.ok_or_else(|| Status::invalid(format!("port forwarding needs {SPDY}: use kubectl")))?;
+    let upgrade = request
+        .head
+        .extensions
+        .get::<OnUpgrade>()
+        .filter(|_| request.header(UPGRADE) == SPDY)
+        .cloned();
+    let upgrade = upgrade
+        .ok_or_else(|| Status::invalid(format!("port forwarding needs {SPDY}: use kubectl")))?;
     let permit = request.permit.clone();
     tokio::task::spawn_local(async move {
-        let (_permit, Ok(connection)) = (permit, upgrade.await) else { return };
+        let (_permit, Ok(connection)) = (permit, upgrade.await) else {
+            return;
+        };
         let (reader, mut writer) = tokio::io::split(TokioIo::new(connection));
         let (outbound, mut frames) = channel::<Vec<u8>>(FORWARD_QUEUE);
         let (waiting, connections, tasks) = Default::default();
-        let session =
-            Session { cluster, replica, codec: Codec::new(), outbound, waiting, connections, tasks };
+        let session = Session {
+            cluster,
+            replica,
+            codec: Codec::new(),
+            outbound,
+            waiting,
+            connections,
+            tasks,
+        };
         let write = async {
             while let Some(frame) = frames.recv().await
                 && writer.write_all(&frame).await.is_ok()
@@ -66,7 +79,10 @@ pub(crate) fn serve(
     let headers = response.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static(SPDY));
-    headers.insert("x-stream-protocol-version", HeaderValue::from_static("portforward.k8s.io"));
+    headers.insert(
+        "x-stream-protocol-version",
+        HeaderValue::from_static("portforward.k8s.io"),
+    );
     Ok(response)
 }
 
@@ -79,31 +95,49 @@ impl<C: Cluster + 'static> Session<C> {
             client.read_exact(&mut body).await?;
             match self.codec.parse(head, &body)? {
                 Inbound::Open { stream, headers } => self.open(stream, headers).await?,
-                Inbound::Data { stream, bytes, is_last } => {
-                    let Some((input, _)) = self.connections.get(&stream) else { continue };
+                Inbound::Data {
+                    stream,
+                    bytes,
+                    is_last,
+                } => {
+                    let Some((input, _)) = self.connections.get(&stream) else {
+                        continue;
+                    };
                     for chunk in bytes.chunks(FRAME_MAX).chain(is_last.then_some(&[][..])) {
                         let _ended = input.send(Frame::Input(chunk.to_vec())).await;
                     }
                 }
-                Inbound::Reset { stream } => {
-                    self.connections.remove(&stream).iter().for_each(|(_, task)| task.abort())
-                }
+                Inbound::Reset { stream } => self
+                    .connections
+                    .remove(&stream)
+                    .iter()
+                    .for_each(|(_, task)| task.abort()),
                 Inbound::Ping(id) => self.outbound.send(spdy::write_ping(id)).await?,
                 Inbound::Other => {}
             }
         }
     }
 
-    async fn open(&mut self, stream: u32, mut headers: BTreeMap<String, String>) -> anyhow::Result<()> {
+    async fn open(
+        &mut self,
+        stream: u32,
+        mut headers: BTreeMap<String, String>,
+    ) -> anyhow::Result<()> {
         let mut header = |name| headers.remove(name).context("a header is missing");
         let request = header("requestid")?;
         self.outbound.send(self.codec.write_reply(stream)).await?;
         if header("streamtype")? == "error" {
-            ensure!(self.waiting.len() < FORWARDS_MAX, "too many streams lack their partner");
+            ensure!(
+                self.waiting.len() < FORWARDS_MAX,
+                "too many streams lack their partner"
+            );
             self.waiting.insert(request, stream);
             return Ok(());
         }
-        let errors = self.waiting.remove(&request).context("the stream for errors is missing")?;
+        let errors = self
+            .waiting
+            .remove(&request)
+            .context("the stream for errors is missing")?;
         let port = header("port")?.parse()?;
         while self.tasks.try_join_next().is_some() {}
         self.connections.retain(|_, (_, task)| !task.is_finished());
@@ -117,7 +151,9 @@ impl<C: Cluster + 'static> Session<C> {
                 &outbound,
                 stream,
                 errors,
-                Err(anyhow::anyhow!("at most {FORWARDS_MAX} connections are forwarded")),
+                Err(anyhow::anyhow!(
+                    "at most {FORWARDS_MAX} connections are forwarded"
+                )),
             )
             .await;
         }
@@ -148,9 +184,14 @@ async fn relay(
     };
     let receive = async {
         loop {
-            match Frame::read(&mut reader).await.context("the connection to the pod has ended")? {
+            match Frame::read(&mut reader)
+                .await
+                .context("the connection to the pod has ended")?
+            {
                 Frame::Output(bytes) => outbound.send(spdy::write_data(stream, &bytes)).await?,
-                Frame::Error(text) => anyhow::bail!("{}", String::from_utf8_lossy(&text).trim_end()),
+                Frame::Error(text) => {
+                    anyhow::bail!("{}", String::from_utf8_lossy(&text).trim_end())
+                }
                 Frame::Exit(_) | Frame::Input(_) | Frame::Resize(..) => return Ok(()),
             }
         }
@@ -167,8 +208,17 @@ async fn end(
     errors: u32,
     outcome: anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let message = outcome.err().map(|error| spdy::write_data(errors, error.to_string().as_bytes()));
+    let message = outcome
+        .err()
+        .map(|error| spdy::write_data(errors, error.to_string().as_bytes()));
     Ok(outbound
-        .send([message.unwrap_or_default(), spdy::write_end(errors), spdy::write_end(data)].concat())
+        .send(
+            [
+                message.unwrap_or_default(),
+                spdy::write_end(errors),
+                spdy::write_end(data),
+            ]
+            .concat(),
+        )
         .await?)
 }

@@ -31,24 +31,36 @@ pub(crate) struct Revision {
 /// Calling this again changes nothing.
 #[must_use]
 pub fn with_history(key: &Key, previous: Option<&Manifest>, mut next: Manifest) -> Manifest {
-    let Some(previous) = previous.filter(|previous| matches!(previous.content, Content::Workload(_))) else {
+    let Some(previous) =
+        previous.filter(|previous| matches!(previous.content, Content::Workload(_)))
+    else {
         return next;
     };
     let (id, shown) = export::object(key, previous);
     let mut all = revisions(&id, &shown, previous);
     let (next_id, object) = export::object(key, &next);
-    let Some(wanted) = current(&next_id, &object, &next, 0).filter(|_| next_id == id) else { return next };
+    let Some(wanted) = current(&next_id, &object, &next, 0).filter(|_| next_id == id) else {
+        return next;
+    };
     let Some(last) = all.last() else { return next };
-    let number = last.number.saturating_add((last.hash != wanted.hash).into());
+    let number = last
+        .number
+        .saturating_add((last.hash != wanted.hash).into());
     all.retain(|revision| revision.hash != wanted.hash);
-    let limit =
-        object.at("spec.revisionHistoryLimit").integer().map_or(REVISIONS_MAX, |limit| limit as usize);
+    let limit = object
+        .at("spec.revisionHistoryLimit")
+        .integer()
+        .map_or(REVISIONS_MAX, |limit| limit as usize);
     let mut bytes = 0;
     let fits = |entry: &Value| {
         bytes += entry.to_string().len();
         bytes <= REVISIONS_BYTES_MAX
     };
-    let entries = all.iter().rev().take(limit.min(REVISIONS_MAX)).map(Revision::to_json);
+    let entries = all
+        .iter()
+        .rev()
+        .take(limit.min(REVISIONS_MAX))
+        .map(Revision::to_json);
     let mut history: Vec<_> = entries.take_while(fits).collect();
     history.reverse();
     if number > 1 {
@@ -62,7 +74,8 @@ pub fn with_history(key: &Key, previous: Option<&Manifest>, mut next: Manifest) 
 /// Restores the hidden files of a template that returns from the history.
 pub(crate) fn restore_files(id: &Id, object: &Value, previous: &Manifest, workload: &mut Workload) {
     let wanted = hash(id, object);
-    let Some(revision) = earlier(previous).find(|revision| Some(&revision.hash) == wanted.as_ref()) else {
+    let Some(revision) = earlier(previous).find(|revision| Some(&revision.hash) == wanted.as_ref())
+    else {
         return;
     };
     for container in &mut workload.template.containers {
@@ -72,28 +85,49 @@ pub(crate) fn restore_files(id: &Id, object: &Value, previous: &Manifest, worklo
 
 /// The earlier revisions, and then the current one. The list is empty for kinds without a history.
 pub(crate) fn revisions(id: &Id, object: &Value, manifest: &Manifest) -> Vec<Revision> {
-    let number = manifest.kubernetes.as_ref().and_then(|state| state["revision"].integer()).unwrap_or(1);
-    let Some(current) = current(id, object, manifest, number) else { return Vec::new() };
-    let mut all: Vec<_> = earlier(manifest).filter(|revision| revision.hash != current.hash).collect();
+    let number = manifest
+        .kubernetes
+        .as_ref()
+        .and_then(|state| state["revision"].integer())
+        .unwrap_or(1);
+    let Some(current) = current(id, object, manifest, number) else {
+        return Vec::new();
+    };
+    let mut all: Vec<_> = earlier(manifest)
+        .filter(|revision| revision.hash != current.hash)
+        .collect();
     all.push(current);
     all
 }
 
 fn earlier(manifest: &Manifest) -> impl Iterator<Item = Revision> {
-    let entries = manifest.kubernetes.iter().flat_map(|state| state["history"].items());
+    let entries = manifest
+        .kubernetes
+        .iter()
+        .flat_map(|state| state["history"].items());
     entries.take(REVISIONS_MAX).filter_map(Revision::from_json)
 }
 
 fn current(id: &Id, object: &Value, manifest: &Manifest, number: u32) -> Option<Revision> {
-    let has_history =
-        matches!(id.resource, Resource::DaemonSet | Resource::Deployment | Resource::StatefulSet);
-    let (Content::Workload(workload), true) = (&manifest.content, has_history) else { return None };
-    let files = workload.template.containers.iter().map(|one| (&one.name, json!(one.files)));
+    let has_history = matches!(
+        id.resource,
+        Resource::DaemonSet | Resource::Deployment | Resource::StatefulSet
+    );
+    let (Content::Workload(workload), true) = (&manifest.content, has_history) else {
+        return None;
+    };
+    let files = workload
+        .template
+        .containers
+        .iter()
+        .map(|one| (&one.name, json!(one.files)));
     Some(Revision {
         number,
         hash: hash(id, object)?,
         template: object.at("spec.template").clone(),
-        cause: object.at("metadata.annotations")[CAUSE].word().map(str::to_owned),
+        cause: object.at("metadata.annotations")[CAUSE]
+            .word()
+            .map(str::to_owned),
         replicas: workload.revision(),
         files: files.collect::<Value>().compact(),
     })
@@ -104,12 +138,15 @@ fn hash(id: &Id, object: &Value) -> Option<String> {
     let Content::Workload(workload) = content::convert(id, object, &mut Default::default()) else {
         return None;
     };
-    let mut plain = Workload { template: workload.template, ..Workload::default() };
+    let mut plain = Workload {
+        template: workload.template,
+        ..Workload::default()
+    };
     plain.template.topic = None;
-    plain
-        .template
-        .annotations
-        .insert(String::new(), json!([workload.selector, workload.is_one_per_machine]).to_string());
+    plain.template.annotations.insert(
+        String::new(),
+        json!([workload.selector, workload.is_one_per_machine]).to_string(),
+    );
     Some(format!("{:010x}", plain.revision() >> 24))
 }
 

@@ -25,7 +25,10 @@ pub(crate) const JSON: &str = "application/json";
 /// A server that limits the size and the time of a request's head.
 pub(crate) fn server() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT).max_buf_size(HEAD_MAX);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(CLIENT_TIMEOUT)
+        .max_buf_size(HEAD_MAX);
     builder
 }
 
@@ -38,12 +41,18 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn header(&self, name: HeaderName) -> &str {
-        self.head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+        self.head
+            .headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
     }
 
     pub(crate) fn parameters(&self, name: &str) -> impl Iterator<Item = String> {
         let pairs = form_urlencoded::parse(self.head.uri.query().unwrap_or_default().as_bytes());
-        pairs.filter(move |(key, _)| key == name).map(|(_, value)| value.into_owned())
+        pairs
+            .filter(move |(key, _)| key == name)
+            .map(|(_, value)| value.into_owned())
     }
 
     pub(crate) fn parameter(&self, name: &str) -> Option<String> {
@@ -51,7 +60,8 @@ impl Request {
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
-        self.parameter(name).is_some_and(|value| !value.eq_ignore_ascii_case("false") && value != "0")
+        self.parameter(name)
+            .is_some_and(|value| !value.eq_ignore_ascii_case("false") && value != "0")
     }
 
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>> {
@@ -81,15 +91,23 @@ pub(crate) fn empty() -> Response {
 }
 
 /// The stream is dropped when the client leaves.
-pub(crate) fn stream(media_type: &'static str, chunks: impl Stream<Item = Bytes> + 'static) -> Response {
-    response(media_type, StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk)))))
+pub(crate) fn stream(
+    media_type: &'static str,
+    chunks: impl Stream<Item = Bytes> + 'static,
+) -> Response {
+    response(
+        media_type,
+        StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk)))),
+    )
 }
 
 pub(crate) fn failure(status: &Status) -> Response {
     let mut response = json(&status.to_json());
     *response.status_mut() = status.code;
     // A client without the secret must not keep its connection.
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+        .headers_mut()
+        .insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
@@ -98,7 +116,9 @@ fn response(
     body: impl Body<Data = Bytes, Error = Infallible> + 'static,
 ) -> Response {
     let mut response = Response::new(Box::pin(body));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
 }
 
@@ -114,7 +134,11 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn new(code: StatusCode, reason: &'static str, message: impl Display) -> Self {
-        Self { code, reason, message: message.to_string() }
+        Self {
+            code,
+            reason,
+            message: message.to_string(),
+        }
     }
 
     pub(crate) fn invalid(message: impl Display) -> Self {
@@ -138,7 +162,11 @@ impl Status {
     }
 
     pub(crate) fn unavailable(message: impl Display) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "ServiceUnavailable",
+            message,
+        )
     }
 
     pub(crate) fn to_json(&self) -> Value {

@@ -40,7 +40,10 @@ impl Json for Value {
     }
 
     fn strings(&self) -> Vec<String> {
-        self.items().iter().map(|item| item.text().to_owned()).collect()
+        self.items()
+            .iter()
+            .map(|item| item.text().to_owned())
+            .collect()
     }
 
     fn items(&self) -> &[Value] {
@@ -52,7 +55,9 @@ impl Json for Value {
     }
 
     fn labels(&self) -> Labels {
-        self.fields().map(|(key, value)| (key.clone(), value.text().to_owned())).collect()
+        self.fields()
+            .map(|(key, value)| (key.clone(), value.text().to_owned()))
+            .collect()
     }
 
     fn is_blank(&self) -> bool {
@@ -64,7 +69,9 @@ impl Json for Value {
         if !self.is_object() && !value.is_null() {
             *self = json!({});
         }
-        let Some(fields) = self.as_object_mut() else { return };
+        let Some(fields) = self.as_object_mut() else {
+            return;
+        };
         match path.split_once('.') {
             Some((name, _)) if value.is_null() && !fields.contains_key(name) => {}
             Some((name, rest)) => fields.entry(name).or_insert(Value::Null).set(rest, value),
@@ -83,8 +90,12 @@ impl Json for Value {
 
 /// The items of the list at a path.
 pub(crate) fn items_mut<'a>(object: &'a mut Value, path: &str) -> std::slice::IterMut<'a, Value> {
-    let list = path.split('.').try_fold(object, |value, name| value.get_mut(name));
-    list.and_then(Value::as_array_mut).map(|items| items.iter_mut()).unwrap_or_default()
+    let list = path
+        .split('.')
+        .try_fold(object, |value, name| value.get_mut(name));
+    list.and_then(Value::as_array_mut)
+        .map(|items| items.iter_mut())
+        .unwrap_or_default()
 }
 
 /// The nesting depth of objects and lists.
@@ -96,6 +107,13 @@ pub(crate) fn depth(value: &Value) -> usize {
 /// A time in the format of RFC 3339. 0 means that it is unknown.
 pub(crate) fn timestamp(unix: u64) -> Option<String> {
     let time = time::OffsetDateTime::from_unix_timestamp(unix.try_into().ok()?).ok()?;
-    (unix > 0)
-        .then(|| format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second()))
+    (unix > 0).then(|| {
+        format!(
+            "{}T{:02}:{:02}:{:02}Z",
+            time.date(),
+            time.hour(),
+            time.minute(),
+            time.second()
+        )
+    })
 }

@@ -22,7 +22,10 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> anyho
         }
         "application/json-patch+json" if patch.is_array() => {
             for operation in patch.items() {
-                ensure!(operate(&mut object, operation), "the operation {operation} has failed");
+                ensure!(
+                    operate(&mut object, operation),
+                    "the operation {operation} has failed"
+                );
             }
         }
         _ => bail!("the body is not a supported patch of type {media_type}"),
@@ -32,10 +35,15 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> anyho
 
 /// Returns whether the operation has succeeded. Each `copy` can double the object, so the limits apply after every one.
 fn operate(object: &mut Value, operation: &Value) -> bool {
-    let Ok(operation) = serde_json::from_value(operation.clone()) else { return false };
+    let Ok(operation) = serde_json::from_value(operation.clone()) else {
+        return false;
+    };
     // This variant does not undo a failed operation. The caller drops the object then.
     let is_applied = json_patch::patch_unsafe(object, &[operation]).is_ok();
-    is_applied && object.is_object() && depth(object) <= DEPTH_MAX && object.to_string().len() <= BODY_MAX
+    is_applied
+        && object.is_object()
+        && depth(object) <= DEPTH_MAX
+        && object.to_string().len() <= BODY_MAX
 }
 
 /// Applies a strategic merge patch. `field` is the name under which `object` is stored.
@@ -45,7 +53,9 @@ fn merge_strategically(object: &mut Value, patch: &Value, field: &str) {
     } else if patch["$patch"] == "delete" {
         *object = Value::Null;
     } else if patch.is_object() {
-        let kept = object.as_object_mut().filter(|_| patch["$patch"] != "replace");
+        let kept = object
+            .as_object_mut()
+            .filter(|_| patch["$patch"] != "replace");
         let mut fields = kept.map(std::mem::take).unwrap_or_default();
         for (name, value) in patch.fields().filter(|(name, _)| !name.starts_with('$')) {
             merge_strategically(fields.entry(name).or_insert(Value::Null), value, name);
@@ -69,11 +79,16 @@ fn merge_strategically(object: &mut Value, patch: &Value, field: &str) {
 
 fn merge_lists(items: &[Value], patches: &[Value], field: &str) -> Value {
     let replace = json!({"$patch": "replace"});
-    let mut items = if patches.contains(&replace) { Vec::new() } else { items.to_vec() };
+    let mut items = if patches.contains(&replace) {
+        Vec::new()
+    } else {
+        items.to_vec()
+    };
     // Two patches never change the same item, so a port can be listed for both TCP and UDP.
     let mut unpatched = items.clone();
     for patch in patches.iter().filter(|patch| **patch != replace) {
-        let index = position(&unpatched, patch, field).inspect(|index| unpatched[*index] = Value::Null);
+        let index =
+            position(&unpatched, patch, field).inspect(|index| unpatched[*index] = Value::Null);
         let index = index.unwrap_or(items.len());
         items.resize(items.len().max(index + 1), Value::Null);
         merge_strategically(&mut items[index], patch, "");
@@ -94,8 +109,11 @@ fn merge_keys(field: &str) -> &'static [&'static str] {
 }
 
 fn position(items: &[Value], wanted: &Value, field: &str) -> Option<usize> {
-    let same = (0..items.len())
-        .filter(|index| merge_keys(field).iter().all(|key| items[*index][key] == wanted[key]));
+    let same = (0..items.len()).filter(|index| {
+        merge_keys(field)
+            .iter()
+            .all(|key| items[*index][key] == wanted[key])
+    });
     same.min_by_key(|index| (items[*index]["protocol"] == "UDP") != (wanted["protocol"] == "UDP"))
 }
 
@@ -120,10 +138,17 @@ pub(crate) fn apply(
     }
     for (other, theirs) in managers.iter().filter(|_| !force) {
         if let Some(path) = conflict(object, theirs, &applied, "") {
-            return Err(Status::conflict(format!("Apply failed: conflict with {other:?}: {path}")));
+            return Err(Status::conflict(format!(
+                "Apply failed: conflict with {other:?}: {path}"
+            )));
         }
     }
-    prune(object, &previous, &managers.values().chain([&applied]).collect::<Vec<_>>(), "");
+    prune(
+        object,
+        &previous,
+        &managers.values().chain([&applied]).collect::<Vec<_>>(),
+        "",
+    );
     merge_strategically(object, &applied, "");
     managers.insert(manager, applied);
     Ok(())
@@ -133,11 +158,19 @@ pub(crate) fn apply(
 fn conflict(live: &Value, theirs: &Value, ours: &Value, field: &str) -> Option<String> {
     if ours.is_object() {
         ours.fields().find_map(|(name, ours)| {
-            Some(format!(".{name}{}", conflict(&live[name], &theirs[name], ours, name)?))
+            Some(format!(
+                ".{name}{}",
+                conflict(&live[name], &theirs[name], ours, name)?
+            ))
         })
     } else if ours.is_array() && !merge_keys(field).is_empty() {
         ours.items().iter().enumerate().find_map(|(index, ours)| {
-            let path = conflict(counterpart(live, ours, field), counterpart(theirs, ours, field), ours, "")?;
+            let path = conflict(
+                counterpart(live, ours, field),
+                counterpart(theirs, ours, field),
+                ours,
+                "",
+            )?;
             Some(format!("[{index}]{path}"))
         })
     } else {
@@ -156,9 +189,15 @@ fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> 
             let wanted: Vec<_> = wanted.iter().map(|object| &object[name]).collect();
             prune(value, &previous[name], &wanted, name)
         });
-    } else if let Some(items) = live.as_array_mut().filter(|_| !merge_keys(field).is_empty()) {
+    } else if let Some(items) = live
+        .as_array_mut()
+        .filter(|_| !merge_keys(field).is_empty())
+    {
         items.retain_mut(|item| {
-            let wanted: Vec<_> = wanted.iter().map(|list| counterpart(list, item, field)).collect();
+            let wanted: Vec<_> = wanted
+                .iter()
+                .map(|list| counterpart(list, item, field))
+                .collect();
             let previous = counterpart(previous, item, field);
             previous.is_null() || is_wanted(&wanted) && prune(item, previous, &wanted, "")
         });
@@ -169,8 +208,17 @@ fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> 
 }
 
 /// Applies the difference between `old` and `new` to `base`.
-pub(crate) fn rebase_content(base: &Content, old: &Content, new: &Content) -> anyhow::Result<Content> {
-    Ok(serde_json::from_value(rebase(&json!(base), &json!(old), &json!(new), ""))?)
+pub(crate) fn rebase_content(
+    base: &Content,
+    old: &Content,
+    new: &Content,
+) -> anyhow::Result<Content> {
+    Ok(serde_json::from_value(rebase(
+        &json!(base),
+        &json!(old),
+        &json!(new),
+        "",
+    ))?)
 }
 
 /// [`rebase_content`] for any part. `field` is the name under which it is stored.
@@ -182,7 +230,14 @@ pub(crate) fn rebase(base: &Value, old: &Value, new: &Value, field: &str) -> Val
         let fields = names.map(|name| (name, rebase(&base[name], &old[name], &new[name], name)));
         fields.filter(|(_, value)| !value.is_null()).collect()
     } else if field == "containers" && new.is_array() {
-        let item = |new| rebase(counterpart(base, new, field), counterpart(old, new, field), new, "");
+        let item = |new| {
+            rebase(
+                counterpart(base, new, field),
+                counterpart(old, new, field),
+                new,
+                "",
+            )
+        };
         new.items().iter().map(item).collect()
     } else {
         new.clone()

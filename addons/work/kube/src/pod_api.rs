@@ -54,7 +54,11 @@ impl PodApi {
     ///
     /// # Errors
     /// If the credentials are damaged.
-    pub fn serve(&self, listener: TcpListener, credentials: &Credentials) -> anyhow::Result<JoinSet<()>> {
+    pub fn serve(
+        &self,
+        listener: TcpListener,
+        credentials: &Credentials,
+    ) -> anyhow::Result<JoinSet<()>> {
         let server = Rc::new(Server {
             state: self.state.clone(),
             store: self.store.clone(),
@@ -85,20 +89,31 @@ impl Server {
     }
 
     async fn serve(self: Rc<Self>, stream: TcpStream, permit: Rc<Permit>) {
-        let Ok(Ok(stream)) = timeout(CLIENT_TIMEOUT, self.tls.accept(stream)).await else { return };
+        let Ok(Ok(stream)) = timeout(CLIENT_TIMEOUT, self.tls.accept(stream)).await else {
+            return;
+        };
         let service = service_fn(|request: hyper::Request<Incoming>| async {
             let _turn = self.turn.lock().await;
             sleep(POD_PAUSE).await;
-            let request =
-                Request { head: request.into_parts().0, body: Bytes::new(), permit: permit.clone() };
-            Ok::<_, Infallible>(self.answer(&request).unwrap_or_else(|status| http::failure(&status)))
+            let request = Request {
+                head: request.into_parts().0,
+                body: Bytes::new(),
+                permit: permit.clone(),
+            };
+            Ok::<_, Infallible>(
+                self.answer(&request)
+                    .unwrap_or_else(|status| http::failure(&status)),
+            )
         });
-        let _closed = http::server().serve_connection(TokioIo::new(stream), service).await;
+        let _closed = http::server()
+            .serve_connection(TokioIo::new(stream), service)
+            .await;
     }
 
     fn answer(&self, request: &Request) -> Result<Response> {
         self.authenticate(request)?;
-        let read_only = || Status::forbidden("in Hopmesh, pods can only get, list and watch objects");
+        let read_only =
+            || Status::forbidden("in Hopmesh, pods can only get, list and watch objects");
         if request.head.method != Method::GET {
             return Err(read_only());
         }
@@ -106,9 +121,11 @@ impl Server {
         match parse_path(path) {
             None => discovery::document(path)
                 .ok_or_else(|| Status::not_found(format!("Hopmesh does not support GET /{path}"))),
-            Some((id, "")) if request.flag("watch") => {
-                read::watch(self.store.clone(), self.authorize("watch", id, request)?, request)
-            }
+            Some((id, "")) if request.flag("watch") => read::watch(
+                self.store.clone(),
+                self.authorize("watch", id, request)?,
+                request,
+            ),
             Some((id, "")) if id.name.is_empty() => {
                 read::list(&self.store, self.authorize("list", id, request)?, request)
             }
@@ -119,25 +136,43 @@ impl Server {
 
     /// Only the pod reaches this socket, but its own clients may be able to make it fetch a URL.
     fn authenticate(&self, request: &Request) -> Result<()> {
-        let (scheme, token) = request.header(AUTHORIZATION).split_once(' ').unwrap_or_default();
-        if scheme.eq_ignore_ascii_case("bearer") && token.as_bytes().ct_eq(self.token.as_bytes()).into() {
+        let (scheme, token) = request
+            .header(AUTHORIZATION)
+            .split_once(' ')
+            .unwrap_or_default();
+        if scheme.eq_ignore_ascii_case("bearer")
+            && token.as_bytes().ct_eq(self.token.as_bytes()).into()
+        {
             return Ok(());
         }
-        let message = format!("send the bearer token from {}/token", Credentials::DIRECTORY);
-        Err(Status::new(StatusCode::UNAUTHORIZED, "Unauthorized", message))
+        let message = format!(
+            "send the bearer token from {}/token",
+            Credentials::DIRECTORY
+        );
+        Err(Status::new(
+            StatusCode::UNAUTHORIZED,
+            "Unauthorized",
+            message,
+        ))
     }
 
     /// Returns the objects that the request may read. As in Kubernetes, a field selector can narrow them to one name.
     fn authorize(&self, verb: &str, mut target: Id, request: &Request) -> Result<Id> {
         let selector = request.parameter("fieldSelector").unwrap_or_default();
-        let selected = selector.strip_prefix("metadata.name=").filter(|name| !name.contains([',', '=']));
+        let selected = selector
+            .strip_prefix("metadata.name=")
+            .filter(|name| !name.contains([',', '=']));
         if let Some(name) = selected.filter(|_| target.name.is_empty()) {
             target.name = name.into();
         }
         if rbac::allows(&self.state.borrow(), &self.account, verb, &target) {
             return Ok(target);
         }
-        let place = if target.namespace.is_empty() { "the cluster" } else { &target.namespace };
+        let place = if target.namespace.is_empty() {
+            "the cluster"
+        } else {
+            &target.namespace
+        };
         let account = &self.account.name;
         let objects = target.resource.plural();
         Err(Status::forbidden(format!(

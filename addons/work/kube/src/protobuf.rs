@@ -41,12 +41,15 @@ fn message(bytes: &[u8], name: &str) -> Result<Value> {
             if matches!(raw, Raw::Number(0) | Raw::Bytes([])) {
                 continue;
             }
-            bail!("Hopmesh does not support protobuf field {number} of {name}: use `kubectl apply`");
+            bail!(
+                "Hopmesh does not support protobuf field {number} of {name}: use `kubectl apply`"
+            );
         };
         if field.name == schema::INLINE {
             json_patch::merge(&mut object, &value(raw, field.shape)?);
             continue;
-        } else if raw == Raw::Number(0) && OMITTED_IF_ZERO.split(' ').any(|name| name == field.name) {
+        } else if raw == Raw::Number(0) && OMITTED_IF_ZERO.split(' ').any(|name| name == field.name)
+        {
             continue;
         }
         let slot = &mut object[field.name];
@@ -89,12 +92,14 @@ fn value(raw: Raw<'_>, shape: &str) -> Result<Value> {
 
 /// The fields 1 and 2 of a message.
 fn pair(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
-    split(bytes)?.into_iter().try_fold(Default::default(), |(first, second), field| match field {
-        (1, Raw::Bytes(first)) => Ok((first, second)),
-        (2, Raw::Bytes(second)) => Ok((first, second)),
-        (_, Raw::Bytes([])) => Ok((first, second)),
-        _ => bail!(MALFORMED),
-    })
+    split(bytes)?
+        .into_iter()
+        .try_fold(Default::default(), |(first, second), field| match field {
+            (1, Raw::Bytes(first)) => Ok((first, second)),
+            (2, Raw::Bytes(second)) => Ok((first, second)),
+            (_, Raw::Bytes([])) => Ok((first, second)),
+            _ => bail!(MALFORMED),
+        })
 }
 
 fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {

@@ -21,12 +21,19 @@ const BUILT_IN: [&str; 4] = ["admin", "cluster-admin", "edit", "view"];
 pub(crate) fn check_role(role: &Value, report: &mut Report) {
     for rule in role["rules"].items() {
         let verbs = rule["verbs"].items().iter().map(Json::text);
-        let changing = verbs.filter(|verb| !READING.contains(verb)).collect::<Vec<_>>().join(", ");
+        let changing = verbs
+            .filter(|verb| !READING.contains(verb))
+            .collect::<Vec<_>>()
+            .join(", ");
         for resource in rule["resources"].items().iter().map(Json::text) {
             if STREAMS.contains(&resource) {
-                report.refuse(format!("pods cannot use {resource}: run that program on a machine instead"));
+                report.refuse(format!(
+                    "pods cannot use {resource}: run that program on a machine instead"
+                ));
             } else if !changing.is_empty() && DISPENSABLE.contains(&resource) {
-                report.warn(format!("the right to {changing} {resource} has no effect in Hopmesh"));
+                report.warn(format!(
+                    "the right to {changing} {resource} has no effect in Hopmesh"
+                ));
             } else if !changing.is_empty() {
                 report.refuse(format!(
                     "pods can only get, list and watch {resource}: remove the verbs {changing}"
@@ -42,7 +49,9 @@ pub(crate) fn check_binding(binding: &Value, report: &mut Report) {
         && (role.starts_with("system:") || BUILT_IN.contains(&role));
     report.require(
         !is_built_in,
-        format_args!("Hopmesh does not have the role {role}: create a role that lists what the pods read"),
+        format_args!(
+            "Hopmesh does not have the role {role}: create a role that lists what the pods read"
+        ),
     );
 }
 
@@ -69,11 +78,21 @@ pub(crate) fn allows(state: &State, account: &Id, verb: &str, target: &Id) -> bo
         read(&id.sibling(kind, binding.at("roleRef.name").text()).ok()?)
     };
     let mut roles = keys.filter_map(read).filter_map(role);
-    roles.any(|(_, role)| role["rules"].items().iter().any(|rule| covers(rule, verb, target)))
+    roles.any(|(_, role)| {
+        role["rules"]
+            .items()
+            .iter()
+            .any(|rule| covers(rule, verb, target))
+    })
 }
 
 fn covers(rule: &Value, verb: &str, target: &Id) -> bool {
-    let lists = |field: &str, word: &str| rule[field].items().iter().any(|one| one == word || one == "*");
+    let lists = |field: &str, word: &str| {
+        rule[field]
+            .items()
+            .iter()
+            .any(|one| one == word || one == "*")
+    };
     let names = rule["resourceNames"].items();
     lists("verbs", verb)
         && lists("apiGroups", target.resource.group())

@@ -33,7 +33,9 @@ const SELECTABLE: [&str; 10] = [
 ];
 
 pub(crate) fn get(store: &Store, id: &Id, request: &Request) -> Result<Response> {
-    Ok(http::json(&Query::parse(id.clone(), request)?.present(store.get(id)?)))
+    Ok(http::json(
+        &Query::parse(id.clone(), request)?.present(store.get(id)?),
+    ))
 }
 
 pub(crate) fn list(store: &Store, scope: Id, request: &Request) -> Result<Response> {
@@ -51,18 +53,29 @@ pub(crate) fn list(store: &Store, scope: Id, request: &Request) -> Result<Respon
         resource.api_version(),
         resource.kind()
     );
-    let item =
-        |(index, entry): (usize, Rc<Entry>)| format!("{}{}", if index == 0 { "" } else { "," }, entry.object);
-    let parts = once(start).chain(entries.into_iter().enumerate().map(item)).chain(once("]}".into()));
-    Ok(http::stream(http::JSON, stream::iter(parts.map(Bytes::from))))
+    let item = |(index, entry): (usize, Rc<Entry>)| {
+        format!("{}{}", if index == 0 { "" } else { "," }, entry.object)
+    };
+    let parts = once(start)
+        .chain(entries.into_iter().enumerate().map(item))
+        .chain(once("]}".into()));
+    Ok(http::stream(
+        http::JSON,
+        stream::iter(parts.map(Bytes::from)),
+    ))
 }
 
 pub(crate) fn watch(store: Rc<Store>, scope: Id, request: &Request) -> Result<Response> {
     if request.flag("sendInitialEvents") {
-        return Err(Status::invalid("Hopmesh does not support sendInitialEvents: list, then watch"));
+        return Err(Status::invalid(
+            "Hopmesh does not support sendInitialEvents: list, then watch",
+        ));
     }
     let query = Rc::new(Query::parse(scope, request)?);
-    let duration = request.number("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
+    let duration = request
+        .number("timeoutSeconds")?
+        .filter(|seconds| *seconds > 0)
+        .map(Duration::from_secs);
     let (version, existing) = match request.number("resourceVersion")? {
         None | Some(0) => store.list(|entry| query.matches(entry)),
         Some(version) => (version, Vec::new()),
@@ -79,9 +92,14 @@ pub(crate) fn watch(store: Rc<Store>, scope: Id, request: &Request) -> Result<Re
             }
         }
     });
-    let existing = existing.into_iter().map(move |entry| line("ADDED", &query.present(entry)));
+    let existing = existing
+        .into_iter()
+        .map(move |entry| line("ADDED", &query.present(entry)));
     let end = sleep(duration.unwrap_or(Duration::MAX));
-    Ok(http::stream(http::JSON, stream::iter(existing).chain(changes.take_until(end))))
+    Ok(http::stream(
+        http::JSON,
+        stream::iter(existing).chain(changes.take_until(end)),
+    ))
 }
 
 /// The subresource `scale` of a workload.
@@ -105,16 +123,25 @@ impl Query {
         let labels = selector("labelSelector")?;
         let fields = selector("fieldSelector")?;
         if let Some(key) = fields.keys().find(|key| !SELECTABLE.contains(key)) {
-            return Err(Status::invalid(format!("Hopmesh cannot select by the field {key}")));
+            return Err(Status::invalid(format!(
+                "Hopmesh cannot select by the field {key}"
+            )));
         }
-        Ok(Self { scope, labels, fields, wants_table: request.header(ACCEPT).contains("as=Table") })
+        Ok(Self {
+            scope,
+            labels,
+            fields,
+            wants_table: request.header(ACCEPT).contains("as=Table"),
+        })
     }
 
     fn matches(&self, Entry { id, object, .. }: &Entry) -> bool {
         id.resource == self.scope.resource
             && (self.scope.namespace.is_empty() || id.namespace == self.scope.namespace)
             && (self.scope.name.is_empty() || id.name == self.scope.name)
-            && self.labels.matches(|key| object.at("metadata.labels")[key].clone())
+            && self
+                .labels
+                .matches(|key| object.at("metadata.labels")[key].clone())
             && self.fields.matches(|path| object.at(path).text().into())
     }
 
@@ -132,7 +159,11 @@ impl Query {
     }
 
     fn present(&self, entry: Rc<Entry>) -> Value {
-        if self.wants_table { table(self.scope.resource, &[entry]) } else { entry.object.clone() }
+        if self.wants_table {
+            table(self.scope.resource, &[entry])
+        } else {
+            entry.object.clone()
+        }
     }
 }
 

@@ -38,7 +38,9 @@ impl Report {
 
     /// Returns the value, or records the error.
     pub(crate) fn take<T>(&mut self, result: Result<T>) -> Option<T> {
-        result.map_err(|error| self.refuse(format!("{error:#}"))).ok()
+        result
+            .map_err(|error| self.refuse(format!("{error:#}")))
+            .ok()
     }
 
     /// Fails with all problems, if there are any.

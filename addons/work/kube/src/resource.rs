@@ -118,20 +118,36 @@ impl Resource {
     }
 
     pub(crate) fn api_version(self) -> String {
-        format!("{}/v1", self.group()).trim_start_matches('/').to_owned()
+        format!("{}/v1", self.group())
+            .trim_start_matches('/')
+            .to_owned()
     }
 
     /// The URL path of the resource's API group.
     pub(crate) fn root(self) -> String {
-        format!("{}/{}", if self.group().is_empty() { "api" } else { "apis" }, self.api_version())
+        format!(
+            "{}/{}",
+            if self.group().is_empty() {
+                "api"
+            } else {
+                "apis"
+            },
+            self.api_version()
+        )
     }
 
     pub(crate) fn is_namespaced(self) -> bool {
-        !matches!(self, Self::ClusterRole | Self::ClusterRoleBinding | Self::Namespace | Self::Node)
+        !matches!(
+            self,
+            Self::ClusterRole | Self::ClusterRoleBinding | Self::Namespace | Self::Node
+        )
     }
 
     pub(crate) fn is_scalable(self) -> bool {
-        matches!(self, Self::Deployment | Self::ReplicaSet | Self::ReplicationController | Self::StatefulSet)
+        matches!(
+            self,
+            Self::Deployment | Self::ReplicaSet | Self::ReplicationController | Self::StatefulSet
+        )
     }
 
     pub(crate) fn is_workload(self) -> bool {
@@ -140,8 +156,16 @@ impl Resource {
 
     /// The path of a field of the pod's template.
     pub(crate) fn in_template(self, field: &str) -> String {
-        let prefix = if self == Self::CronJob { "spec.jobTemplate." } else { "" };
-        if self == Self::Pod { field.to_owned() } else { format!("{prefix}spec.template.{field}") }
+        let prefix = if self == Self::CronJob {
+            "spec.jobTemplate."
+        } else {
+            ""
+        };
+        if self == Self::Pod {
+            field.to_owned()
+        } else {
+            format!("{prefix}spec.template.{field}")
+        }
     }
 }
 
@@ -155,13 +179,23 @@ pub(crate) struct Id {
 
 impl Id {
     pub(crate) fn new(resource: Resource, namespace: &str, name: &str) -> Self {
-        let namespace = if resource.is_namespaced() { namespace } else { "" };
-        Self { resource, namespace: namespace.to_owned(), name: name.to_owned() }
+        let namespace = if resource.is_namespaced() {
+            namespace
+        } else {
+            ""
+        };
+        Self {
+            resource,
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
     }
 
     pub(crate) fn from_key(resource: Resource, key: &str) -> Self {
         match key.rsplit_once(SEPARATOR) {
-            Some((name, namespace)) if resource.is_namespaced() && namespace != DEFAULT_NAMESPACE => {
+            Some((name, namespace))
+                if resource.is_namespaced() && namespace != DEFAULT_NAMESPACE =>
+            {
                 Self::new(resource, namespace, name)
             }
             _ => Self::new(resource, DEFAULT_NAMESPACE, key),
@@ -171,9 +205,13 @@ impl Id {
     pub(crate) fn key(&self) -> Result<Key> {
         let (.., stored_as) = self.resource.definition();
         let is_endpoints = matches!(self.resource, Resource::Endpoints | Resource::EndpointSlice);
-        let advice =
-            if is_endpoints { ": use a Service with a selector, or of the type ExternalName" } else { "" };
-        let kind = stored_as.ok_or_else(|| Status::unsupported(format!("{self} is read-only{advice}")))?;
+        let advice = if is_endpoints {
+            ": use a Service with a selector, or of the type ExternalName"
+        } else {
+            ""
+        };
+        let kind =
+            stored_as.ok_or_else(|| Status::unsupported(format!("{self} is read-only{advice}")))?;
         let name = match self.namespace.as_str() {
             "" | DEFAULT_NAMESPACE => self.name.clone(),
             namespace => format!("{}{SEPARATOR}{namespace}", self.name),
@@ -193,16 +231,27 @@ impl Id {
         object.set("apiVersion", self.resource.api_version());
         object.set("kind", self.resource.kind());
         object.set("metadata.name", self.name.as_str());
-        object.set("metadata.namespace", self.resource.is_namespaced().then_some(self.namespace.as_str()));
+        object.set(
+            "metadata.namespace",
+            self.resource
+                .is_namespaced()
+                .then_some(self.namespace.as_str()),
+        );
     }
 
     /// Checks that the name cannot be mistaken for one in another namespace.
     pub(crate) fn check_name(&self) -> anyhow::Result<()> {
         let is_word = |word: &str| {
-            !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'))
+            !word.is_empty()
+                && word
+                    .bytes()
+                    .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'))
         };
         let is_valid = self.name.len() <= NAME_MAX && self.name.split(['-', '.']).all(is_word);
-        ensure!(is_valid, "{self}: use up to {NAME_MAX} lower-case letters, digits and single hyphens");
+        ensure!(
+            is_valid,
+            "{self}: use up to {NAME_MAX} lower-case letters, digits and single hyphens"
+        );
         Ok(())
     }
 }
@@ -210,7 +259,12 @@ impl Id {
 impl fmt::Display for Id {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let resource = format!("{}.{}", self.resource.plural(), self.resource.group());
-        write!(formatter, "{} {:?}", resource.trim_end_matches('.'), self.name)
+        write!(
+            formatter,
+            "{} {:?}",
+            resource.trim_end_matches('.'),
+            self.name
+        )
     }
 }
 

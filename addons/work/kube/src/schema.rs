@@ -22,7 +22,9 @@ pub(crate) struct Field {
 static MESSAGES: LazyLock<BTreeMap<&str, Vec<Field>>> = LazyLock::new(|| {
     let mut messages = BTreeMap::<_, Vec<_>>::new();
     let mut message = "";
-    let lines = include_str!("schema.txt").lines().filter(|line| !line.starts_with("//"));
+    let lines = include_str!("schema.txt")
+        .lines()
+        .filter(|line| !line.starts_with("//"));
     for word in lines.flat_map(str::split_whitespace) {
         let (word, number) = word.split_once('#').unwrap_or((word, ""));
         let ignored = word.strip_prefix('~').map(|name| (name, "ignored"));
@@ -30,7 +32,11 @@ static MESSAGES: LazyLock<BTreeMap<&str, Vec<Field>>> = LazyLock::new(|| {
         if name.starts_with(char::is_uppercase) {
             message = name;
         } else {
-            messages.entry(message).or_default().push(Field { name, shape, number: number.parse().ok() });
+            messages.entry(message).or_default().push(Field {
+                name,
+                shape,
+                number: number.parse().ok(),
+            });
         }
     }
     messages
@@ -51,7 +57,12 @@ fn flatten(shape: &str, is_included: fn(&Field) -> bool) -> Vec<&'static Field> 
         INLINE if is_included(field) => flatten(field.shape, is_included),
         _ => vec![field],
     };
-    MESSAGES.get(shape).into_iter().flatten().flat_map(expand).collect()
+    MESSAGES
+        .get(shape)
+        .into_iter()
+        .flatten()
+        .flat_map(expand)
+        .collect()
 }
 
 pub(crate) fn is_valid(value: &Value, shape: &str) -> bool {
@@ -63,10 +74,17 @@ pub(crate) fn is_valid(value: &Value, shape: &str) -> bool {
 /// Checks the value at `path`, and everything in it.
 pub(crate) fn check(value: &Value, shape: &str, path: &str, report: &mut Report) {
     let is_map = |is_valid: fn(&Value) -> bool| {
-        value.is_object() && value.fields().all(|(_, value)| value.is_null() || is_valid(value))
+        value.is_object()
+            && value
+                .fields()
+                .all(|(_, value)| value.is_null() || is_valid(value))
     };
     let is_scalar = |value: &Value| value.is_number() || value.is_string();
-    let is_base64 = |value: &Value| value.as_str().is_some_and(|text| BASE64.decode(text.as_bytes()).is_ok());
+    let is_base64 = |value: &Value| {
+        value
+            .as_str()
+            .is_some_and(|text| BASE64.decode(text.as_bytes()).is_ok())
+    };
     let (is_valid, expected) = match shape {
         "any" => return,
         "ignored" if value.is_blank() || *value == false => return,
@@ -80,7 +98,10 @@ pub(crate) fn check(value: &Value, shape: &str, path: &str, report: &mut Report)
         "bytes" => (is_map(is_base64), "a map of strings in base64"),
         _ if let Some(choices) = shape.strip_prefix('=') => {
             if *value != "" && !choices.split('|').any(|choice| *value == literal(choice)) {
-                report.refuse(format!("Hopmesh supports only {choices} for {path}: {}", alternative(path)));
+                report.refuse(format!(
+                    "Hopmesh supports only {choices} for {path}: {}",
+                    alternative(path)
+                ));
             }
             return;
         }
@@ -101,11 +122,18 @@ pub(crate) fn check(value: &Value, shape: &str, path: &str, report: &mut Report)
 fn check_fields(object: &Value, message: &str, path: &str, report: &mut Report) {
     let known = fields(message);
     for (name, value) in object.fields().filter(|(_, value)| !value.is_null()) {
-        let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+        let path = if path.is_empty() {
+            name.clone()
+        } else {
+            format!("{path}.{name}")
+        };
         match known.iter().find(|field| field.name == name) {
             Some(field) => check(value, field.shape, &path, report),
             None if value.is_blank() => {}
-            None => report.refuse(format!("Hopmesh does not support {path}: {}", alternative(&path))),
+            None => report.refuse(format!(
+                "Hopmesh does not support {path}: {}",
+                alternative(&path)
+            )),
         }
     }
 }
@@ -114,16 +142,22 @@ pub(crate) fn openapi(shape: &str) -> Value {
     match shape {
         "string" | "integer" | "boolean" => json!({"type": shape}),
         "scalar" | "quantity" => json!({"type": "string", "format": "int-or-string"}),
-        "map" | "amounts" | "bytes" => json!({"type": "object", "additionalProperties": {"type": "string"}}),
+        "map" | "amounts" | "bytes" => {
+            json!({"type": "object", "additionalProperties": {"type": "string"}})
+        }
         "ignored" => json!({"description": "This field has no effect in Hopmesh."}),
         _ if let Some(choices) = shape.strip_prefix('=') => {
             let values: Value = choices.split('|').map(literal).collect();
             json!({"type": values[0].is_string().then_some("string"), "enum": values}).compact()
         }
-        _ if let Some(shape) = shape.strip_prefix("[]") => json!({"type": "array", "items": openapi(shape)}),
+        _ if let Some(shape) = shape.strip_prefix("[]") => {
+            json!({"type": "array", "items": openapi(shape)})
+        }
         message => {
-            let properties: Value =
-                fields(message).iter().map(|field| (field.name, openapi(field.shape))).collect();
+            let properties: Value = fields(message)
+                .iter()
+                .map(|field| (field.name, openapi(field.shape)))
+                .collect();
             json!({"type": "object", "properties": properties})
         }
     }

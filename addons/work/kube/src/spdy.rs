@@ -38,9 +38,18 @@ const DICTIONARY_END: &str = "10010120120220520630030230330430530630740240540640
 
 /// A frame from the client.
 pub(crate) enum Inbound<'a> {
-    Open { stream: u32, headers: BTreeMap<String, String> },
-    Data { stream: u32, bytes: &'a [u8], is_last: bool },
-    Reset { stream: u32 },
+    Open {
+        stream: u32,
+        headers: BTreeMap<String, String>,
+    },
+    Data {
+        stream: u32,
+        bytes: &'a [u8],
+        is_last: bool,
+    },
+    Reset {
+        stream: u32,
+    },
     Ping(u32),
     Other,
 }
@@ -55,47 +64,84 @@ pub(crate) struct Codec {
 impl Codec {
     pub(crate) fn new() -> Self {
         let word = |word: &str| [&(word.len() as u32).to_be_bytes(), word.as_bytes()].concat();
-        let dictionary: Vec<_> =
-            DICTIONARY_WORDS.split(',').flat_map(word).chain(DICTIONARY_END.bytes()).collect();
+        let dictionary: Vec<_> = DICTIONARY_WORDS
+            .split(',')
+            .flat_map(word)
+            .chain(DICTIONARY_END.bytes())
+            .collect();
         let mut inflater = InflateState::new_boxed(DataFormat::Raw);
         // The library has no preset dictionaries. Earlier output has the same effect.
-        inflate(&mut inflater, &stored_block(&dictionary), &mut vec![0; dictionary.len()], MZFlush::None);
-        Self { inflater, has_read: false, has_written: false }
+        inflate(
+            &mut inflater,
+            &stored_block(&dictionary),
+            &mut vec![0; dictionary.len()],
+            MZFlush::None,
+        );
+        Self {
+            inflater,
+            has_read: false,
+            has_written: false,
+        }
     }
 
-    pub(crate) fn parse<'a>(&mut self, head: [u8; HEAD_LENGTH], body: &'a [u8]) -> Result<Inbound<'a>> {
+    pub(crate) fn parse<'a>(
+        &mut self,
+        head: [u8; HEAD_LENGTH],
+        body: &'a [u8],
+    ) -> Result<Inbound<'a>> {
         let first = || number(&mut &body[..]);
         Ok(match number(&mut &head[..])? {
-            SYN_STREAM => {
-                Inbound::Open { stream: first()?, headers: self.headers(body.get(10..).context(MALFORMED)?)? }
-            }
+            SYN_STREAM => Inbound::Open {
+                stream: first()?,
+                headers: self.headers(body.get(10..).context(MALFORMED)?)?,
+            },
             RST_STREAM => Inbound::Reset { stream: first()? },
             PING => Inbound::Ping(first()?),
-            stream @ ..0x8000_0000 => Inbound::Data { stream, bytes: body, is_last: head[4] & FIN != 0 },
+            stream @ ..0x8000_0000 => Inbound::Data {
+                stream,
+                bytes: body,
+                is_last: head[4] & FIN != 0,
+            },
             _ => Inbound::Other,
         })
     }
 
     /// The frame that accepts a stream. It has no headers.
     pub(crate) fn write_reply(&mut self, stream: u32) -> Vec<u8> {
-        let zlib_head: &[u8] =
-            if std::mem::replace(&mut self.has_written, true) { &[] } else { &[0x78, 0x01] };
+        let zlib_head: &[u8] = if std::mem::replace(&mut self.has_written, true) {
+            &[]
+        } else {
+            &[0x78, 0x01]
+        };
         frame(
             SYN_REPLY,
             0,
-            &[&stream.to_be_bytes(), zlib_head, &stored_block(&[0; 4]), &stored_block(&[])].concat(),
+            &[
+                &stream.to_be_bytes(),
+                zlib_head,
+                &stored_block(&[0; 4]),
+                &stored_block(&[]),
+            ]
+            .concat(),
         )
     }
 
     fn headers(&mut self, compressed: &[u8]) -> Result<BTreeMap<String, String>> {
-        let start = if std::mem::replace(&mut self.has_read, true) { 0 } else { ZLIB_HEAD_LENGTH };
+        let start = if std::mem::replace(&mut self.has_read, true) {
+            0
+        } else {
+            ZLIB_HEAD_LENGTH
+        };
         let compressed = compressed.get(start..).context(MALFORMED)?;
         let mut buffer = [0; STREAM_HEADERS_MAX];
         let result = inflate(&mut self.inflater, compressed, &mut buffer, MZFlush::None);
-        let is_whole = result.bytes_consumed == compressed.len() && result.bytes_written < buffer.len();
+        let is_whole =
+            result.bytes_consumed == compressed.len() && result.bytes_written < buffer.len();
         ensure!(result.status.is_ok() && is_whole, MALFORMED);
         let mut rest = &buffer[..result.bytes_written];
-        (0..number(&mut rest)?).map(|_| Ok((text(&mut rest)?, text(&mut rest)?))).collect()
+        (0..number(&mut rest)?)
+            .map(|_| Ok((text(&mut rest)?, text(&mut rest)?)))
+            .collect()
     }
 }
 
@@ -119,13 +165,25 @@ pub(crate) fn write_ping(id: u32) -> Vec<u8> {
 }
 
 fn frame(start: u32, flags: u8, body: &[u8]) -> Vec<u8> {
-    [&start.to_be_bytes()[..], &[flags], &(body.len() as u32).to_be_bytes()[1..], body].concat()
+    [
+        &start.to_be_bytes()[..],
+        &[flags],
+        &(body.len() as u32).to_be_bytes()[1..],
+        body,
+    ]
+    .concat()
 }
 
 /// A block of DEFLATE without compression.
 fn stored_block(bytes: &[u8]) -> Vec<u8> {
     let length = bytes.len() as u16;
-    [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), bytes].concat()
+    [
+        &[0][..],
+        &length.to_le_bytes(),
+        &(!length).to_le_bytes(),
+        bytes,
+    ]
+    .concat()
 }
 
 fn number(bytes: &mut &[u8]) -> Result<u32> {

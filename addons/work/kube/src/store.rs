@@ -50,17 +50,36 @@ impl Store {
         // The current time in microseconds exceeds all versions of earlier runs.
         let version = sdk::unix_time().as_micros().try_into().unwrap_or_default();
         let (entries, history, rollouts) = Default::default();
-        Self(RefCell::new(Cache { state, entries, history, version, rollouts, next_stall: None }))
+        Self(RefCell::new(Cache {
+            state,
+            entries,
+            history,
+            version,
+            rollouts,
+            next_stall: None,
+        }))
     }
 
     pub(crate) fn get(&self, id: &Id) -> Result<Rc<Entry>> {
-        self.current().entries.get(id).cloned().ok_or_else(|| Status::not_found(format!("{id} not found")))
+        self.current()
+            .entries
+            .get(id)
+            .cloned()
+            .ok_or_else(|| Status::not_found(format!("{id} not found")))
     }
 
     /// The current version, and the entries that pass a filter.
     pub(crate) fn list(&self, filter: impl Fn(&Entry) -> bool) -> (u64, Vec<Rc<Entry>>) {
         let cache = self.current();
-        (cache.version, cache.entries.values().filter(|entry| filter(entry)).cloned().collect())
+        (
+            cache.version,
+            cache
+                .entries
+                .values()
+                .filter(|entry| filter(entry))
+                .cloned()
+                .collect(),
+        )
     }
 
     /// Waits for the change that follows a version.
@@ -74,10 +93,19 @@ impl Store {
             }
         }
         let cache = self.current();
-        let behind = cache.version.checked_sub(version).and_then(|count| usize::try_from(count).ok());
-        let change = behind.and_then(|behind| cache.history.get(cache.history.len().checked_sub(behind)?));
-        let expired =
-            || Status::new(StatusCode::GONE, "Expired", format!("too old resource version: {version}"));
+        let behind = cache
+            .version
+            .checked_sub(version)
+            .and_then(|count| usize::try_from(count).ok());
+        let change =
+            behind.and_then(|behind| cache.history.get(cache.history.len().checked_sub(behind)?));
+        let expired = || {
+            Status::new(
+                StatusCode::GONE,
+                "Expired",
+                format!("too old resource version: {version}"),
+            )
+        };
         change.cloned().ok_or_else(expired)
     }
 
@@ -96,18 +124,28 @@ impl Cache {
     fn refresh(&mut self) {
         let mut entries = view::entries(&self.state.borrow_and_update());
         self.mark_stalled(&mut entries);
-        let is_gone = |id: &Id, old: &mut Rc<Entry>| entries.get(id).is_none_or(|new| new.uid() != old.uid());
+        let is_gone =
+            |id: &Id, old: &mut Rc<Entry>| entries.get(id).is_none_or(|new| new.uid() != old.uid());
         for (_, old) in self.entries.extract_if(.., is_gone).collect::<Vec<_>>() {
-            self.record(Change { old: Some(old), new: None });
+            self.record(Change {
+                old: Some(old),
+                new: None,
+            });
         }
         for (id, mut entry) in entries {
             let old = self.entries.get(&id).cloned();
-            entry.object.set(VERSION, old.as_ref().map(|old| old.object.at(VERSION).clone()));
+            entry.object.set(
+                VERSION,
+                old.as_ref().map(|old| old.object.at(VERSION).clone()),
+            );
             if old.as_deref() != Some(&entry) {
                 entry.object.set(VERSION, (self.version + 1).to_string());
                 let entry = Rc::new(entry);
                 self.entries.insert(id, entry.clone());
-                self.record(Change { old, new: Some(entry) });
+                self.record(Change {
+                    old,
+                    new: Some(entry),
+                });
             }
         }
     }
@@ -116,16 +154,29 @@ impl Cache {
         let now = Instant::now();
         let mut earlier = std::mem::take(&mut self.rollouts);
         for (id, Entry { object, .. }) in entries {
-            let Some(seconds) = view::progress_deadline_s(object) else { continue };
-            let unchanged = earlier.remove(id).filter(|(status, _)| *status == object["status"]);
-            let rollout = unchanged
-                .unwrap_or_else(|| (object["status"].clone(), now + Duration::from_secs(seconds.into())));
+            let Some(seconds) = view::progress_deadline_s(object) else {
+                continue;
+            };
+            let unchanged = earlier
+                .remove(id)
+                .filter(|(status, _)| *status == object["status"]);
+            let rollout = unchanged.unwrap_or_else(|| {
+                (
+                    object["status"].clone(),
+                    now + Duration::from_secs(seconds.into()),
+                )
+            });
             if rollout.1 <= now {
                 view::mark_stalled(object);
             }
             self.rollouts.insert(id.clone(), rollout);
         }
-        self.next_stall = self.rollouts.values().map(|(_, time)| *time).filter(|time| *time > now).min();
+        self.next_stall = self
+            .rollouts
+            .values()
+            .map(|(_, time)| *time)
+            .filter(|time| *time > now)
+            .min();
     }
 
     fn record(&mut self, change: Change) {

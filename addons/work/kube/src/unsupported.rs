@@ -26,13 +26,21 @@ pub(crate) static KINDS: [Unsupported; 14] = [
     namespaced("api/v1", "ResourceQuota", QUOTA),
     global(ADMISSION, "MutatingWebhookConfiguration", OPERATOR),
     global(ADMISSION, "ValidatingWebhookConfiguration", OPERATOR),
-    global("apis/apiextensions.k8s.io/v1", "CustomResourceDefinition", OPERATOR),
+    global(
+        "apis/apiextensions.k8s.io/v1",
+        "CustomResourceDefinition",
+        OPERATOR,
+    ),
     global("apis/apiregistration.k8s.io/v1", "APIService", OPERATOR),
     namespaced("apis/autoscaling/v1", "HorizontalPodAutoscaler", SCALER),
     namespaced("apis/autoscaling/v2", "HorizontalPodAutoscaler", SCALER),
     namespaced(NETWORKING, "Ingress", INGRESS),
     global(NETWORKING, "IngressClass", INGRESS),
-    global("apis/scheduling.k8s.io/v1", "PriorityClass", "omit it, because no pod displaces another"),
+    global(
+        "apis/scheduling.k8s.io/v1",
+        "PriorityClass",
+        "omit it, because no pod displaces another",
+    ),
     global("apis/storage.k8s.io/v1", "CSIDriver", STORAGE),
     global("apis/storage.k8s.io/v1", "StorageClass", STORAGE),
 ];
@@ -43,7 +51,10 @@ impl Unsupported {
     }
 
     pub(crate) fn message(&self) -> String {
-        format!("Hopmesh does not support the kind {}: {}", self.kind, self.alternative)
+        format!(
+            "Hopmesh does not support the kind {}: {}",
+            self.kind, self.alternative
+        )
     }
 }
 
@@ -57,16 +68,32 @@ pub(crate) fn alternative(path: &str) -> &'static str {
         "aggregationRule" => "list the rules in the role",
         "volumeName" => STORAGE,
         "whenDeleted" | "whenScaled" => "delete volumes with `hopmesh work volumes`",
-        "whenUnsatisfiable" => "replicas spread anyway, and a required podAntiAffinity keeps them apart",
+        "whenUnsatisfiable" => {
+            "replicas spread anyway, and a required podAntiAffinity keeps them apart"
+        }
         "from" => POLICY,
         _ => "see `kubectl explain`",
     }
 }
 
-const fn namespaced(root: &'static str, kind: &'static str, alternative: &'static str) -> Unsupported {
-    Unsupported { root, kind, is_namespaced: true, alternative }
+const fn namespaced(
+    root: &'static str,
+    kind: &'static str,
+    alternative: &'static str,
+) -> Unsupported {
+    Unsupported {
+        root,
+        kind,
+        is_namespaced: true,
+        alternative,
+    }
 }
 
 const fn global(root: &'static str, kind: &'static str, alternative: &'static str) -> Unsupported {
-    Unsupported { root, kind, is_namespaced: false, alternative }
+    Unsupported {
+        root,
+        kind,
+        is_namespaced: false,
+        alternative,
+    }
 }

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use json_patch::merge;
 use serde_json::{Value, json};
-use work_model::{Content, Key, Kind, Labels, Machine, Object, Replica, State, claim_id, cluster_address};
+use work_model::{
+    Content, Key, Kind, Labels, Machine, Object, Replica, State, claim_id, cluster_address,
+};
 
 pub(crate) use self::pod::reason;
 pub(crate) use self::workload::{REVISION, mark_stalled, progress_deadline_s};
@@ -37,11 +39,19 @@ pub(crate) struct Entry {
 impl Entry {
     fn new(id: Id, mut object: Value, uid: (u64, u64), created_unix: u64) -> Self {
         let mut uid = format!("{:016x}{:016x}", uid.0, uid.1);
-        [20, 16, 12, 8].into_iter().for_each(|index| uid.insert(index, '-'));
+        [20, 16, 12, 8]
+            .into_iter()
+            .for_each(|index| uid.insert(index, '-'));
         id.identify(&mut object);
         object.set("metadata.uid", uid);
         object.set("metadata.creationTimestamp", timestamp(created_unix));
-        Self { id, object, created_unix, replica: None, source: None }
+        Self {
+            id,
+            object,
+            created_unix,
+            replica: None,
+            source: None,
+        }
     }
 
     pub(crate) fn uid(&self) -> &Value {
@@ -50,26 +60,46 @@ impl Entry {
 
     /// Whether the object only follows from others, so that it has no UID of its own.
     pub(crate) fn is_implied(&self) -> bool {
-        self.uid().text().bytes().all(|byte| matches!(byte, b'0' | b'-'))
+        self.uid()
+            .text()
+            .bytes()
+            .all(|byte| matches!(byte, b'0' | b'-'))
     }
 
     /// The replica of a pod that has a machine.
     pub(crate) fn placed(&self) -> Result<&Replica> {
-        let replica = self.replica.as_ref().filter(|replica| replica.node.is_some());
-        replica
-            .ok_or_else(|| Status::invalid(format!("{} runs on no machine: see `hopmesh work why`", self.id)))
+        let replica = self
+            .replica
+            .as_ref()
+            .filter(|replica| replica.node.is_some());
+        replica.ok_or_else(|| {
+            Status::invalid(format!(
+                "{} runs on no machine: see `hopmesh work why`",
+                self.id
+            ))
+        })
     }
 
     /// An object of another resource, with the same name and age.
     fn derive(&self, resource: Resource, object: Value) -> Self {
-        Self::new(Id { resource, ..self.id.clone() }, object, (0, 0), self.created_unix)
+        Self::new(
+            Id {
+                resource,
+                ..self.id.clone()
+            },
+            object,
+            (0, 0),
+            self.created_unix,
+        )
     }
 
     /// Makes this the controller of a derived object.
     fn adopt(&self, mut child: Self) -> Self {
         let mut reference = self.reference();
         reference.set("controller", true);
-        child.object.set("metadata.ownerReferences", vec![reference]);
+        child
+            .object
+            .set("metadata.ownerReferences", vec![reference]);
         child.source = Some(self.source.as_ref().unwrap_or(&self.id).clone());
         child
     }
@@ -83,35 +113,75 @@ impl Entry {
 }
 
 pub(crate) fn entries(state: &State) -> BTreeMap<Id, Entry> {
-    let mut entries: Vec<_> = state.machines.iter().map(|machine| node(machine, state)).collect();
+    let mut entries: Vec<_> = state
+        .machines
+        .iter()
+        .map(|machine| node(machine, state))
+        .collect();
     let mut derived = Vec::new();
-    for (key, object) in state.objects.iter().filter(|(key, _)| key.kind != Kind::Node) {
+    for (key, object) in state
+        .objects
+        .iter()
+        .filter(|(key, _)| key.kind != Kind::Node)
+    {
         let mut entry = stored(key, object, state);
         if let Content::Workload(content) = &object.manifest.content {
-            let replicas = state.replicas.iter().filter(|replica| replica.workload == key.name);
+            let replicas = state
+                .replicas
+                .iter()
+                .filter(|replica| replica.workload == key.name);
             derived.extend(workload::add_status(&mut entry, object, content, replicas));
         }
         entries.push(entry);
     }
-    let pods: Vec<_> = entries.iter().chain(&derived).filter(|entry| entry.replica.is_some()).collect();
-    let services = entries.iter().filter(|entry| entry.id.resource == Resource::Service);
-    let mut implied: Vec<_> = services.flat_map(|service| endpoints::derive(service, &pods)).collect();
+    let pods: Vec<_> = entries
+        .iter()
+        .chain(&derived)
+        .filter(|entry| entry.replica.is_some())
+        .collect();
+    let services = entries
+        .iter()
+        .filter(|entry| entry.id.resource == Resource::Service);
+    let mut implied: Vec<_> = services
+        .flat_map(|service| endpoints::derive(service, &pods))
+        .collect();
     implied.extend(pods.into_iter().filter_map(pod::event));
-    let namespaces: BTreeSet<_> = entries.iter().map(namespace).chain([DEFAULT_NAMESPACE]).collect();
+    let namespaces: BTreeSet<_> = entries
+        .iter()
+        .map(namespace)
+        .chain([DEFAULT_NAMESPACE])
+        .collect();
     for name in namespaces.into_iter().filter(|name| !name.is_empty()) {
         let active = json!({"status": {"phase": "Active"}});
-        implied.push(Entry::new(Id::new(Resource::Namespace, "", name), active, (0, 0), 0));
-        implied.push(Entry::new(Id::new(Resource::ServiceAccount, name, "default"), json!({}), (0, 0), 0));
+        implied.push(Entry::new(
+            Id::new(Resource::Namespace, "", name),
+            active,
+            (0, 0),
+            0,
+        ));
+        implied.push(Entry::new(
+            Id::new(Resource::ServiceAccount, name, "default"),
+            json!({}),
+            (0, 0),
+            0,
+        ));
     }
     // A stored object replaces an implied or derived object with the same name.
-    [implied, derived, entries].into_iter().flatten().map(|entry| (entry.id.clone(), entry)).collect()
+    [implied, derived, entries]
+        .into_iter()
+        .flatten()
+        .map(|entry| (entry.id.clone(), entry))
+        .collect()
 }
 
 /// The labels of a machine that kubectl cannot change. The machine's offer also lists the labels that kubectl
 /// has added.
 pub(crate) fn own_labels(machine: &Machine, state: &State) -> Labels {
     let mut own = machine.offer.clone().unwrap_or_default().labels;
-    let settings = state.objects.get(&Key { kind: Kind::Node, name: machine.name.clone() });
+    let settings = state.objects.get(&Key {
+        kind: Kind::Node,
+        name: machine.name.clone(),
+    });
     if let Some(Content::Node { labels, .. }) = settings.map(|object| &object.manifest.content) {
         own.retain(|key, _| !labels.contains_key(key));
     }
@@ -125,31 +195,55 @@ pub(crate) fn add_addresses(service: &mut Value, key: &Key, content: &Content) {
     if matches!(content, Content::Service { options, .. } if options.has_cluster_address) {
         service.set("spec.clusterIP", cluster_address(&key.name).to_string());
         if service.at("spec.type") == "LoadBalancer" {
-            service.set("status.loadBalancer.ingress", json!([{"hostname": key.name}]));
+            service.set(
+                "status.loadBalancer.ingress",
+                json!([{"hostname": key.name}]),
+            );
         }
     }
 }
 
 fn namespace(entry: &Entry) -> &str {
-    if entry.id.resource == Resource::Namespace { &entry.id.name } else { &entry.id.namespace }
+    if entry.id.resource == Resource::Namespace {
+        &entry.id.name
+    } else {
+        &entry.id.namespace
+    }
 }
 
 fn stored(key: &Key, object: &Object, state: &State) -> Entry {
     let (id, mut declared) = export::object(key, &object.manifest);
-    declared.set("status.phase", (key.kind == Kind::Namespace).then_some("Active"));
+    declared.set(
+        "status.phase",
+        (key.kind == Kind::Namespace).then_some("Active"),
+    );
     add_addresses(&mut declared, key, &object.manifest.content);
     if key.kind == Kind::Claim {
-        let machine =
-            state.machines.iter().find(|machine| machine.claims.contains(&claim_id(&key.name, object.uid)));
-        declared.set("status.phase", if machine.is_some() { "Bound" } else { "Pending" });
+        let machine = state
+            .machines
+            .iter()
+            .find(|machine| machine.claims.contains(&claim_id(&key.name, object.uid)));
+        declared.set(
+            "status.phase",
+            if machine.is_some() {
+                "Bound"
+            } else {
+                "Pending"
+            },
+        );
     }
     Entry::new(id, declared, (object.uid, 0), object.created_unix)
 }
 
 fn node(machine: &Machine, state: &State) -> Entry {
-    let key = Key { kind: Kind::Node, name: machine.name.clone() };
+    let key = Key {
+        kind: Kind::Node,
+        name: machine.name.clone(),
+    };
     let settings = state.objects.get(&key);
-    let mut node = settings.map(|object| export::object(&key, &object.manifest).1).unwrap_or_default();
+    let mut node = settings
+        .map(|object| export::object(&key, &object.manifest).1)
+        .unwrap_or_default();
     let reason = match (machine.is_alive, &machine.offer) {
         (false, _) => "NotReady",
         (true, None) => "NoOffer",
@@ -157,7 +251,10 @@ fn node(machine: &Machine, state: &State) -> Entry {
     };
     let mut ready = condition("Ready", reason == "Ready");
     ready.set("reason", reason);
-    let offer = machine.offer.as_ref().map(|offer| export::amounts(offer.memory_bytes, offer.millicpus));
+    let offer = machine
+        .offer
+        .as_ref()
+        .map(|offer| export::amounts(offer.memory_bytes, offer.millicpus));
     let address = |address| json!({"type": "InternalIP", "address": address});
     // Clients require all these fields. Agents do not publish those that are empty.
     let system = json!({
@@ -170,7 +267,10 @@ fn node(machine: &Machine, state: &State) -> Entry {
         "addresses": machine.addresses.iter().map(address).collect::<Value>(),
     });
     let labels = own_labels(machine, state);
-    merge(&mut node, &json!({"metadata": {"labels": labels}, "spec": {}, "status": status}));
+    merge(
+        &mut node,
+        &json!({"metadata": {"labels": labels}, "spec": {}, "status": status}),
+    );
     let mut entry = Entry::new(Id::new(Resource::Node, "", &machine.name), node, (0, 0), 0);
     entry.object.set("metadata.uid", machine.id.as_str());
     entry

@@ -23,11 +23,16 @@ impl<C: Cluster> Api<C> {
     pub(crate) async fn create(&self, mut id: Id, request: &Request) -> Result<Response> {
         let _writing = self.writing.lock().await;
         let object = request.json()?;
-        id.name = match (object.at("metadata.name").text(), object.at("metadata.generateName").as_str()) {
+        id.name = match (
+            object.at("metadata.name").text(),
+            object.at("metadata.generateName").as_str(),
+        ) {
             ("", Some(prefix)) => format!("{prefix}{:05x}", sdk::unix_time().subsec_micros()),
             (name, _) => name.to_owned(),
         };
-        let (saved, warnings) = self.save(&id, None, object, Managers::new(), request).await?;
+        let (saved, warnings) = self
+            .save(&id, None, object, Managers::new(), request)
+            .await?;
         Ok(response(StatusCode::CREATED, &saved, &warnings))
     }
 
@@ -36,18 +41,33 @@ impl<C: Cluster> Api<C> {
         let current = self.store.get(id);
         let mut managers = self.managers(&id.key()?);
         let (object, current) = if request.header(CONTENT_TYPE) == patch::APPLY {
-            let mut object = current.as_ref().map(|entry| entry.object.clone()).unwrap_or_default();
+            let mut object = current
+                .as_ref()
+                .map(|entry| entry.object.clone())
+                .unwrap_or_default();
             let manager = request.parameter("fieldManager");
             let manager = manager.ok_or_else(|| Status::invalid("fieldManager is required"))?;
             let applied = with_encoded_strings(id, request.json()?)?;
-            patch::apply(&mut object, &mut managers, manager, applied, request.flag("force"))?;
+            patch::apply(
+                &mut object,
+                &mut managers,
+                manager,
+                applied,
+                request.flag("force"),
+            )?;
             (object, current.ok())
         } else {
             let current = current?;
             (edit(current.object.clone(), request)?, Some(current))
         };
-        let (saved, warnings) = self.save(id, current.as_deref(), object, managers, request).await?;
-        let code = if current.is_none() { StatusCode::CREATED } else { StatusCode::OK };
+        let (saved, warnings) = self
+            .save(id, current.as_deref(), object, managers, request)
+            .await?;
+        let code = if current.is_none() {
+            StatusCode::CREATED
+        } else {
+            StatusCode::OK
+        };
         Ok(response(code, &saved, &warnings))
     }
 
@@ -61,8 +81,19 @@ impl<C: Cluster> Api<C> {
         check_preconditions(&current, &scale["metadata"])?;
         let mut object = current.object.clone();
         // Go omits the field if it is 0.
-        object.set("spec.replicas", scale["spec"].get("replicas").cloned().unwrap_or(0.into()));
-        let (saved, _) = self.save(id, Some(&current), object, self.managers(&id.key()?), request).await?;
+        object.set(
+            "spec.replicas",
+            scale["spec"].get("replicas").cloned().unwrap_or(0.into()),
+        );
+        let (saved, _) = self
+            .save(
+                id,
+                Some(&current),
+                object,
+                self.managers(&id.key()?),
+                request,
+            )
+            .await?;
         Ok(http::json(&read::scale(&saved)))
     }
 
@@ -74,11 +105,15 @@ impl<C: Cluster> Api<C> {
         check_preconditions(&entry, &options["preconditions"])?;
         let is_namespace = id.resource == Resource::Namespace;
         if id.resource == Resource::Node {
-            return Err(Status::unsupported("use `hopmesh work drain` to empty a machine"));
+            return Err(Status::unsupported(
+                "use `hopmesh work drain` to empty a machine",
+            ));
         } else if is_namespace && id.name == DEFAULT_NAMESPACE {
             return Err(Status::forbidden(format!("{id} cannot be deleted")));
         } else if options["propagationPolicy"] == "Orphan" || options["orphanDependents"] == true {
-            return Err(Status::invalid("pods cannot outlive their workload: omit --cascade"));
+            return Err(Status::invalid(
+                "pods cannot outlive their workload: omit --cascade",
+            ));
         } else if request.flag("dryRun") || !options["dryRun"].is_blank() {
             return Ok(http::json(&entry.object));
         }
@@ -89,11 +124,16 @@ impl<C: Cluster> Api<C> {
             require_own(&entry)?;
             let is_member = |member: &Entry| {
                 let owners = member.object.at("metadata.ownerReferences").items();
-                let is_owned = !entry.is_implied() && owners.iter().any(|owner| owner["uid"] == *entry.uid());
-                member.source.is_none() && (is_owned || is_namespace && member.id.namespace == id.name)
+                let is_owned =
+                    !entry.is_implied() && owners.iter().any(|owner| owner["uid"] == *entry.uid());
+                member.source.is_none()
+                    && (is_owned || is_namespace && member.id.namespace == id.name)
             };
             let (_, members) = self.store.list(is_member);
-            let keys = members.iter().filter_map(|member| member.id.key().ok()).chain([key]);
+            let keys = members
+                .iter()
+                .filter_map(|member| member.id.key().ok())
+                .chain([key]);
             for key in keys.filter(|key| self.manifest(key).is_some()) {
                 self.cluster.put(&key, None).await?;
             }
@@ -106,8 +146,15 @@ impl<C: Cluster> Api<C> {
     async fn restart(&self, pod: &Entry) -> Result<()> {
         let mut state = self.cluster.state();
         self.cluster.restart(pod.placed()?).await?;
-        while self.store.get(&pod.id).is_ok_and(|current| current.uid() == pod.uid()) {
-            state.changed().await.map_err(|_| Status::unavailable("the agent is stopping"))?;
+        while self
+            .store
+            .get(&pod.id)
+            .is_ok_and(|current| current.uid() == pod.uid())
+        {
+            state
+                .changed()
+                .await
+                .map_err(|_| Status::unavailable("the agent is stopping"))?;
         }
         Ok(())
     }
@@ -133,7 +180,9 @@ impl<C: Cluster> Api<C> {
         let mut report = Report::default();
         let (mut object, content) = self.admit(id, &key, current, object, &mut report);
         match self.cluster.check(&key, Some(&content)).await {
-            Err(Error::Invalid(problems)) => problems.lines().for_each(|problem| report.refuse(problem)),
+            Err(Error::Invalid(problems)) => {
+                problems.lines().for_each(|problem| report.refuse(problem))
+            }
             checked => checked?,
         }
         report.require(
@@ -142,10 +191,19 @@ impl<C: Cluster> Api<C> {
         );
         let warnings = report.finish()?;
         // The manifest's content already holds these values.
-        ["data", "binaryData", "stringData"].into_iter().for_each(|field| object.set(field, ()));
+        ["data", "binaryData", "stringData"]
+            .into_iter()
+            .for_each(|field| object.set(field, ()));
         let kubernetes = Some(json!({"object": object, "managers": managers}).compact());
         let previous = self.manifest(&key);
-        let manifest = history::with_history(&key, previous.as_ref(), Manifest { content, kubernetes });
+        let manifest = history::with_history(
+            &key,
+            previous.as_ref(),
+            Manifest {
+                content,
+                kubernetes,
+            },
+        );
         if request.flag("dryRun") {
             return Ok((preview(&key, &manifest, current), warnings));
         } else if previous.as_ref() != Some(&manifest) {
@@ -178,7 +236,12 @@ impl<C: Cluster> Api<C> {
         admission::remove_assigned(key, &mut sent);
         let mut object = normalise(id, sent);
         if id.resource == Resource::Service {
-            report.take(admission::allocate_node_ports(key, &mut object, shown, &state));
+            report.take(admission::allocate_node_ports(
+                key,
+                &mut object,
+                shown,
+                &state,
+            ));
         }
         let mut content = content::convert(id, &object, report);
         let previous = state.objects.get(key).map(|previous| &previous.manifest);
@@ -196,23 +259,35 @@ impl<C: Cluster> Api<C> {
     fn check_creation(&self, id: &Id) -> Result<()> {
         id.check_name()?;
         if id.resource == Resource::Node {
-            return Err(Status::unsupported("run `hopmesh work offer` on a machine to add it"));
+            return Err(Status::unsupported(
+                "run `hopmesh work offer` on a machine to add it",
+            ));
         } else if id.resource.is_namespaced() {
-            self.store.get(&Id::new(Resource::Namespace, "", &id.namespace))?;
+            self.store
+                .get(&Id::new(Resource::Namespace, "", &id.namespace))?;
         }
         // All kinds of workloads share one set of names.
         let key = id.key()?;
-        let stored = self.manifest(&key).map(|manifest| export::object(&key, &manifest).0);
+        let stored = self
+            .manifest(&key)
+            .map(|manifest| export::object(&key, &manifest).0);
         match stored.or(self.store.get(id).ok().map(|_| id.clone())) {
-            Some(other) => {
-                Err(Status::new(StatusCode::CONFLICT, "AlreadyExists", format!("{other} already exists")))
-            }
+            Some(other) => Err(Status::new(
+                StatusCode::CONFLICT,
+                "AlreadyExists",
+                format!("{other} already exists"),
+            )),
             None => Ok(()),
         }
     }
 
     fn manifest(&self, key: &Key) -> Option<Manifest> {
-        self.cluster.state().borrow().objects.get(key).map(|object| object.manifest.clone())
+        self.cluster
+            .state()
+            .borrow()
+            .objects
+            .get(key)
+            .map(|object| object.manifest.clone())
     }
 
     fn managers(&self, key: &Key) -> Managers {
@@ -225,7 +300,10 @@ impl<C: Cluster> Api<C> {
 fn response(code: StatusCode, object: &Value, warnings: &Warnings) -> Response {
     let mut response = http::json(object);
     *response.status_mut() = code;
-    for warning in warnings.iter().filter_map(|text| format!("299 - {text:?}").parse().ok()) {
+    for warning in warnings
+        .iter()
+        .filter_map(|text| format!("299 - {text:?}").parse().ok())
+    {
         response.headers_mut().append(WARNING, warning);
     }
     response
@@ -258,22 +336,29 @@ fn check_identity(id: &Id, object: &Value) -> anyhow::Result<()> {
     };
     let is_named = agrees("metadata.name", &id.name) && agrees("metadata.namespace", &id.namespace);
     let is_same = object.is_object() && agrees("kind", &id.resource.kind()) && is_named;
-    ensure!(is_same, "the body must have the kind, name and namespace of {id}");
+    ensure!(
+        is_same,
+        "the body must have the kind, name and namespace of {id}"
+    );
     Ok(())
 }
 
 fn check_preconditions(current: &Entry, expected: &Value) -> Result<()> {
-    let holds =
-        |field: &str| expected[field].is_blank() || expected[field] == current.object["metadata"][field];
+    let holds = |field: &str| {
+        expected[field].is_blank() || expected[field] == current.object["metadata"][field]
+    };
     if holds("uid") && holds("resourceVersion") {
         return Ok(());
     }
     let id = &current.id;
-    Err(Status::conflict(format!("{id} has been modified: apply your changes to the latest version")))
+    Err(Status::conflict(format!(
+        "{id} has been modified: apply your changes to the latest version"
+    )))
 }
 
 fn require_own(Entry { id, source, .. }: &Entry) -> Result<()> {
-    let refusal = |source| Status::unsupported(format!("{id} belongs to {source}: change that instead"));
+    let refusal =
+        |source| Status::unsupported(format!("{id} belongs to {source}: change that instead"));
     source.as_ref().map(refusal).map_or(Ok(()), Err)
 }
 
@@ -281,12 +366,17 @@ fn require_own(Entry { id, source, .. }: &Entry) -> Result<()> {
 fn preview(key: &Key, manifest: &Manifest, current: Option<&Entry>) -> Value {
     let (_, mut object) = export::object(key, manifest);
     let shown = current.map_or(&Value::Null, |current| &current.object);
-    SERVER_FIELDS.into_iter().for_each(|path| object.set(path, shown.at(path).clone()));
+    SERVER_FIELDS
+        .into_iter()
+        .for_each(|path| object.set(path, shown.at(path).clone()));
     if object.at("spec.nodeName").is_blank() {
         object.set("spec.nodeName", shown.at("spec.nodeName").clone());
     }
     if let Some(revision) = shown.at("metadata.annotations").get(view::REVISION) {
-        json_patch::merge(&mut object, &json!({"metadata": {"annotations": {view::REVISION: revision}}}));
+        json_patch::merge(
+            &mut object,
+            &json!({"metadata": {"annotations": {view::REVISION: revision}}}),
+        );
     }
     view::add_addresses(&mut object, key, &manifest.content);
     object

@@ -104,8 +104,13 @@ pub struct Replica {
 
 /// The UID of a replica in the Kubernetes API. A replacement has the same name, so clients recognise it by its UID.
 pub fn pod_uid(workload_uid: u64, ordinal: u32, started_unix: u64) -> String {
-    let mut uid = format!("{workload_uid:016x}{:016x}", started_unix << 32 | (u64::from(ordinal) + 1));
-    [20, 16, 12, 8].into_iter().for_each(|index| uid.insert(index, '-'));
+    let mut uid = format!(
+        "{workload_uid:016x}{:016x}",
+        started_unix << 32 | (u64::from(ordinal) + 1)
+    );
+    [20, 16, 12, 8]
+        .into_iter()
+        .for_each(|index| uid.insert(index, '-'));
     uid
 }
 

@@ -64,7 +64,11 @@ impl Manifest {
     /// Its JSON. A workload with later fields gets another tag, because the first agent would ignore some of them.
     pub fn encode(&self) -> String {
         let text = serde_json::to_string(self).expect("all our maps have text keys");
-        if self.has_later_fields() { text.replacen("workload", "workload2", 1) } else { text }
+        if self.has_later_fields() {
+            text.replacen("workload", "workload2", 1)
+        } else {
+            text
+        }
     }
 
     /// The reverse of [`Self::encode`].
@@ -74,7 +78,9 @@ impl Manifest {
     pub fn decode(text: &str) -> serde_json::Result<Self> {
         let manifest: Self = serde_json::from_str(text)?;
         if manifest.has_later_fields() && !text.starts_with(r#"{"content":{"workload2":"#) {
-            return Err(serde::de::Error::custom("the manifest has fields of a later format"));
+            return Err(serde::de::Error::custom(
+                "the manifest has fields of a later format",
+            ));
         }
         Ok(manifest)
     }
@@ -200,7 +206,10 @@ mod tests {
     fn later_fields_are_refused_under_the_first_tag() {
         let mut workload = Workload::default();
         workload.template.account = Some("admin".into());
-        let manifest = Manifest { content: Content::Workload(workload.into()), kubernetes: None };
+        let manifest = Manifest {
+            content: Content::Workload(workload.into()),
+            kubernetes: None,
+        };
         assert_eq!(Manifest::decode(&manifest.encode()).unwrap(), manifest);
         Manifest::decode(&manifest.encode().replace("workload2", "workload")).unwrap_err();
     }

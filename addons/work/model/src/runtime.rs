@@ -147,7 +147,10 @@ impl Frame {
             (1, _) => Ok(Self::Output(content)),
             (2, _) => Ok(Self::Error(content)),
             (3, &[code]) => Ok(Self::Exit(code)),
-            (4, &[a, b, c, d]) => Ok(Self::Resize(u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]))),
+            (4, &[a, b, c, d]) => Ok(Self::Resize(
+                u16::from_be_bytes([a, b]),
+                u16::from_be_bytes([c, d]),
+            )),
             _ => Err(std::io::ErrorKind::InvalidData.into()),
         }
     }
@@ -162,10 +165,14 @@ impl Frame {
             Self::Output(bytes) => (1, bytes),
             Self::Error(bytes) => (2, bytes),
             Self::Exit(code) => (3, vec![code]),
-            Self::Resize(columns, rows) => (4, [columns.to_be_bytes(), rows.to_be_bytes()].concat()),
+            Self::Resize(columns, rows) => {
+                (4, [columns.to_be_bytes(), rows.to_be_bytes()].concat())
+            }
         };
         let length = u16::try_from(content.len()).map_err(std::io::Error::other)?;
-        stream.write_all(&[&[kind][..], &length.to_be_bytes(), &content].concat()).await?;
+        stream
+            .write_all(&[&[kind][..], &length.to_be_bytes(), &content].concat())
+            .await?;
         stream.flush().await
     }
 }

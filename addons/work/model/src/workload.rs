@@ -242,12 +242,18 @@ impl Workload {
     pub fn version(&self) -> u32 {
         // Later fields are left out while they have their defaults, so counting the fields is enough.
         fn has_fields(value: &impl Serialize, count: usize) -> bool {
-            serde_json::json!(value).as_object().is_some_and(|fields| fields.len() == count)
+            serde_json::json!(value)
+                .as_object()
+                .is_some_and(|fields| fields.len() == count)
         }
-        let is_first =
-            |one: &Container| has_fields(one, 11) && one.volumes.values().all(|one| has_fields(one, 2));
+        let is_first = |one: &Container| {
+            has_fields(one, 11) && one.volumes.values().all(|one| has_fields(one, 2))
+        };
         let template = &self.template;
-        (!(has_fields(self, 6) && has_fields(template, 6) && template.containers.iter().all(is_first))).into()
+        (!(has_fields(self, 6)
+            && has_fields(template, 6)
+            && template.containers.iter().all(is_first)))
+        .into()
     }
 
     /// A hash of everything whose change replaces the replicas. All versions of the agent must get the same result.

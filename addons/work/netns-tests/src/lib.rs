@@ -37,7 +37,9 @@ impl Work {
     pub fn start<const N: usize>(machines: [&Machine; N]) -> [Booted; N] {
         let booted = Self::boot(machines, &["hopmesh", "hopmesh-work"]);
         Self::join(&booted, None);
-        Self::each(&booted, |machine| Self::offer(machine, "--memory 4G --cpus 4"));
+        Self::each(&booted, |machine| {
+            Self::offer(machine, "--memory 4G --cpus 4")
+        });
         booted
     }
 
@@ -67,8 +69,9 @@ impl Work {
         for name in packages {
             package::extract(name, &layer);
         }
-        let booted =
-            machines.map(|machine| Booted::launch(machine, &[&layer, &workloads, &debian], has_controllers));
+        let booted = machines.map(|machine| {
+            Booted::launch(machine, &[&layer, &workloads, &debian], has_controllers)
+        });
         for machine in &booted {
             machine.await_boot();
             machine.shell(SETUP);
@@ -84,9 +87,16 @@ impl Work {
                 Some(admin) => format!("join {}", admin.invite(&[])),
                 None if index == 0 => "up".to_owned(),
                 None => {
-                    let reply: Value =
-                        machines[0].shell("hopmesh invite --json").parse().expect("the output must be JSON");
-                    format!("join {}", reply["invite"].as_str().expect("the reply must have an invite"))
+                    let reply: Value = machines[0]
+                        .shell("hopmesh invite --json")
+                        .parse()
+                        .expect("the output must be JSON");
+                    format!(
+                        "join {}",
+                        reply["invite"]
+                            .as_str()
+                            .expect("the reply must have an invite")
+                    )
                 }
             };
             machine.shell(&format!("hopmesh {command} --node-name $(hostname)"));
@@ -103,14 +113,20 @@ impl Work {
                 systemctl enable --no-reload $units && systemctl start $units",
             );
             wait_until("the agent answers", READY, || {
-                machine.run(&["hopmesh", "work", "list"]).code.filter(|code| *code == 0)
+                machine
+                    .run(&["hopmesh", "work", "list"])
+                    .code
+                    .filter(|code| *code == 0)
             });
         });
     }
 
     /// Lets all nodes deploy and host.
     pub fn allow_all(admin: &Machine) {
-        let _ = admin.launch(&[], &["policy", "set", "-"], Some(POLICY.as_bytes())).done(READY).ok();
+        let _ = admin
+            .launch(&[], &["policy", "set", "-"], Some(POLICY.as_bytes()))
+            .done(READY)
+            .ok();
     }
 
     /// Runs `hopmesh work offer` with these options.
@@ -125,7 +141,11 @@ impl Work {
 
     /// Runs `work` for all machines at once.
     pub fn each(machines: &[Booted], work: impl Fn(&Booted) + Sync) {
-        std::thread::scope(|scope| machines.iter().for_each(|machine| drop(scope.spawn(|| work(machine)))));
+        std::thread::scope(|scope| {
+            machines
+                .iter()
+                .for_each(|machine| drop(scope.spawn(|| work(machine))))
+        });
     }
 }
 

@@ -46,14 +46,30 @@ impl Head {
     ) -> Self {
         let generation = previous.map_or(0, |head| head.generation).saturating_add(1);
         match previous.filter(|head| !head.is_gone()) {
-            Some(head) if digest.is_some() => Self { generation, digest, author, ..head.clone() },
+            Some(head) if digest.is_some() => Self {
+                generation,
+                digest,
+                author,
+                ..head.clone()
+            },
             Some(head) => {
                 let generation = generation.saturating_add(DELETION_LEAD);
-                Self { generation, digest, author, founders: Vec::new(), ..*head }
+                Self {
+                    generation,
+                    digest,
+                    author,
+                    founders: Vec::new(),
+                    ..*head
+                }
             }
-            None => {
-                Self { generation, uid: random, digest, author, created_unix: now_unix, founders: Vec::new() }
-            }
+            None => Self {
+                generation,
+                uid: random,
+                digest,
+                author,
+                created_unix: now_unix,
+                founders: Vec::new(),
+            },
         }
     }
 

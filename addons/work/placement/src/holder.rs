@@ -40,8 +40,12 @@ pub(crate) fn holder<'a>(
             slot.revision == spec.revision,
         )
     };
-    let lot =
-        |one: &Candidate<'a>| Reverse((hash(spec.uid ^ u64::from(one.slot.ordinal), one.node), one.node));
+    let lot = |one: &Candidate<'a>| {
+        Reverse((
+            hash(spec.uid ^ u64::from(one.slot.ordinal), one.node),
+            one.node,
+        ))
+    };
     candidates
         .into_iter()
         .filter(|one| one.counts(spec))

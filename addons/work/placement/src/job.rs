@@ -71,11 +71,16 @@ impl Planner {
         if is_failure(job, 0, &holders) {
             return Vec::new();
         }
-        let running: Vec<_> =
-            holders.iter().filter(|held| held.state.is_active()).map(|held| held.ordinal).collect();
+        let running: Vec<_> = holders
+            .iter()
+            .filter(|held| held.state.is_active())
+            .map(|held| held.ordinal)
+            .collect();
         let is_open = |ordinal: &u32| holders.iter().all(|held| held.ordinal != *ordinal);
         let open = (0..spec.replicas.min(REPLICAS_MAX)).filter(is_open);
-        open.take((job.parallelism as usize).saturating_sub(running.len())).chain(running).collect()
+        open.take((job.parallelism as usize).saturating_sub(running.len()))
+            .chain(running)
+            .collect()
     }
 
     /// The ordinal of the scheduled run that should start now.
@@ -87,8 +92,9 @@ impl Planner {
         runs: &Runs,
     ) -> Option<u32> {
         let due = runs.due?;
-        let has_happened =
-            self.all_slots(round, name, spec).any(|slot| runs.is_since(due, slot) && !slot.state.is_active());
+        let has_happened = self
+            .all_slots(round, name, spec)
+            .any(|slot| runs.is_since(due, slot) && !slot.state.is_active());
         let is_running = |held: &Held| held.ordinal < due && held.state.is_active();
         let is_blocked = runs.concurrency == Concurrency::Forbid
             && self.holders(round, name, spec, None).iter().any(is_running);
@@ -97,7 +103,9 @@ impl Planner {
 
     /// Whether a run without a pod has been overtaken, as after an outage. A run between two attempts has not.
     pub(crate) fn is_overtaken(&self, round: &Round<'_>, spec: &Spec, slot: &Slot) -> bool {
-        let Mode::Scheduled(_, runs) = &spec.mode else { return false };
+        let Mode::Scheduled(_, runs) = &spec.mode else {
+            return false;
+        };
         let is_later = |other: &Slot| {
             runs.is_since(slot.ordinal.saturating_add(1), other) && other.state > SlotState::Claimed
         };
@@ -109,25 +117,43 @@ impl Planner {
     /// instead of repeating the work.
     pub(crate) fn remember_results(&mut self, view: &View) {
         let is_relevant = |slot: &Slot| {
-            let spec = view.workloads.get(&slot.workload).filter(|spec| spec.uid == slot.uid);
+            let spec = view
+                .workloads
+                .get(&slot.workload)
+                .filter(|spec| spec.uid == slot.uid);
             spec.is_some_and(|spec| match &spec.mode {
                 Mode::Job(_) => {
-                    slot.state.is_finished() && slot.revision == spec.revision && slot.ordinal < spec.replicas
+                    slot.state.is_finished()
+                        && slot.revision == spec.revision
+                        && slot.ordinal < spec.replicas
                 }
-                Mode::Scheduled(_, runs) => !slot.state.is_active() && runs.due == Some(slot.ordinal),
+                Mode::Scheduled(_, runs) => {
+                    !slot.state.is_active() && runs.due == Some(slot.ordinal)
+                }
                 Mode::Replicated | Mode::Daemon => false,
             })
         };
         self.results.retain(|_, slot| is_relevant(slot));
-        let slots =
-            view.machines.values().flat_map(|machine| &machine.slots).filter(|slot| !slot.state.is_active());
+        let slots = view
+            .machines
+            .values()
+            .flat_map(|machine| &machine.slots)
+            .filter(|slot| !slot.state.is_active());
         self.results.extend(
-            slots.filter(|slot| is_relevant(slot)).map(|slot| ((slot.uid, slot.ordinal), slot.clone())),
+            slots
+                .filter(|slot| is_relevant(slot))
+                .map(|slot| ((slot.uid, slot.ordinal), slot.clone())),
         );
     }
 
     /// Whether an unfinished slot is among those that the job may run at a time.
-    pub(crate) fn has_turn(&self, round: &mut Round<'_>, spec: &Spec, job: &Job, slot: &Slot) -> bool {
+    pub(crate) fn has_turn(
+        &self,
+        round: &mut Round<'_>,
+        spec: &Spec,
+        job: &Job,
+        slot: &Slot,
+    ) -> bool {
         let holders = self.holders(round, &slot.workload, spec, None);
         // Started replicas come first, so that a claim displaces none.
         let position = |state, ordinal| (state == SlotState::Claimed, ordinal);
@@ -136,7 +162,8 @@ impl Planner {
                 && held.ordinal != slot.ordinal
                 && position(held.state, held.ordinal) < position(slot.state, slot.ordinal)
         };
-        slot.ordinal < spec.replicas && holders.iter().filter(is_ahead).count() < job.parallelism as usize
+        slot.ordinal < spec.replicas
+            && holders.iter().filter(is_ahead).count() < job.parallelism as usize
     }
 
     /// Whether the job of an unfinished slot has failed.
@@ -145,7 +172,9 @@ impl Planner {
         let mut holders = self.holders(round, &slot.workload, spec, Some(slot));
         match spec.mode {
             Mode::Scheduled(..) => holders.retain(|held| held.ordinal == slot.ordinal),
-            Mode::Job(_) | Mode::Replicated | Mode::Daemon => holders.retain(|held| held.is_current),
+            Mode::Job(_) | Mode::Replicated | Mode::Daemon => {
+                holders.retain(|held| held.is_current)
+            }
         }
         is_failure(job, slot.ordinal, &holders)
     }
@@ -163,24 +192,30 @@ impl Planner {
             round.plan.stop.extend(pod.cloned());
             return Some(slot);
         }
-        let mut kept =
-            Some(slot.clone()).filter(|slot| slot.revision == spec.revision && slot.state.is_finished());
+        let mut kept = Some(slot.clone())
+            .filter(|slot| slot.revision == spec.revision && slot.state.is_finished());
         if let Mode::Scheduled(_, runs) = &spec.mode {
             let later = || {
                 self.all_slots(round, &slot.workload, spec)
                     .filter(|other| runs.is_since(slot.ordinal.saturating_add(1), other))
             };
-            let kept_max =
-                if slot.state == SlotState::Succeeded { runs.successes_kept } else { runs.failures_kept };
+            let kept_max = if slot.state == SlotState::Succeeded {
+                runs.successes_kept
+            } else {
+                runs.failures_kept
+            };
             let is_history = slot.state.is_finished()
                 && later().filter(|other| other.state == slot.state).count() < kept_max as usize
                 && !runs.expired.contains(&slot.ordinal);
             // Without its slot, the latest run would start again.
-            let marker = later().next().is_none().then(|| Slot { state: SlotState::Parked, ..slot.clone() });
+            let marker = later().next().is_none().then(|| Slot {
+                state: SlotState::Parked,
+                ..slot.clone()
+            });
             kept = is_history.then_some(slot).or(marker);
         }
-        let keeps_pod =
-            kept.as_ref().is_some_and(|slot| slot.state.is_finished()) && round.machine.offer.is_some();
+        let keeps_pod = kept.as_ref().is_some_and(|slot| slot.state.is_finished())
+            && round.machine.offer.is_some();
         round.plan.stop.extend(pod.filter(|_| !keeps_pod).cloned());
         kept
     }

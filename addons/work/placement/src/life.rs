@@ -178,7 +178,9 @@ impl Life {
     /// Stops the replica when its clients have moved to other replicas.
     pub fn handle_drain(&mut self, now_ms: u64) {
         if self.report(now_ms).exposure == Exposure::Ready {
-            self.state = State::Draining { until_ms: now_ms + DRAIN_MS };
+            self.state = State::Draining {
+                until_ms: now_ms + DRAIN_MS,
+            };
         } else if !matches!(self.state, State::Draining { .. }) {
             self.handle_stop();
         }
@@ -195,15 +197,26 @@ impl Life {
             }
             return;
         };
-        let is_same_run = self.status.as_ref().is_some_and(|old| old.restarts == status.restarts);
-        let stable_ms = self.stable_ms.filter(|_| is_same_run).unwrap_or(now_ms + STABLE_MS);
+        let is_same_run = self
+            .status
+            .as_ref()
+            .is_some_and(|old| old.restarts == status.restarts);
+        let stable_ms = self
+            .stable_ms
+            .filter(|_| is_same_run)
+            .unwrap_or(now_ms + STABLE_MS);
         self.stable_ms = status.is_running.then_some(stable_ms);
         let exit_code = status.exit_code;
         self.status = Some(status);
         if let Some(code) = exit_code {
-            let pause_ms = BACKOFF_MS.saturating_mul(2_u64.saturating_pow(self.failures().saturating_sub(1)));
-            let retry_ms = (code != 0 && self.may_retry()).then_some(now_ms + pause_ms.min(BACKOFF_MS_MAX));
-            self.state = State::Ended { retry_ms, is_connected: true };
+            let pause_ms =
+                BACKOFF_MS.saturating_mul(2_u64.saturating_pow(self.failures().saturating_sub(1)));
+            let retry_ms =
+                (code != 0 && self.may_retry()).then_some(now_ms + pause_ms.min(BACKOFF_MS_MAX));
+            self.state = State::Ended {
+                retry_ms,
+                is_connected: true,
+            };
         }
     }
 
@@ -216,7 +229,10 @@ impl Life {
             (State::Starting, Step::Start) => State::Running,
             (State::Stopping, Step::Stop) => State::Leaving,
             (State::Leaving, Step::Leave) => State::Gone,
-            (State::Ended { retry_ms, .. }, Step::Leave) => State::Ended { retry_ms, is_connected: false },
+            (State::Ended { retry_ms, .. }, Step::Leave) => State::Ended {
+                retry_ms,
+                is_connected: false,
+            },
             (state, _) => state,
         };
         if matches!(step, Step::Admit | Step::Start | Step::Stop | Step::Leave) {
@@ -226,9 +242,19 @@ impl Life {
 
     /// A step continues, and waits for this reason. An earlier failure of the step stays visible.
     pub fn handle_waiting(&mut self, step: Step, reason: String) {
-        if self.setbacks.get(&step).is_none_or(|setback| setback.pause_ms == 0) {
-            self.setbacks
-                .insert(step, Setback { problem: Problem::Waiting(reason), pause_ms: 0, retry_ms: 0 });
+        if self
+            .setbacks
+            .get(&step)
+            .is_none_or(|setback| setback.pause_ms == 0)
+        {
+            self.setbacks.insert(
+                step,
+                Setback {
+                    problem: Problem::Waiting(reason),
+                    pause_ms: 0,
+                    retry_ms: 0,
+                },
+            );
         }
     }
 
@@ -238,11 +264,18 @@ impl Life {
         if step == Step::Hold {
             return self.handle_stop();
         }
-        let pause_ms = self.setbacks.get(&step).map_or(0, |setback| setback.pause_ms * 2);
+        let pause_ms = self
+            .setbacks
+            .get(&step)
+            .map_or(0, |setback| setback.pause_ms * 2);
         let pause_ms = pause_ms.clamp(RETRY_MS, RETRY_MS_MAX);
         self.setbacks.insert(
             step,
-            Setback { problem: Problem::Failure(error), pause_ms, retry_ms: now_ms + pause_ms },
+            Setback {
+                problem: Problem::Failure(error),
+                pause_ms,
+                retry_ms: now_ms + pause_ms,
+            },
         );
         // The fence of the last admission may have passed by the next attempt.
         if (self.state, step) == (State::Starting, Step::Start) {
@@ -252,18 +285,37 @@ impl Life {
 
     /// The next thing to do. Steps are cancelled before others begin.
     pub fn poll_output(&mut self, now_ms: u64) -> Output {
-        if self.state_deadline_ms().is_some_and(|deadline_ms| deadline_ms <= now_ms) {
+        if self
+            .state_deadline_ms()
+            .is_some_and(|deadline_ms| deadline_ms <= now_ms)
+        {
             self.state = State::Stopping;
         }
         let needed = self.needed_steps();
-        if let Some(step) = self.active.iter().copied().find(|step| !needed.contains(step)) {
+        if let Some(step) = self
+            .active
+            .iter()
+            .copied()
+            .find(|step| !needed.contains(step))
+        {
             self.active.remove(&step);
             return Output::Cancel(step);
         }
         let is_admitting = self.state == State::Admitting;
-        self.setbacks.retain(|step, _| needed.contains(step) || (is_admitting && *step == Step::Start));
-        let retry_ms = |step| self.setbacks.get(&step).map_or(0, |setback| setback.retry_ms);
-        let begin_ms = |step| retry_ms(step).max(if step == Step::Admit { retry_ms(Step::Start) } else { 0 });
+        self.setbacks
+            .retain(|step, _| needed.contains(step) || (is_admitting && *step == Step::Start));
+        let retry_ms = |step| {
+            self.setbacks
+                .get(&step)
+                .map_or(0, |setback| setback.retry_ms)
+        };
+        let begin_ms = |step| {
+            retry_ms(step).max(if step == Step::Admit {
+                retry_ms(Step::Start)
+            } else {
+                0
+            })
+        };
         let idle = needed.iter().filter(|step| !self.active.contains(step));
         let next = idle.map(|step| (begin_ms(*step), *step)).min();
         match next {
@@ -274,7 +326,11 @@ impl Life {
             _ if self.state == State::Gone => Output::Gone,
             _ => {
                 let stable_ms = self.stable_ms.filter(|stable_ms| *stable_ms > now_ms);
-                let times = [next.map(|(time_ms, _)| time_ms), stable_ms, self.state_deadline_ms()];
+                let times = [
+                    next.map(|(time_ms, _)| time_ms),
+                    stable_ms,
+                    self.state_deadline_ms(),
+                ];
                 Output::Wait(times.into_iter().flatten().min())
             }
         }
@@ -285,10 +341,16 @@ impl Life {
         let status = self.status.clone().unwrap_or_default();
         let is_stable = self.stable_ms.is_some_and(|stable_ms| stable_ms <= now_ms);
         // A failure to publish the names is no reason to withdraw them.
-        let is_ready =
-            is_stable && status.problem.is_none() && self.setbacks.keys().all(|step| *step == Step::Guest);
+        let is_ready = is_stable
+            && status.problem.is_none()
+            && self.setbacks.keys().all(|step| *step == Step::Guest);
         let is_published = status.is_published && self.setbacks.is_empty();
-        let problem = self.setbacks.values().next().map(|setback| setback.problem.clone()).or(status.problem);
+        let problem = self
+            .setbacks
+            .values()
+            .next()
+            .map(|setback| setback.problem.clone())
+            .or(status.problem);
         let (state, exposure) = match (self.state, status.exit_code) {
             (_, Some(0)) => (SlotState::Succeeded, Exposure::Hidden),
             (_, Some(_)) if !self.may_retry() => (SlotState::Failed, Exposure::Hidden),
@@ -319,7 +381,10 @@ impl Life {
             State::Running => &[Step::Guest, Step::Wires, Step::Hold, Step::Messages],
             State::Draining { .. } => &[Step::Guest, Step::Wires, Step::Hold],
             State::Stopping => &[Step::Stop],
-            State::Ended { is_connected: true, .. } | State::Leaving => &[Step::Leave],
+            State::Ended {
+                is_connected: true, ..
+            }
+            | State::Leaving => &[Step::Leave],
             State::Ended { .. } | State::Gone => &[],
         }
     }
@@ -345,8 +410,11 @@ impl Life {
 
     fn failures(&self) -> u32 {
         let status = self.status.as_ref().filter(|_| self.failures_max.is_some());
-        let own =
-            status.map(|status| status.restarts.max(status.exit_code.is_some_and(|code| code != 0).into()));
+        let own = status.map(|status| {
+            status
+                .restarts
+                .max(status.exit_code.is_some_and(|code| code != 0).into())
+        });
         self.earlier_failures.saturating_add(own.unwrap_or(0))
     }
 }
@@ -358,14 +426,25 @@ mod tests {
     /// The steps that begin at this time.
     fn begun(life: &mut Life, now_ms: u64) -> Vec<Step> {
         let outputs = std::iter::from_fn(|| Some(life.poll_output(now_ms)));
-        let changes = outputs.take_while(|output| matches!(output, Output::Begin(_) | Output::Cancel(_)));
+        let changes =
+            outputs.take_while(|output| matches!(output, Output::Begin(_) | Output::Cancel(_)));
         changes
-            .filter_map(|output| if let Output::Begin(step) = output { Some(step) } else { None })
+            .filter_map(|output| {
+                if let Output::Begin(step) = output {
+                    Some(step)
+                } else {
+                    None
+                }
+            })
             .collect()
     }
 
     fn running() -> Status {
-        Status { is_running: true, is_published: true, ..Status::default() }
+        Status {
+            is_running: true,
+            is_published: true,
+            ..Status::default()
+        }
     }
 
     #[test]
@@ -379,14 +458,23 @@ mod tests {
         life.handle_failure(Step::Start, "the disk is full".into(), 0);
         assert_eq!(begun(&mut life, RETRY_MS - 1), []);
         assert_eq!(begun(&mut life, RETRY_MS), [Step::Admit]);
-        assert_eq!(life.report(RETRY_MS).problem, Some(Problem::Failure("the disk is full".into())));
+        assert_eq!(
+            life.report(RETRY_MS).problem,
+            Some(Problem::Failure("the disk is full".into()))
+        );
     }
 
     #[test]
     fn a_restarted_process_must_become_stable_again() {
         let mut life = Life::new(None, 0).adopt(running(), 0);
         assert_eq!(life.report(0).state, SlotState::Ready);
-        life.handle_status(Some(Status { restarts: 1, ..running() }), 10);
+        life.handle_status(
+            Some(Status {
+                restarts: 1,
+                ..running()
+            }),
+            10,
+        );
         assert_eq!(life.report(10).exposure, Exposure::Started);
         assert_eq!(life.report(10 + STABLE_MS).exposure, Exposure::Ready);
     }
@@ -395,12 +483,21 @@ mod tests {
     fn a_replica_keeps_its_names_while_the_daemon_fails() {
         let mut life = Life::new(None, 0).adopt(running(), 0);
         life.handle_failure(Step::Guest, "the node does not answer".into(), 0);
-        assert_eq!((life.report(0).state, life.report(0).exposure), (SlotState::Starting, Exposure::Ready));
+        assert_eq!(
+            (life.report(0).state, life.report(0).exposure),
+            (SlotState::Starting, Exposure::Ready)
+        );
     }
 
     #[test]
     fn a_finished_job_reports_its_result_until_it_is_gone() {
-        let mut life = Life::new(Some(0), 0).adopt(Status { exit_code: Some(3), ..Status::default() }, 0);
+        let mut life = Life::new(Some(0), 0).adopt(
+            Status {
+                exit_code: Some(3),
+                ..Status::default()
+            },
+            0,
+        );
         life.handle_stop();
         assert_eq!(begun(&mut life, 0), [Step::Stop]);
         assert_eq!(life.report(0).state, SlotState::Failed);

@@ -16,7 +16,9 @@ impl Lock {
     /// Records that etcd has renewed the lease for `ttl_ms`, and that the key belongs to that lease. `sent_ms` is a time
     /// before the first byte of that attempt was sent. Failed attempts change nothing.
     pub fn confirm(&mut self, sent_ms: u64, ttl_ms: u64) {
-        self.fence_ms = self.fence_ms.max(sent_ms + ttl_ms.min(LOCK_TTL_MS).saturating_sub(FENCE_MARGIN_MS));
+        self.fence_ms = self
+            .fence_ms
+            .max(sent_ms + ttl_ms.min(LOCK_TTL_MS).saturating_sub(FENCE_MARGIN_MS));
     }
 
     /// The time until which the replica may run, or `None` if it must not run now.

@@ -86,19 +86,36 @@ impl Planner {
         self.observe(view, now_ms);
         self.remember_results(view);
         self.adopt(pods);
-        let plan = Plan { deadline_ms: now_ms + PLAN_INTERVAL_MS, ..Plan::default() };
+        let plan = Plan {
+            deadline_ms: now_ms + PLAN_INTERVAL_MS,
+            ..Plan::default()
+        };
         let Some(machine) = view.machines.get(&self.node) else {
-            return Plan { slots: self.slots.clone(), ..plan };
+            return Plan {
+                slots: self.slots.clone(),
+                ..plan
+            };
         };
         let mut others = Vec::new();
         for (node, machine) in view.machines.iter().filter(|(node, _)| **node != self.node) {
             others.extend(
-                machine.slots.iter().map(|slot| (slot.uid, slot.ordinal, node.as_str(), machine, slot)),
+                machine
+                    .slots
+                    .iter()
+                    .map(|slot| (slot.uid, slot.ordinal, node.as_str(), machine, slot)),
             );
         }
         others.sort_unstable_by_key(|other| (other.0, other.1));
         let earlier = std::mem::take(&mut self.timers);
-        let mut round = Round { view, machine, now_ms, others, earlier, timers: Timers::new(), plan };
+        let mut round = Round {
+            view,
+            machine,
+            now_ms,
+            others,
+            earlier,
+            timers: Timers::new(),
+            plan,
+        };
         if round.has_reached(self.awake_since_ms + CATCH_UP_MS) {
             for index in (0..self.slots.len()).rev() {
                 let slot = self.slots.remove(index);
@@ -106,11 +123,17 @@ impl Planner {
                 let kept = self.review(&mut round, slot, pod);
                 self.slots.extend(kept);
             }
-            view.workloads.iter().for_each(|(name, spec)| self.claim(&mut round, name, spec));
+            view.workloads
+                .iter()
+                .for_each(|(name, spec)| self.claim(&mut round, name, spec));
         }
-        self.slots.sort_by(|a, b| (&a.workload, a.ordinal).cmp(&(&b.workload, b.ordinal)));
+        self.slots
+            .sort_by(|a, b| (&a.workload, a.ordinal).cmp(&(&b.workload, b.ordinal)));
         self.timers = round.timers;
-        Plan { slots: self.slots.clone(), ..round.plan }
+        Plan {
+            slots: self.slots.clone(),
+            ..round.plan
+        }
     }
 
     /// Whether the claims of a machine to this workload counted in the last plan.
@@ -130,32 +153,65 @@ impl Planner {
     fn observe(&mut self, view: &View, now_ms: u64) {
         if now_ms >= self.planned_ms + SLEEP_MS {
             // This machine was asleep, so it cannot conclude that the others were silent.
-            *self = Self::new(self.node.clone(), std::mem::take(&mut self.slots), self.seed, now_ms);
+            *self = Self::new(
+                self.node.clone(),
+                std::mem::take(&mut self.slots),
+                self.seed,
+                now_ms,
+            );
         }
         self.planned_ms = now_ms;
-        let founders = view.workloads.values().flat_map(|spec| &spec.founders).map(|founder| &founder.node);
-        let silent = view.machines.iter().filter(|(_, machine)| !machine.is_alive).map(|(node, _)| node);
+        let founders = view
+            .workloads
+            .values()
+            .flat_map(|spec| &spec.founders)
+            .map(|founder| &founder.node);
+        let silent = view
+            .machines
+            .iter()
+            .filter(|(_, machine)| !machine.is_alive)
+            .map(|(node, _)| node);
         let silent = silent.chain(founders.filter(|node| !view.machines.contains_key(*node)));
-        self.silent_since_ms =
-            silent.map(|node| (node.clone(), *self.silent_since_ms.get(node).unwrap_or(&now_ms))).collect();
+        self.silent_since_ms = silent
+            .map(|node| {
+                (
+                    node.clone(),
+                    *self.silent_since_ms.get(node).unwrap_or(&now_ms),
+                )
+            })
+            .collect();
     }
 
     fn adopt(&mut self, pods: &[Slot]) {
-        for slot in self.slots.iter_mut().filter(|slot| !slot.state.is_finished()) {
+        for slot in self
+            .slots
+            .iter_mut()
+            .filter(|slot| !slot.state.is_finished())
+        {
             slot.state = slot.state.min(SlotState::Waiting);
         }
         for pod in pods {
-            let pod = Slot { state: pod.state.max(SlotState::Waiting), ..pod.clone() };
+            let pod = Slot {
+                state: pod.state.max(SlotState::Waiting),
+                ..pod.clone()
+            };
             match self.slots.iter_mut().find(|slot| slot.is_same(&pod)) {
                 Some(slot) if slot.state.is_finished() => {}
-                Some(slot) => *slot = Slot { is_leaving: slot.is_leaving, ..pod },
+                Some(slot) => {
+                    *slot = Slot {
+                        is_leaving: slot.is_leaving,
+                        ..pod
+                    }
+                }
                 None => self.slots.push(pod),
             }
         }
     }
 
     pub(crate) fn slot(&self, workload: &str, ordinal: u32) -> Option<&Slot> {
-        self.slots.iter().find(|slot| slot.ordinal == ordinal && slot.workload == workload)
+        self.slots
+            .iter()
+            .find(|slot| slot.ordinal == ordinal && slot.workload == workload)
     }
 
     /// The holders of all slots of a workload, by ordinal. `reviewed` is the slot that `self.slots` lacks.
@@ -166,12 +222,21 @@ impl Planner {
         spec: &Spec,
         reviewed: Option<&Slot>,
     ) -> Vec<Held> {
-        let own = self.slots.iter().chain(reviewed).filter(|slot| slot.workload == name);
+        let own = self
+            .slots
+            .iter()
+            .chain(reviewed)
+            .filter(|slot| slot.workload == name);
         let mut ordinals = BTreeSet::from_iter(own.clone().map(|slot| slot.ordinal));
         ordinals.extend(round.others_of(name, spec).map(|(_, slot)| slot.ordinal));
         let held = |ordinal| {
-            let holder =
-                self.holder(round, spec, name, ordinal, own.clone().find(|slot| slot.ordinal == ordinal))?;
+            let holder = self.holder(
+                round,
+                spec,
+                name,
+                ordinal,
+                own.clone().find(|slot| slot.ordinal == ordinal),
+            )?;
             Some(Held {
                 ordinal,
                 state: holder.slot.state,
@@ -190,7 +255,10 @@ impl Planner {
         name: &'a str,
         spec: &'a Spec,
     ) -> impl Iterator<Item = &'a Slot> {
-        let own = self.slots.iter().filter(move |slot| slot.uid == spec.uid && slot.workload == name);
+        let own = self
+            .slots
+            .iter()
+            .filter(move |slot| slot.uid == spec.uid && slot.workload == name);
         round.others_of(name, spec).map(|(_, slot)| slot).chain(own)
     }
 
@@ -204,17 +272,38 @@ impl Planner {
         ordinal: u32,
         own: Option<&'a Slot>,
     ) -> Option<Candidate<'a>> {
-        let first = round.others.partition_point(|other| (other.0, other.1) < (spec.uid, ordinal));
-        let others =
-            round.others[first..].iter().take_while(|other| (other.0, other.1) == (spec.uid, ordinal));
+        let first = round
+            .others
+            .partition_point(|other| (other.0, other.1) < (spec.uid, ordinal));
+        let others = round.others[first..]
+            .iter()
+            .take_while(|other| (other.0, other.1) == (spec.uid, ordinal));
         let view = round.view;
-        let candidate = |&(_, _, node, machine, slot): &(u64, u32, &'v str, &'v Machine, &'v Slot)| {
-            let presence = if machine.is_alive { Presence::Alive } else { self.presence(view, spec, node) };
-            Candidate { node, slot, presence }
-        };
-        let own = own.map(|slot| Candidate { node: &self.node, slot, presence: Presence::Alive });
-        let holder =
-            holder(spec, others.filter(|(.., slot)| slot.workload == name).map(candidate).chain(own))?;
+        let candidate =
+            |&(_, _, node, machine, slot): &(u64, u32, &'v str, &'v Machine, &'v Slot)| {
+                let presence = if machine.is_alive {
+                    Presence::Alive
+                } else {
+                    self.presence(view, spec, node)
+                };
+                Candidate {
+                    node,
+                    slot,
+                    presence,
+                }
+            };
+        let own = own.map(|slot| Candidate {
+            node: &self.node,
+            slot,
+            presence: Presence::Alive,
+        });
+        let holder = holder(
+            spec,
+            others
+                .filter(|(.., slot)| slot.workload == name)
+                .map(candidate)
+                .chain(own),
+        )?;
         if holder.presence == Presence::Silent {
             round.has_reached(self.grace_end_ms(spec, holder.node));
         }
@@ -224,10 +313,18 @@ impl Planner {
 
 impl Round<'_> {
     /// The slots that other machines have of a workload.
-    pub(crate) fn others_of(&self, name: &str, spec: &Spec) -> impl Iterator<Item = (&Machine, &Slot)> {
+    pub(crate) fn others_of(
+        &self,
+        name: &str,
+        spec: &Spec,
+    ) -> impl Iterator<Item = (&Machine, &Slot)> {
         let first = self.others.partition_point(|other| other.0 < spec.uid);
-        let others = self.others[first..].iter().take_while(move |other| other.0 == spec.uid);
-        others.map(|(.., machine, slot)| (*machine, *slot)).filter(move |(_, slot)| slot.workload == name)
+        let others = self.others[first..]
+            .iter()
+            .take_while(move |other| other.0 == spec.uid);
+        others
+            .map(|(.., machine, slot)| (*machine, *slot))
+            .filter(move |(_, slot)| slot.workload == name)
     }
 
     /// Whether a condition has held in all plans for `duration_ms`. If not, schedules a plan for that time.

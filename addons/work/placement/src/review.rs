@@ -23,29 +23,48 @@ pub enum Hold {
 
 impl Planner {
     /// Returns the slot if the machine keeps it. During the call, `self.slots` holds only the other slots.
-    pub(crate) fn review(&self, round: &mut Round<'_>, slot: Slot, pod: Option<&Slot>) -> Option<Slot> {
+    pub(crate) fn review(
+        &self,
+        round: &mut Round<'_>,
+        slot: Slot,
+        pod: Option<&Slot>,
+    ) -> Option<Slot> {
         let view = round.view;
         let Some(spec) = view.workloads.get(&slot.workload) else {
             let is_gone = view.gone.contains(&slot.workload);
-            round.plan.stop.extend(pod.filter(|_| is_gone || round.machine.offer.is_none()).cloned());
+            round.plan.stop.extend(
+                pod.filter(|_| is_gone || round.machine.offer.is_none())
+                    .cloned(),
+            );
             return (!is_gone && slot.state != SlotState::Claimed).then_some(slot);
         };
         if slot.uid == spec.uid && spec.job().is_some() && !slot.state.is_active() {
             return self.review_finished(round, spec, slot, pod);
         }
-        if !self.is_wanted(round, spec, &slot) || (pod.is_none() && self.is_overtaken(round, spec, &slot)) {
+        if !self.is_wanted(round, spec, &slot)
+            || (pod.is_none() && self.is_overtaken(round, spec, &slot))
+        {
             round.plan.stop.extend(pod.cloned());
-            return has_volume(spec, &slot).then_some(Slot { state: SlotState::Parked, ..slot });
+            return has_volume(spec, &slot).then_some(Slot {
+                state: SlotState::Parked,
+                ..slot
+            });
         }
         if self.has_failed(round, spec, &slot) {
             round.plan.stop.extend(pod.cloned());
-            return (slot.state != SlotState::Claimed).then_some(Slot { state: SlotState::Failed, ..slot });
+            return (slot.state != SlotState::Claimed).then_some(Slot {
+                state: SlotState::Failed,
+                ..slot
+            });
         }
         self.review_wanted(round, spec, slot, pod)
     }
 
     fn is_wanted(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> bool {
-        if slot.uid != spec.uid || round.machine.offer.is_none() || spec.forbidden.contains(&self.node) {
+        if slot.uid != spec.uid
+            || round.machine.offer.is_none()
+            || spec.forbidden.contains(&self.node)
+        {
             return false;
         }
         match &spec.mode {
@@ -88,14 +107,19 @@ impl Planner {
                     return None;
                 }
             }
-            (Some(pod), None) if is_replaced && !slot.is_leaving => round.plan.stop.push(pod.clone()),
+            (Some(pod), None) if is_replaced && !slot.is_leaving => {
+                round.plan.stop.push(pod.clone())
+            }
             (Some(_), None) => {}
             (None, Some(_)) if !may_vote => return None,
             (None, None) if may_fall_back && !is_replaced && !slot.is_leaving => {
                 round.plan.start.push(slot.clone())
             }
             (None, None) if (slot.is_leaving || !fits) && !may_vote => {
-                return has_volume.then_some(Slot { state: SlotState::Parked, ..slot });
+                return has_volume.then_some(Slot {
+                    state: SlotState::Parked,
+                    ..slot
+                });
             }
             (None, _) => self.start(round, spec, &mut slot),
         }
@@ -110,12 +134,16 @@ impl Planner {
     fn is_misplaced(&self, round: &Round<'_>, spec: &Spec, slot: &Slot, needs_start: bool) -> bool {
         let is_stuck = needs_start && self.is_unable(spec) && !spec.is_checking;
         mismatch(round.view, spec, &self.node, round.machine).is_some()
-            || (is_stuck && why(round.view, &slot.workload).iter().any(|other| other.obstacle.is_none()))
+            || (is_stuck
+                && why(round.view, &slot.workload)
+                    .iter()
+                    .any(|other| other.obstacle.is_none()))
     }
 
     /// Whether an outdated replica would run beside a new one although the rollout forbids that.
     fn would_mix(&self, round: &Round<'_>, spec: &Spec, slot: &Slot) -> bool {
-        let is_new = |other: &Slot| other.revision == spec.revision && other.state > SlotState::Waiting;
+        let is_new =
+            |other: &Slot| other.revision == spec.revision && other.state > SlotState::Waiting;
         spec.rollout == Rollout::Recreate && self.all_slots(round, &slot.workload, spec).any(is_new)
     }
 
@@ -125,7 +153,11 @@ impl Planner {
         if let Some(hold) = self.hold(round, spec, slot) {
             round.plan.holds.push((slot.clone(), hold));
         } else if is_settled {
-            slot.failures = if slot.revision == spec.revision { slot.failures } else { 0 };
+            slot.failures = if slot.revision == spec.revision {
+                slot.failures
+            } else {
+                0
+            };
             slot.revision = spec.revision;
             slot.needs = spec.needs;
             slot.state = SlotState::Waiting;
@@ -138,9 +170,12 @@ impl Planner {
     fn hold(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> Option<Hold> {
         let name = &slot.workload;
         if spec.rollout == Rollout::Recreate {
-            let others = round.others_of(name, spec).filter(|(machine, _)| machine.is_alive);
+            let others = round
+                .others_of(name, spec)
+                .filter(|(machine, _)| machine.is_alive);
             let own = self.slots.iter().filter(|other| other.workload == *name);
-            let runs = |other: &Slot| other.revision != spec.revision && other.state > SlotState::Waiting;
+            let runs =
+                |other: &Slot| other.revision != spec.revision && other.state > SlotState::Waiting;
             if others.map(|(_, other)| other).chain(own).any(runs) {
                 return Some(Hold::Outdated);
             }
@@ -150,7 +185,11 @@ impl Planner {
         }
         if spec.starts_in_order {
             let holders = self.holders(round, name, spec, None);
-            let is_ready = |ordinal| holders.iter().any(|held| held.ordinal == ordinal && held.serves());
+            let is_ready = |ordinal| {
+                holders
+                    .iter()
+                    .any(|held| held.ordinal == ordinal && held.serves())
+            };
             if let Some(ordinal) = (0..slot.ordinal).find(|ordinal| !is_ready(*ordinal)) {
                 return Some(Hold::Predecessor(ordinal));
             }
@@ -159,7 +198,10 @@ impl Planner {
         let is_unmet = |(other, state): &&(String, SlotState)| {
             let suffices = |reached: SlotState| reached >= *state && reached != SlotState::Failed;
             match view.workloads.get(other) {
-                Some(spec) => !self.holders(round, other, spec, None).iter().any(|held| suffices(held.state)),
+                Some(spec) => !self
+                    .holders(round, other, spec, None)
+                    .iter()
+                    .any(|held| suffices(held.state)),
                 // A machine that may not host the other workload sees only its slots.
                 None => {
                     let mut slots = view.machines.values().flat_map(|machine| &machine.slots);
@@ -168,7 +210,10 @@ impl Planner {
                 }
             }
         };
-        spec.dependencies.iter().find(is_unmet).map(|(other, state)| Hold::Dependency(other.clone(), *state))
+        spec.dependencies
+            .iter()
+            .find(is_unmet)
+            .map(|(other, state)| Hold::Dependency(other.clone(), *state))
     }
 }
 
@@ -198,14 +243,17 @@ fn yields(spec: &Spec, slot: &Slot, holder: &Candidate<'_>) -> bool {
         | SlotState::Failed
         | SlotState::Succeeded => SlotState::Waiting,
     };
-    holder.slot.state.is_finished() || (holder.presence == Presence::Alive && holder.slot.state >= needed)
+    holder.slot.state.is_finished()
+        || (holder.presence == Presence::Alive && holder.slot.state >= needed)
 }
 
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Predecessor(ordinal) => write!(f, "it starts when replica {ordinal} is ready"),
-            Self::Dependency(name, SlotState::Succeeded) => write!(f, "it starts when {name} has succeeded"),
+            Self::Dependency(name, SlotState::Succeeded) => {
+                write!(f, "it starts when {name} has succeeded")
+            }
             Self::Dependency(name, SlotState::Ready) => write!(f, "it starts when {name} is ready"),
             Self::Dependency(name, _) => write!(f, "it starts when {name} has started"),
             Self::Outdated => write!(f, "it starts when all outdated replicas have stopped"),

@@ -202,12 +202,20 @@ impl View {
             !spec.is_exclusive && !spec.is_etcd() && spec.job().is_none() && !is_scaled_to_zero
         };
         let serves = |(id, machine): (&NodeId, &Machine)| {
-            let is_other = |other: &&Slot| other.uid == slot.uid && (id != node || !other.is_same(slot));
+            let is_other =
+                |other: &&Slot| other.uid == slot.uid && (id != node || !other.is_same(slot));
             machine.is_alive
-                && machine.slots.iter().filter(is_other).any(|other| other.state == SlotState::Ready)
+                && machine
+                    .slots
+                    .iter()
+                    .filter(is_other)
+                    .any(|other| other.state == SlotState::Ready)
         };
         self.workloads.get(&slot.workload).is_some_and(may_linger)
-            && self.machines.get(node).is_some_and(|machine| machine.offer.is_some())
+            && self
+                .machines
+                .get(node)
+                .is_some_and(|machine| machine.offer.is_some())
             && self.machines.iter().any(serves)
     }
 
@@ -215,18 +223,29 @@ impl View {
     /// several may have data. Then the one that uses it counts.
     pub(crate) fn home(&self, claim: u64) -> Option<(&NodeId, &Machine)> {
         let candidates = self.machines.iter().filter(|(_, machine)| {
-            machine.claims.contains_key(&claim) || (machine.is_alive && self.usage(claim, machine).is_some())
+            machine.claims.contains_key(&claim)
+                || (machine.is_alive && self.usage(claim, machine).is_some())
         });
         candidates.max_by_key(|(node, machine)| {
             let first_use = machine.claims.get(&claim).map(Reverse);
-            let usage = self.usage(claim, machine).filter(|state| *state > SlotState::Claimed);
-            (first_use.is_some(), usage.map(|state| (machine.is_alive, state)), first_use, hash(claim, node))
+            let usage = self
+                .usage(claim, machine)
+                .filter(|state| *state > SlotState::Claimed);
+            (
+                first_use.is_some(),
+                usage.map(|state| (machine.is_alive, state)),
+                first_use,
+                hash(claim, node),
+            )
         })
     }
 
     /// Whether several machines have data of a volume claim, and none uses it. Only a person knows which is right.
     pub(crate) fn is_contested(&self, claim: u64) -> bool {
-        let mut owners = self.machines.values().filter(|machine| machine.claims.contains_key(&claim));
+        let mut owners = self
+            .machines
+            .values()
+            .filter(|machine| machine.claims.contains_key(&claim));
         owners.clone().count() > 1
             && owners.all(|machine| self.usage(claim, machine) <= Some(SlotState::Claimed))
     }
@@ -234,10 +253,18 @@ impl View {
     /// The furthest state of the slots that use a volume claim on a machine.
     fn usage(&self, claim: u64, machine: &Machine) -> Option<SlotState> {
         let needs_claim = |slot: &&Slot| {
-            let spec = self.workloads.get(&slot.workload).filter(|_| slot.state.is_active());
+            let spec = self
+                .workloads
+                .get(&slot.workload)
+                .filter(|_| slot.state.is_active());
             spec.is_some_and(|spec| spec.claims.values().any(|uid| *uid == Some(claim)))
         };
-        machine.slots.iter().filter(needs_claim).map(|slot| slot.state).max()
+        machine
+            .slots
+            .iter()
+            .filter(needs_claim)
+            .map(|slot| slot.state)
+            .max()
     }
 
     pub(crate) fn has_volume(&self, name: &str, spec: &Spec, ordinal: u32) -> bool {
@@ -256,7 +283,10 @@ impl Spec {
 
     /// The name of a volume claim that does not exist.
     pub fn missing_claim(&self) -> Option<&str> {
-        self.claims.iter().find(|(_, uid)| uid.is_none()).map(|(name, _)| name.as_str())
+        self.claims
+            .iter()
+            .find(|(_, uid)| uid.is_none())
+            .map(|(name, _)| name.as_str())
     }
 
     /// Whether the revision of a slot has been ready on this machine.
@@ -275,7 +305,11 @@ impl Spec {
     /// Whether a drain leaves its replicas on this machine.
     pub(crate) fn ignores_drain(&self, machine: &Machine) -> bool {
         self.mode == Mode::Daemon
-            || self.claims.values().flatten().any(|uid| machine.claims.contains_key(uid))
+            || self
+                .claims
+                .values()
+                .flatten()
+                .any(|uid| machine.claims.contains_key(uid))
     }
 
     pub(crate) fn is_etcd(&self) -> bool {
@@ -283,7 +317,9 @@ impl Spec {
     }
 
     pub(crate) fn is_founder(&self, node: &str, ordinal: u32) -> bool {
-        self.founders.get(ordinal as usize).is_some_and(|founder| founder.node == node)
+        self.founders
+            .get(ordinal as usize)
+            .is_some_and(|founder| founder.node == node)
     }
 
     pub(crate) fn pins(&self) -> bool {
@@ -301,15 +337,20 @@ impl Slot {
 impl Resources {
     /// The total resources that these slots reserve.
     pub fn reserved<'a>(slots: impl IntoIterator<Item = &'a Slot>) -> Self {
-        slots.into_iter().filter(|slot| slot.state.is_active()).fold(Self::default(), |sum, slot| Self {
-            memory_bytes: sum.memory_bytes.saturating_add(slot.needs.memory_bytes),
-            millicpus: sum.millicpus.saturating_add(slot.needs.millicpus),
-        })
+        slots
+            .into_iter()
+            .filter(|slot| slot.state.is_active())
+            .fold(Self::default(), |sum, slot| Self {
+                memory_bytes: sum.memory_bytes.saturating_add(slot.needs.memory_bytes),
+                millicpus: sum.millicpus.saturating_add(slot.needs.millicpus),
+            })
     }
 
     /// The used share of the scarcer resource, in thousandths.
     pub(crate) fn share_of(self, capacity: Self) -> u64 {
         let memory = self.memory_bytes.saturating_mul(1000) / capacity.memory_bytes.max(1);
-        memory.max(u64::from(self.millicpus) * 1000 / u64::from(capacity.millicpus.max(1))).min(1000)
+        memory
+            .max(u64::from(self.millicpus) * 1000 / u64::from(capacity.millicpus.max(1)))
+            .min(1000)
     }
 }

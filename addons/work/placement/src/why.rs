@@ -62,11 +62,15 @@ pub enum Obstacle {
 
 /// A verdict for each machine, by name. Empty if the workload is unknown.
 pub fn why(view: &View, workload: &str) -> Vec<Verdict> {
-    let Some(spec) = view.workloads.get(workload) else { return Vec::new() };
+    let Some(spec) = view.workloads.get(workload) else {
+        return Vec::new();
+    };
     let verdict = |(node, machine): (&NodeId, &Machine)| Verdict {
         node: node.clone(),
         name: machine.name.clone(),
-        ordinals: active(&machine.slots, workload, spec).map(|slot| slot.ordinal).collect(),
+        ordinals: active(&machine.slots, workload, spec)
+            .map(|slot| slot.ordinal)
+            .collect(),
         obstacle: obstacle(view, workload, spec, node, machine, &machine.slots),
     };
     let mut verdicts: Vec<_> = view.machines.iter().map(verdict).collect();
@@ -79,21 +83,31 @@ pub fn why(view: &View, workload: &str) -> Vec<Verdict> {
 /// # Errors
 /// If there are too few: the names of the other machines, each with its obstacle.
 pub fn founders(view: &View, spec: &Spec) -> Result<Vec<Founder>, Vec<(String, Obstacle)>> {
-    let spec = Spec { founders: vec![Founder::default()], ..spec.clone() };
+    let spec = Spec {
+        founders: vec![Founder::default()],
+        ..spec.clone()
+    };
     let mut able = Vec::new();
     let mut unable = Vec::new();
     for (node, machine) in &view.machines {
         if let Some(obstacle) = obstacle(view, "", &spec, node, machine, &machine.slots) {
             unable.push((machine.name.clone(), obstacle));
         } else if let Some(offer) = &machine.offer {
-            let founder = Founder { node: node.clone(), name: machine.name.clone(), disk: offer.disk };
+            let founder = Founder {
+                node: node.clone(),
+                name: machine.name.clone(),
+                disk: offer.disk,
+            };
             let load = Resources::reserved(&machine.slots).share_of(offer.capacity);
             able.push((load, hash(spec.uid, node), founder));
         }
     }
     able.sort();
     let emptiest = able.get(..spec.replicas as usize).ok_or(unable)?;
-    Ok(emptiest.iter().map(|(.., founder)| founder.clone()).collect())
+    Ok(emptiest
+        .iter()
+        .map(|(.., founder)| founder.clone())
+        .collect())
 }
 
 /// The slots of one workload that reserve resources.
@@ -102,9 +116,9 @@ pub(crate) fn active<'a>(
     workload: &'a str,
     spec: &'a Spec,
 ) -> impl Iterator<Item = &'a Slot> {
-    slots
-        .iter()
-        .filter(move |slot| slot.uid == spec.uid && slot.workload == workload && slot.state.is_active())
+    slots.iter().filter(move |slot| {
+        slot.uid == spec.uid && slot.workload == workload && slot.state.is_active()
+    })
 }
 
 /// The reason why a machine with these slots cannot take another one.
@@ -117,28 +131,55 @@ pub(crate) fn obstacle(
     slots: &[Slot],
 ) -> Option<Obstacle> {
     let has_replica = || active(slots, workload, spec).next().is_some();
-    let new_claims = spec.claims.values().flatten().filter(|uid| !machine.claims.contains_key(uid));
+    let new_claims = spec
+        .claims
+        .values()
+        .flatten()
+        .filter(|uid| !machine.claims.contains_key(uid));
     (!machine.is_alive)
         .then_some(Obstacle::Silent)
         .or_else(|| mismatch(view, spec, node, machine))
-        .or_else(|| spec.missing_claim().map(|name| Obstacle::NoClaim(name.into())))
+        .or_else(|| {
+            spec.missing_claim()
+                .map(|name| Obstacle::NoClaim(name.into()))
+        })
         .or_else(|| spec.unable.contains(node).then_some(Obstacle::Unable))
-        .or_else(|| (machine.is_cordoned && !spec.ignores_drain(machine)).then_some(Obstacle::Cordoned))
+        .or_else(|| {
+            (machine.is_cordoned && !spec.ignores_drain(machine)).then_some(Obstacle::Cordoned)
+        })
         .or_else(|| (spec.is_etcd() && has_replica()).then_some(Obstacle::Member))
         .or_else(|| {
             ((spec.is_one_per_machine || spec.mode == Mode::Daemon) && has_replica())
                 .then_some(Obstacle::Replica)
         })
-        .or_else(|| (machine.claims.len() + new_claims.count() > CLAIMS_MAX).then_some(Obstacle::Claims))
+        .or_else(|| {
+            (machine.claims.len() + new_claims.count() > CLAIMS_MAX).then_some(Obstacle::Claims)
+        })
         .or_else(|| (slots.len() >= SLOTS_MAX).then_some(Obstacle::Slots))
         .or_else(|| shortage(spec.needs, machine, Resources::reserved(slots)))
 }
 
 /// The reason why a machine should not even keep the replicas that it has.
-pub(crate) fn mismatch(view: &View, spec: &Spec, node: &str, machine: &Machine) -> Option<Obstacle> {
-    let Some(offer) = &machine.offer else { return Some(Obstacle::NoOffer) };
-    let label = |key: &str| if key == "node" { Some(&machine.name) } else { offer.labels.get(key) };
-    let missing = spec.selector.iter().find(|(key, value)| label(key) != Some(value));
+pub(crate) fn mismatch(
+    view: &View,
+    spec: &Spec,
+    node: &str,
+    machine: &Machine,
+) -> Option<Obstacle> {
+    let Some(offer) = &machine.offer else {
+        return Some(Obstacle::NoOffer);
+    };
+    let label = |key: &str| {
+        if key == "node" {
+            Some(&machine.name)
+        } else {
+            offer.labels.get(key)
+        }
+    };
+    let missing = spec
+        .selector
+        .iter()
+        .find(|(key, value)| label(key) != Some(value));
     let elsewhere = |(name, uid): (&String, &Option<u64>)| {
         if view.is_contested((*uid)?) {
             return Some(Obstacle::Contested(name.clone()));
@@ -148,7 +189,9 @@ pub(crate) fn mismatch(view: &View, spec: &Spec, node: &str, machine: &Machine) 
     };
     (spec.forbidden.contains(node).then_some(Obstacle::Forbidden))
         .or_else(|| (offer.version < spec.version).then_some(Obstacle::Version))
-        .or_else(|| (machine.is_drained && !spec.ignores_drain(machine)).then_some(Obstacle::Drained))
+        .or_else(|| {
+            (machine.is_drained && !spec.ignores_drain(machine)).then_some(Obstacle::Drained)
+        })
         .or_else(|| spec.claims.iter().find_map(elsewhere))
         .or_else(|| missing.map(|(key, value)| Obstacle::Label(key.clone(), value.clone())))
         .or_else(|| (spec.needs_images && !offer.has_images).then_some(Obstacle::Package("podman")))
@@ -156,8 +199,16 @@ pub(crate) fn mismatch(view: &View, spec: &Spec, node: &str, machine: &Machine) 
 }
 
 /// The resource that the machine is short of, if any.
-pub(crate) fn shortage(needs: Resources, machine: &Machine, reserved: Resources) -> Option<Obstacle> {
-    let capacity = machine.offer.as_ref().map(|offer| offer.capacity).unwrap_or_default();
+pub(crate) fn shortage(
+    needs: Resources,
+    machine: &Machine,
+    reserved: Resources,
+) -> Option<Obstacle> {
+    let capacity = machine
+        .offer
+        .as_ref()
+        .map(|offer| offer.capacity)
+        .unwrap_or_default();
     let memory = capacity.memory_bytes.saturating_sub(reserved.memory_bytes);
     let cpu = capacity.millicpus.saturating_sub(reserved.millicpus);
     (memory < needs.memory_bytes)
@@ -177,15 +228,22 @@ impl fmt::Display for Obstacle {
             Self::Label(key, value) => write!(f, "lacks the label {key}={value}"),
             Self::Package(name) => write!(f, "lacks the package {name}"),
             Self::Memory(bytes) => write!(f, "has only {} MiB of memory left", bytes >> 20),
-            Self::Cpu(millicpus) => write!(f, "has only {} CPUs left", f64::from(*millicpus) / 1000.0),
+            Self::Cpu(millicpus) => {
+                write!(f, "has only {} CPUs left", f64::from(*millicpus) / 1000.0)
+            }
             Self::Slots => write!(f, "has the maximum of {SLOTS_MAX} replicas"),
             Self::Member => write!(f, "has a member of this etcd already"),
             Self::Replica => write!(f, "has a replica already, and may not have two"),
             Self::Version => write!(f, "has an older agent; upgrade hopmesh-work there"),
             Self::NoClaim(claim) => write!(f, "needs the volume claim {claim}; create it"),
-            Self::Claim(claim, machine) => write!(f, "lacks the volume {claim}, which is on {machine}"),
+            Self::Claim(claim, machine) => {
+                write!(f, "lacks the volume {claim}, which is on {machine}")
+            }
             Self::Contested(claim) => {
-                write!(f, "needs {claim}, which several machines have: keep one, with `hopmesh work volumes`")
+                write!(
+                    f,
+                    "needs {claim}, which several machines have: keep one, with `hopmesh work volumes`"
+                )
             }
             Self::Claims => write!(f, "has the maximum of {CLAIMS_MAX} volume claims"),
         }

@@ -27,17 +27,24 @@ const PIPES: FsWord = 0x5049_5045;
 /// The container that a request concerns.
 pub(crate) fn find(pods: &Pods, name: &Name, request: &Attach) -> Result<Rc<Task>> {
     let container = match request {
-        Attach::Logs { container, .. } | Attach::Exec { container, .. } | Attach::Main { container } => {
-            container
-        }
+        Attach::Logs { container, .. }
+        | Attach::Exec { container, .. }
+        | Attach::Main { container } => container,
         Attach::Port(_) => &None,
     };
     let all = pods.all.borrow();
     let entry = all.get(name).filter(|entry| !entry.containers.is_empty());
-    let mut containers = entry.with_context(|| format!("{} is not started", name.pod))?.containers.iter();
-    let found =
-        containers.find(|(task, _)| container.as_ref().is_none_or(|name| *name == task.container.name));
-    let (task, health) = found.with_context(|| format!("{} has no container of that name", name.pod))?;
+    let mut containers = entry
+        .with_context(|| format!("{} is not started", name.pod))?
+        .containers
+        .iter();
+    let found = containers.find(|(task, _)| {
+        container
+            .as_ref()
+            .is_none_or(|name| *name == task.container.name)
+    });
+    let (task, health) =
+        found.with_context(|| format!("{} has no container of that name", name.pod))?;
     let is_possible = match request {
         Attach::Logs { .. } | Attach::Port(_) => true,
         Attach::Exec { .. } => fence::require_open(name).map(|()| health.is_running())?,
@@ -47,16 +54,35 @@ pub(crate) fn find(pods: &Pods, name: &Name, request: &Attach) -> Result<Rc<Task
     Ok(Rc::clone(task))
 }
 
-pub(crate) async fn relay(pods: &Pods, task: &Task, request: Attach, mut client: Client) -> Result<()> {
+pub(crate) async fn relay(
+    pods: &Pods,
+    task: &Task,
+    request: Attach,
+    mut client: Client,
+) -> Result<()> {
     let code = match request {
-        Attach::Logs { follow, tail, timestamps, .. } => {
+        Attach::Logs {
+            follow,
+            tail,
+            timestamps,
+            ..
+        } => {
             let start = tail.map_or("--no-tail".into(), |lines| format!("--lines={lines}"));
-            let journal = Journal { matches: pods.logs(task), start, timestamps };
-            let ended =
-                pods.until(&task.name, |containers| matches!(containers[task.index].1, Health::Ended(..)));
-            client.journal(journal, follow.then_some(ended), tokio::io::sink()).await
+            let journal = Journal {
+                matches: pods.logs(task),
+                start,
+                timestamps,
+            };
+            let ended = pods.until(&task.name, |containers| {
+                matches!(containers[task.index].1, Health::Ended(..))
+            });
+            client
+                .journal(journal, follow.then_some(ended), tokio::io::sink())
+                .await
         }
-        Attach::Exec { command, terminal, .. } => pods.exec(task, &command, terminal, &mut client).await,
+        Attach::Exec {
+            command, terminal, ..
+        } => pods.exec(task, &command, terminal, &mut client).await,
         Attach::Main { .. } => main(pods, task, &mut client).await,
         Attach::Port(port) => forward(&task.name, port, &mut client).await,
     };
@@ -74,7 +100,9 @@ async fn main(pods: &Pods, task: &Task, client: &mut Client) -> Result<u8> {
         })
     };
     let copy = async {
-        let State::Running(pid) = pods.state(task).await? else { return Ok(()) };
+        let State::Running(pid) = pods.state(task).await? else {
+            return Ok(());
+        };
         if container.has_terminal || container.input == Input::Once {
             return podman::attach_main(task, client).await;
         }
@@ -85,7 +113,15 @@ async fn main(pods: &Pods, task: &Task, client: &mut Client) -> Result<u8> {
         };
         let start = format!("--since=@{:.6}", sdk::unix_time().as_secs_f64());
         client
-            .journal(Journal { matches: pods.logs(task), start, timestamps: false }, Some(ended()), input)
+            .journal(
+                Journal {
+                    matches: pods.logs(task),
+                    start,
+                    timestamps: false,
+                },
+                Some(ended()),
+                input,
+            )
             .await
             .map(drop)
     };
@@ -98,14 +134,22 @@ async fn main(pods: &Pods, task: &Task, client: &mut Client) -> Result<u8> {
 
 /// Opens the writing end of a process's input. The process may have replaced it, so only an anonymous pipe is accepted.
 fn open_input(pid: i32) -> Result<Sender> {
-    let handle =
-        File::from(open(format!("/proc/{pid}/fd/0"), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?);
-    ensure!(fstatfs(&handle)?.f_type == PIPES, "the process has closed its input");
+    let handle = File::from(open(
+        format!("/proc/{pid}/fd/0"),
+        OFlags::PATH | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?);
+    ensure!(
+        fstatfs(&handle)?.f_type == PIPES,
+        "the process has closed its input"
+    );
     Ok(tokio::net::unix::pipe::OpenOptions::new().open_sender(volumes::reopened(&handle))?)
 }
 
 async fn forward(name: &Name, port: u16, client: &mut Client) -> Result<u8> {
-    let (output, input) = timeout(CALL_TIMEOUT, connect(name, port)).await??.into_split();
+    let (output, input) = timeout(CALL_TIMEOUT, connect(name, port))
+        .await??
+        .into_split();
     tokio::select! {
         copied = client.outbound.copy(output, Frame::Output) => copied.map(|()| 0),
         left = client.inbound.copy(input, async |_, _| ()) => Err(left),
@@ -117,5 +161,10 @@ async fn connect(name: &Name, port: u16) -> Result<TcpStream> {
         return Ok(stream);
     }
     let connected = probe::connect(name, Ipv6Addr::LOCALHOST.into(), port).await?;
-    connected.with_context(|| format!("nothing listens on port {port} of {}'s loopback interface", name.pod))
+    connected.with_context(|| {
+        format!(
+            "nothing listens on port {port} of {}'s loopback interface",
+            name.pod
+        )
+    })
 }

@@ -19,14 +19,22 @@ const FILE: &str = "fence";
 pub(crate) async fn start(bus: &Bus, name: &Name, fence_ms: u64) -> Result<()> {
     name.write(FILE, fence_ms.to_string())?;
     let properties = vec![
-        ("Description", format!("Fence of the replica {}", name.pod).into()),
+        (
+            "Description",
+            format!("Fence of the replica {}", name.pod).into(),
+        ),
         ("Restart", "always".into()),
         ("StartLimitIntervalUSec", 0_u64.into()),
         ("Nice", FENCE_NICE.into()),
         // At shutdown, the fence's unit stops after the pod.
         ("Before", vec![name.slice()].into()),
     ];
-    bus.start(&unit(name), &["fence", "--", &name.network, &name.pod], properties).await
+    bus.start(
+        &unit(name),
+        &["fence", "--", &name.network, &name.pod],
+        properties,
+    )
+    .await
 }
 
 /// A fence never moves back, so requests may arrive out of order.
@@ -47,8 +55,13 @@ pub(crate) async fn stop(bus: &Bus, name: &Name) -> Result<()> {
 /// Fails if the pod must not run.
 pub(crate) fn require_open(name: &Name) -> Result<()> {
     let now = Duration::try_from(clock_gettime(ClockId::Boottime))?;
-    let is_open = name.number(FILE).is_none_or(|fence_ms| now < Duration::from_millis(fence_ms));
-    ensure!(is_open, "it was fenced, because its lock was not renewed in time");
+    let is_open = name
+        .number(FILE)
+        .is_none_or(|fence_ms| now < Duration::from_millis(fence_ms));
+    ensure!(
+        is_open,
+        "it was fenced, because its lock was not renewed in time"
+    );
     Ok(())
 }
 
@@ -57,7 +70,8 @@ pub(crate) fn guard(name: &Name) -> Result<()> {
     let mut first_kill = None;
     loop {
         let fence = Duration::from_millis(name.number(FILE).context("the replica has no fence")?);
-        let _interrupted = rustix::thread::clock_nanosleep_absolute(ClockId::Boottime, &fence.try_into()?);
+        let _interrupted =
+            rustix::thread::clock_nanosleep_absolute(ClockId::Boottime, &fence.try_into()?);
         if require_open(name).is_ok() {
             first_kill = None;
             continue;
@@ -67,7 +81,11 @@ pub(crate) fn guard(name: &Name) -> Result<()> {
             .stderr(Stdio::null())
             .status()?;
         let may_still_start = first_kill.get_or_insert_with(Instant::now).elapsed() < CALL_TIMEOUT;
-        std::thread::sleep(if may_still_start { KILL_INTERVAL } else { CALL_TIMEOUT });
+        std::thread::sleep(if may_still_start {
+            KILL_INTERVAL
+        } else {
+            CALL_TIMEOUT
+        });
     }
 }
 

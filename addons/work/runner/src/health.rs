@@ -35,13 +35,21 @@ impl Health {
 
     /// The exit code, while the container does not run.
     pub(crate) fn code(&self) -> Option<u8> {
-        if let Self::Failed(code, _) | Self::Ended(code, _) = self { Some(*code) } else { None }
+        if let Self::Failed(code, _) | Self::Ended(code, _) = self {
+            Some(*code)
+        } else {
+            None
+        }
     }
 }
 
 /// Whether the containers before this one allow its first start.
 pub(crate) fn may_start(containers: &Containers, index: usize) -> bool {
-    let earlier = if containers[index].0 == Role::Main { containers } else { &containers[..index] };
+    let earlier = if containers[index].0 == Role::Main {
+        containers
+    } else {
+        &containers[..index]
+    };
     earlier.iter().all(|(role, health)| match role {
         Role::Main => true,
         Role::Init => matches!(health, Health::Ended(0, _)),
@@ -53,12 +61,20 @@ pub(crate) fn may_start(containers: &Containers, index: usize) -> bool {
 pub(crate) fn outcome(containers: &Containers) -> Option<u8> {
     let codes = |wanted| {
         let selected = containers.iter().filter(move |(role, _)| *role == wanted);
-        selected.map(|(_, health)| if let Health::Ended(code, _) = health { Some(*code) } else { None })
+        selected.map(|(_, health)| {
+            if let Health::Ended(code, _) = health {
+                Some(*code)
+            } else {
+                None
+            }
+        })
     };
     if let Some(code) = codes(Role::Init).flatten().find(|code| *code != 0) {
         return Some(code);
     }
-    let main = codes(Role::Main).collect::<Option<Vec<_>>>().filter(|codes| !codes.is_empty())?;
+    let main = codes(Role::Main)
+        .collect::<Option<Vec<_>>>()
+        .filter(|codes| !codes.is_empty())?;
     Some(main.into_iter().find(|code| *code != 0).unwrap_or(0))
 }
 
@@ -70,7 +86,11 @@ pub(crate) fn status(containers: &Containers) -> PodStatus {
     PodStatus {
         is_running: !containers.is_empty() && lasting.all(|(_, health)| health.is_running()),
         unready: all().find_map(|health| {
-            if let Health::Launched(why) | Health::Unready(why) = health { Some(why.clone()) } else { None }
+            if let Health::Launched(why) | Health::Unready(why) = health {
+                Some(why.clone())
+            } else {
+                None
+            }
         }),
         exit_code: outcome(containers).filter(|_| has_ended),
         problem: all().find_map(|health| {
@@ -95,7 +115,11 @@ pub(crate) fn restarts(role: Role, policy: Restart, has_failed: bool) -> bool {
 
 /// The pause after a run of this length, given the pause before it.
 pub(crate) fn pause(previous: Duration, run: Duration) -> Duration {
-    if run > RESTART_MAX { RESTART_FIRST } else { (previous * 2).clamp(RESTART_FIRST, RESTART_MAX) }
+    if run > RESTART_MAX {
+        RESTART_FIRST
+    } else {
+        (previous * 2).clamp(RESTART_FIRST, RESTART_MAX)
+    }
 }
 
 /// Counts the equal results of a probe in a row.
@@ -108,9 +132,18 @@ pub(crate) struct Streak {
 impl Streak {
     /// Adds a result, and returns whether it has reached its threshold.
     pub(crate) fn add(&mut self, probe: &Probe, has_succeeded: bool) -> bool {
-        self.length = if has_succeeded == self.has_succeeded { self.length.saturating_add(1) } else { 1 };
+        self.length = if has_succeeded == self.has_succeeded {
+            self.length.saturating_add(1)
+        } else {
+            1
+        };
         self.has_succeeded = has_succeeded;
-        self.length >= if has_succeeded { probe.successes } else { probe.failures }
+        self.length
+            >= if has_succeeded {
+                probe.successes
+            } else {
+                probe.failures
+            }
     }
 }
 
@@ -128,7 +161,10 @@ mod tests {
             let containers = [(Main, &Waiting), (Sidecar, &sidecar), (Init, &init)];
             [0, 1, 2].map(|index| may_start(&containers, index))
         };
-        assert_eq!(allowed(Launched(String::new()), Waiting), [false, true, false]);
+        assert_eq!(
+            allowed(Launched(String::new()), Waiting),
+            [false, true, false]
+        );
         assert_eq!(allowed(Ready, Ended(1, None)), [false, true, true]);
         assert_eq!(allowed(Ready, Ended(0, None)), [true, true, true]);
     }
@@ -138,9 +174,15 @@ mod tests {
         let code = |containers: &Containers| status(containers).exit_code;
         assert_eq!(code(&[]), None);
         assert_eq!(code(&[(Main, &Ended(3, None)), (Main, &Ready)]), None);
-        assert_eq!(code(&[(Main, &Ended(0, None)), (Main, &Ended(3, None))]), Some(3));
+        assert_eq!(
+            code(&[(Main, &Ended(0, None)), (Main, &Ended(3, None))]),
+            Some(3)
+        );
         assert_eq!(code(&[(Main, &Ended(0, None)), (Sidecar, &Ready)]), None);
-        assert_eq!(code(&[(Main, &Ended(0, None)), (Sidecar, &Ended(143, None))]), Some(0));
+        assert_eq!(
+            code(&[(Main, &Ended(0, None)), (Sidecar, &Ended(143, None))]),
+            Some(0)
+        );
         assert_eq!(code(&[(Main, &Waiting), (Init, &Ended(0, None))]), None);
         assert_eq!(code(&[(Main, &Waiting), (Init, &Ended(4, None))]), Some(4));
     }
@@ -163,9 +205,17 @@ mod tests {
     #[test]
     fn only_results_in_a_row_reach_a_threshold() {
         let handler = Handler::Tcp(1);
-        let probe = Probe { handler, delay_s: 0, period_s: 1, timeout_s: 1, successes: 2, failures: 3 };
+        let probe = Probe {
+            handler,
+            delay_s: 0,
+            period_s: 1,
+            timeout_s: 1,
+            successes: 2,
+            failures: 3,
+        };
         let mut streak = Streak::default();
-        let decided = [0, 0, 1, 0, 0, 0, 1, 1].map(|result| u8::from(streak.add(&probe, result == 1)));
+        let decided =
+            [0, 0, 1, 0, 0, 0, 1, 1].map(|result| u8::from(streak.add(&probe, result == 1)));
         assert_eq!(decided, [0, 0, 0, 0, 0, 1, 0, 1]);
     }
 }

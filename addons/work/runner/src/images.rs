@@ -17,7 +17,9 @@ use work_model::Pull;
 use work_runtime::check;
 
 use crate::libpod::{self, call};
-use crate::limits::{FREE_SPACE_INTERVAL, MANIFEST_TIMEOUT, PREFETCH_KEPT, PULL_TIMEOUT, REPOSITORIES_MAX};
+use crate::limits::{
+    FREE_SPACE_INTERVAL, MANIFEST_TIMEOUT, PREFETCH_KEPT, PULL_TIMEOUT, REPOSITORIES_MAX,
+};
 use crate::name::{PRIVATE, entries};
 use crate::offer::{self, FreeSpace};
 use crate::{podman, registry};
@@ -37,15 +39,24 @@ struct Record {
 }
 
 /// Puts an image into the store.
-pub(crate) async fn provide(network: &str, image: &str, policy: Pull, logins: &[String]) -> Result<Image> {
+pub(crate) async fn provide(
+    network: &str,
+    image: &str,
+    policy: Pull,
+    logins: &[String],
+) -> Result<Image> {
     check::image(image)?;
     podman::require_installed()?;
     let reference = registry::qualify(image);
     let provided = match (policy, find(network, &reference).await?) {
-        (Pull::Never, None) => Err(anyhow!("the machine does not have it, and its pull policy is Never")),
+        (Pull::Never, None) => Err(anyhow!(
+            "the machine does not have it, and its pull policy is Never"
+        )),
         (Pull::Never | Pull::Missing, Some(stored)) => Ok(stored),
         (Pull::Newer, Some(stored)) if reference.contains('@') => Ok(stored),
-        (Pull::Newer, Some(stored)) => Ok(pull(network, &reference, logins).await.unwrap_or(stored)),
+        (Pull::Newer, Some(stored)) => {
+            Ok(pull(network, &reference, logins).await.unwrap_or(stored))
+        }
         (Pull::Always, _) | (_, None) => pull(network, &reference, logins).await,
     };
     provided.with_context(|| format!("cannot pull {image}"))
@@ -53,21 +64,34 @@ pub(crate) async fn provide(network: &str, image: &str, policy: Pull, logins: &[
 
 async fn find(network: &str, reference: &str) -> Result<Option<Image>> {
     let reply = inspect(reference).await?;
-    let Some(id) = reply["Id"].as_str() else { return Ok(None) };
-    let mut digest = reference.split_once('@').map(|(_, digest)| digest.to_owned());
+    let Some(id) = reply["Id"].as_str() else {
+        return Ok(None);
+    };
+    let mut digest = reference
+        .split_once('@')
+        .map(|(_, digest)| digest.to_owned());
     if let Some(record) = Record::read(network, id) {
         let prefix = format!("{}@", registry::repository(reference));
         digest = digest.or_else(|| {
-            record.sources.iter().find_map(|source| source.strip_prefix(&prefix)).map(Into::into)
+            record
+                .sources
+                .iter()
+                .find_map(|source| source.strip_prefix(&prefix))
+                .map(Into::into)
         });
         let _only_the_order_of_deletion = record.write(network, id);
     }
-    Ok(Some(Image { id: id.into(), digest }))
+    Ok(Some(Image {
+        id: id.into(),
+        digest,
+    }))
 }
 
 /// podman's description of an image, or null.
 pub(crate) async fn inspect(reference: &str) -> Result<Value> {
-    Ok(call("GET", &format!("images/{reference}/json"), Null).await?.unwrap_or_default())
+    Ok(call("GET", &format!("images/{reference}/json"), Null)
+        .await?
+        .unwrap_or_default())
 }
 
 async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image> {
@@ -85,16 +109,26 @@ async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image
     };
     let id = pulled.map_err(|error| {
         tracing::warn!("cannot pull {reference}: {error:#}");
-        if is_listed { error } else { anyhow!(registry::reason(&error.to_string())) }
+        if is_listed {
+            error
+        } else {
+            anyhow!(registry::reason(&error.to_string()))
+        }
     })?;
 
     let image = inspect(&id).await?;
-    let digest = reference.split_once('@').map(|(_, digest)| digest.to_owned());
+    let digest = reference
+        .split_once('@')
+        .map(|(_, digest)| digest.to_owned());
     let digest = digest.or_else(|| received_digest(&info["store"], &id, began));
-    let digest =
-        digest.or_else(|| image["Digest"].as_str().map(Into::into)).context("podman no longer has it")?;
+    let digest = digest
+        .or_else(|| image["Digest"].as_str().map(Into::into))
+        .context("podman no longer has it")?;
     let is_new = before.iter().all(|image| image["Id"] != id);
-    let new = is_new.then(|| Record { bytes: image["Size"].as_u64().unwrap_or(0), sources: vec![] });
+    let new = is_new.then(|| Record {
+        bytes: image["Size"].as_u64().unwrap_or(0),
+        sources: vec![],
+    });
     if let Some(mut record) = Record::read(network, &id).or(new) {
         let prefix = format!("{}@", registry::repository(reference));
         record.sources.retain(|source| !source.starts_with(&prefix));
@@ -102,16 +136,28 @@ async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image
         record.sources.truncate(REPOSITORIES_MAX);
         record.write(network, &id)?;
     }
-    Ok(Image { id, digest: Some(digest) })
+    Ok(Image {
+        id,
+        digest: Some(digest),
+    })
 }
 
 /// Tries each login for the registry, or else root's. Returns the image's ID.
 async fn download(reference: &str, logins: &[String], has_answered: &Cell<bool>) -> Result<String> {
     let mut logins = registry::logins(registry::repository(reference), logins).into_iter();
     loop {
-        match libpod::pull(reference, logins.next().as_deref(), || has_answered.set(true)).await {
+        match libpod::pull(reference, logins.next().as_deref(), || {
+            has_answered.set(true)
+        })
+        .await
+        {
             Err(_) if logins.len() > 0 => {}
-            reply => return Ok(reply?.unwrap_or_default()["id"].as_str().context("name unknown")?.into()),
+            reply => {
+                return Ok(reply?.unwrap_or_default()["id"]
+                    .as_str()
+                    .context("name unknown")?
+                    .into());
+            }
         }
     }
 }
@@ -122,30 +168,49 @@ async fn watch(network: &str, has_answered: &Cell<bool>) -> Result<()> {
     let free = FreeSpace::now();
     let began = Instant::now();
     while began.elapsed() < PULL_TIMEOUT {
-        ensure!(has_answered.get() || began.elapsed() < MANIFEST_TIMEOUT, "its registry does not answer");
+        ensure!(
+            has_answered.get() || began.elapsed() < MANIFEST_TIMEOUT,
+            "its registry does not answer"
+        );
         ensure!(
             free.consumed() <= room || remove_oldest(network, PREFETCH_KEPT).await,
             "it does not fit into the offer: raise `work offer --disk`"
         );
         sleep(FREE_SPACE_INTERVAL).await;
     }
-    bail!("it takes more than {} minutes: pull it with podman on that machine", PULL_TIMEOUT.as_secs() / 60)
+    bail!(
+        "it takes more than {} minutes: pull it with podman on that machine",
+        PULL_TIMEOUT.as_secs() / 60
+    )
 }
 
 /// The digest of the index that podman has stored for an image since `began`, or else that of the manifest. podman's
 /// API only lists all digests that the image has ever had, in any registry and without their types.
 fn received_digest(store: &Value, id: &str, began: SystemTime) -> Option<String> {
     let root = store["graphRoot"].as_str()?;
-    let directory = PathBuf::from(format!("{root}/{}-images/{id}", store["graphDriverName"].as_str()?));
+    let directory = PathBuf::from(format!(
+        "{root}/{}-images/{id}",
+        store["graphDriverName"].as_str()?
+    ));
     let manifest = |file: String| {
-        let key = String::from_utf8(BASE64.decode(file.strip_prefix('=')?.as_bytes()).ok()?).ok()?;
+        let key =
+            String::from_utf8(BASE64.decode(file.strip_prefix('=')?.as_bytes()).ok()?).ok()?;
         let digest = key.strip_prefix("manifest-")?.to_owned();
         let path = directory.join(file);
-        let written = path.metadata().ok()?.modified().ok().filter(|written| *written >= began)?;
+        let written = path
+            .metadata()
+            .ok()?
+            .modified()
+            .ok()
+            .filter(|written| *written >= began)?;
         let content: Value = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
         Some((content["manifests"].is_array(), written, digest))
     };
-    entries(&directory).into_iter().filter_map(manifest).max().map(|(.., digest)| digest)
+    entries(&directory)
+        .into_iter()
+        .filter_map(manifest)
+        .max()
+        .map(|(.., digest)| digest)
 }
 
 /// The size of the images that were pulled for a network.
@@ -161,7 +226,16 @@ pub(crate) fn bytes(network: &str) -> u64 {
 /// whether there was one.
 pub(crate) async fn remove_oldest(network: &str, age_min: Duration) -> bool {
     let age = |id: &String| {
-        Some(records(network).join(id).metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default())
+        Some(
+            records(network)
+                .join(id)
+                .metadata()
+                .ok()?
+                .modified()
+                .ok()?
+                .elapsed()
+                .unwrap_or_default(),
+        )
     };
     let mut ids = entries(records(network));
     ids.retain(|id| age(id) >= Some(age_min));
@@ -169,14 +243,25 @@ pub(crate) async fn remove_oldest(network: &str, age_min: Duration) -> bool {
         return false;
     }
     ids.sort_by_cached_key(age);
-    let Ok(images) = list().await else { return false };
+    let Ok(images) = list().await else {
+        return false;
+    };
     for id in ids.iter().rev() {
-        let image = images.iter().find(|image| image["Id"] == *id).unwrap_or(&Null);
+        let image = images
+            .iter()
+            .find(|image| image["Id"] == *id)
+            .unwrap_or(&Null);
         if image["Containers"].as_u64() > Some(0) {
             continue;
         }
         // podman deletes an image with several names only by force, which would also delete a new container.
-        for name in image["Names"].as_array().into_iter().flatten().skip(1).filter_map(Value::as_str) {
+        for name in image["Names"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .skip(1)
+            .filter_map(Value::as_str)
+        {
             let _fails_again_below = call("DELETE", &format!("images/{name}"), Null).await;
         }
         if call("DELETE", &format!("images/{id}"), Null).await.is_ok() {
@@ -187,20 +272,29 @@ pub(crate) async fn remove_oldest(network: &str, age_min: Duration) -> bool {
 }
 
 async fn list() -> Result<Vec<Value>> {
-    Ok(serde_json::from_value(call("GET", "images/json", Null).await?.unwrap_or_default())?)
+    Ok(serde_json::from_value(
+        call("GET", "images/json", Null).await?.unwrap_or_default(),
+    )?)
 }
 
 impl Record {
     fn read(network: &str, id: &str) -> Option<Self> {
         let text = fs::read_to_string(records(network).join(id)).ok()?;
         let mut lines = text.lines();
-        Some(Self { bytes: lines.next()?.parse().ok()?, sources: lines.map(Into::into).collect() })
+        Some(Self {
+            bytes: lines.next()?.parse().ok()?,
+            sources: lines.map(Into::into).collect(),
+        })
     }
 
     fn write(&self, network: &str, id: &str) -> Result<()> {
         fs::create_dir_all(records(network))?;
         let text = format!("{}\n{}", self.bytes, self.sources.join("\n"));
-        Ok(durable::write(&records(network).join(id), text.as_bytes(), durable::PUBLIC)?)
+        Ok(durable::write(
+            &records(network).join(id),
+            text.as_bytes(),
+            durable::PUBLIC,
+        )?)
     }
 }
 

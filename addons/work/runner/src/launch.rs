@@ -13,8 +13,12 @@ use work_model::Container;
 /// The [`Container`] as JSON.
 pub(crate) const FILE: &str = "/.container";
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
-const DEFAULT_ENVIRONMENT: [(&str, &str); 4] =
-    [("PATH", PATH), ("HOME", "/tmp"), ("USER", "work"), ("LANG", "C.UTF-8")];
+const DEFAULT_ENVIRONMENT: [(&str, &str); 4] = [
+    ("PATH", PATH),
+    ("HOME", "/tmp"),
+    ("USER", "work"),
+    ("LANG", "C.UTF-8"),
+];
 /// The link targets of `/etc/passwd` and `/etc/group`. A dynamic user's ID is not known before the start, and
 /// PostgreSQL needs the user's name.
 pub(crate) const ACCOUNTS: [&str; 2] = ["/dev/shm/.passwd", "/dev/shm/.group"];
@@ -37,13 +41,19 @@ fn execute(command: Option<&str>) -> Result<Infallible> {
     let (program, arguments) = line.split_first().context("the command is empty")?;
     let id = rustix::process::getuid().as_raw();
     let group = rustix::process::getgid().as_raw();
-    fs::write(ACCOUNTS[0], format!("root:x:0:0::/:/bin/sh\nwork:x:{id}:{group}::/tmp:/bin/sh\n"))?;
+    fs::write(
+        ACCOUNTS[0],
+        format!("root:x:0:0::/:/bin/sh\nwork:x:{id}:{group}::/tmp:/bin/sh\n"),
+    )?;
     fs::write(ACCOUNTS[1], format!("root:x:0:\nwork:x:{group}:\n"))?;
     let directory = container.directory.as_deref().unwrap_or("/tmp");
     std::env::set_current_dir(directory).with_context(|| format!("cannot enter {directory}"))?;
 
     let mut command = Command::new(program);
-    command.args(arguments).env_clear().envs(DEFAULT_ENVIRONMENT);
+    command
+        .args(arguments)
+        .env_clear()
+        .envs(DEFAULT_ENVIRONMENT);
     if rustix::process::ioctl_tiocsctty(std::io::stdin()).is_ok() {
         command.env("TERM", "xterm");
     }

@@ -26,7 +26,10 @@ pub(crate) struct Name {
 
 impl Name {
     pub(crate) fn new(network: &str, pod: &str) -> Result<Self> {
-        Ok(Self { network: label(network)?.into(), pod: label(pod)?.into() })
+        Ok(Self {
+            network: label(network)?.into(),
+            pod: label(pod)?.into(),
+        })
     }
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {
@@ -53,7 +56,11 @@ impl Name {
     }
 
     pub(crate) fn slice(&self) -> String {
-        format!("{}-{}.slice", prefix(&self.network), self.pod.replace('-', "_"))
+        format!(
+            "{}-{}.slice",
+            prefix(&self.network),
+            self.pod.replace('-', "_")
+        )
     }
 
     /// The name of a container in podman, and of its unit without `.service`.
@@ -63,7 +70,10 @@ impl Name {
 
     /// The pod's user name. User names are limited to 31 bytes.
     pub(crate) fn user(&self) -> String {
-        format!("work-{}", HEXLOWER.encode(&digest(&SHA256, self.slice().as_bytes()).as_ref()[..13]))
+        format!(
+            "work-{}",
+            HEXLOWER.encode(&digest(&SHA256, self.slice().as_bytes()).as_ref()[..13])
+        )
     }
 }
 
@@ -73,18 +83,30 @@ pub(crate) fn prefix(network: &str) -> String {
 }
 
 pub(crate) fn volumes(network: &str, is_persistent: bool) -> String {
-    format!("hopmesh-work-runner/{network}/{}", if is_persistent { "persistent" } else { "temporary" })
+    format!(
+        "hopmesh-work-runner/{network}/{}",
+        if is_persistent {
+            "persistent"
+        } else {
+            "temporary"
+        }
+    )
 }
 
 /// The pods of a network that have a directory.
 pub(crate) fn pods(network: &str) -> Vec<Name> {
-    entries(Path::new(PODS).join(network)).iter().filter_map(|pod| Name::new(network, pod).ok()).collect()
+    entries(Path::new(PODS).join(network))
+        .iter()
+        .filter_map(|pod| Name::new(network, pod).ok())
+        .collect()
 }
 
 /// The names in a directory, which may be missing.
 pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten();
-    entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect()
+    entries
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .collect()
 }
 
 /// Removes a directory, which may be missing or large. It follows no symbolic link.

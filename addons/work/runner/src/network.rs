@@ -21,8 +21,16 @@ pub(crate) const NAMESPACE: &str = "net";
 const ADDRESSES: &str = "addresses";
 
 pub(crate) async fn connect(name: &Name, link: Link) -> Result<OwnedFd> {
-    let addresses = link.addresses.iter().map(|text| Ok(text.parse::<IpAddr>()?.into()));
-    let routes = link.routes.iter().map(|text| Ok(nsm_helper::Route { prefix: text.parse()?, via: None }));
+    let addresses = link
+        .addresses
+        .iter()
+        .map(|text| Ok(text.parse::<IpAddr>()?.into()));
+    let routes = link.routes.iter().map(|text| {
+        Ok(nsm_helper::Route {
+            prefix: text.parse()?,
+            via: None,
+        })
+    });
     let plan = Plan {
         name: "mesh0".into(),
         mtu: link.mtu.try_into()?,
@@ -35,15 +43,19 @@ pub(crate) async fn connect(name: &Name, link: Link) -> Result<OwnedFd> {
     let path = name.path(NAMESPACE);
     // The kernel blocks while it moves a device, and fences must be extended meanwhile.
     spawn_blocking(move || {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            if !File::open(&path).is_ok_and(|file| nsm_helper::inside(&file, || Ok(())).is_ok()) {
-                let created = std::thread::scope(|scope| scope.spawn(|| create(&path)).join());
-                created
-                    .map_err(|_| anyhow!("the runner has failed"))?
-                    .context("cannot create a network namespace")?;
-            }
-            nsm_helper::replace(File::open(path)?, &plan).await
-        })
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(async {
+                if !File::open(&path).is_ok_and(|file| nsm_helper::inside(&file, || Ok(())).is_ok())
+                {
+                    let created = std::thread::scope(|scope| scope.spawn(|| create(&path)).join());
+                    created
+                        .map_err(|_| anyhow!("the runner has failed"))?
+                        .context("cannot create a network namespace")?;
+                }
+                nsm_helper::replace(File::open(path)?, &plan).await
+            })
     })
     .await?
 }
@@ -71,12 +83,25 @@ pub(crate) fn remove(name: &Name) {
 
 /// The addresses of the last [`connect`].
 pub(crate) fn addresses(name: &Name) -> Vec<IpAddr> {
-    fs::read_to_string(name.path(ADDRESSES)).unwrap_or_default().lines().flat_map(str::parse).collect()
+    fs::read_to_string(name.path(ADDRESSES))
+        .unwrap_or_default()
+        .lines()
+        .flat_map(str::parse)
+        .collect()
 }
 
 pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
-    let rule = |(from, to): &Redirect| format!("fib daddr type local {} dnat to :{to}\n", destination(*from));
-    let rules: String = ports.iter().filter(|(from, to)| from.number != *to).map(rule).collect();
+    let rule = |(from, to): &Redirect| {
+        format!(
+            "fib daddr type local {} dnat to :{to}\n",
+            destination(*from)
+        )
+    };
+    let rules: String = ports
+        .iter()
+        .filter(|(from, to)| from.number != *to)
+        .map(rule)
+        .collect();
     // The name of a service may resolve to the pod's own address. Probes, which have a mark, name the real port.
     let exempt = "meta mark 1 accept\nip daddr 127.0.0.0/8 accept\nip6 daddr ::1 accept\n";
     let chains = format!(
@@ -86,12 +111,17 @@ pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
     if rules.is_empty() && !name.path("nft").exists() {
         return Ok(());
     }
-    replace_table(name, "nft", "inet work", &chains).await.context("cannot redirect ports")
+    replace_table(name, "nft", "inet work", &chains)
+        .await
+        .context("cannot redirect ports")
 }
 
 pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
     let count: usize = routes.iter().map(|route| route.targets.len().max(1)).sum();
-    ensure!(count <= TARGETS_MAX, "the services of a replica may have {TARGETS_MAX} targets");
+    ensure!(
+        count <= TARGETS_MAX,
+        "the services of a replica may have {TARGETS_MAX} targets"
+    );
     if routes.is_empty() && !name.path("services.nft").exists() {
         return Ok(());
     }
@@ -99,12 +129,20 @@ pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
     let mut translations = String::new();
     for route in routes.iter().filter(|route| !route.targets.is_empty()) {
         let packets = format!("ip daddr {} {}", route.address, destination(route.port));
-        let entry =
-            |(target, index): (&SocketAddrV4, u32)| format!("{index} : {} . {}", target.ip(), target.port());
-        let map = route.targets.iter().zip(0..).map(entry).collect::<Vec<_>>().join(", ");
+        let entry = |(target, index): (&SocketAddrV4, u32)| {
+            format!("{index} : {} . {}", target.ip(), target.port())
+        };
+        let map = route
+            .targets
+            .iter()
+            .zip(0..)
+            .map(entry)
+            .collect::<Vec<_>>()
+            .join(", ");
         let count = route.targets.len();
-        translations +=
-            &format!("{packets} dnat ip addr . port to numgen random mod {count} map {{ {map} }}\n");
+        translations += &format!(
+            "{packets} dnat ip addr . port to numgen random mod {count} map {{ {map} }}\n"
+        );
         // The kernel would send a busy UDP flow to a stopped replica forever. In another zone, it is a new flow.
         if route.port.is_udp {
             let hash = ring::digest::digest(&ring::digest::SHA256, map.as_bytes());
@@ -131,8 +169,13 @@ pub(crate) async fn isolate(name: &Name, isolation: Option<&Isolation>) -> Resul
         return Ok(());
     }
     let chain = isolation.map_or_else(String::new, |Isolation { ports, clients }| {
-        let source = |ip: &IpAddr| format!("{} saddr {ip}", if ip.is_ipv4() { "ip" } else { "ip6" });
-        let open = ports.iter().copied().map(destination).chain(clients.iter().map(source));
+        let source =
+            |ip: &IpAddr| format!("{} saddr {ip}", if ip.is_ipv4() { "ip" } else { "ip6" });
+        let open = ports
+            .iter()
+            .copied()
+            .map(destination)
+            .chain(clients.iter().map(source));
         let rules: String = open.map(|packets| packets + " accept\n").collect();
         format!(
             "chain input {{ type filter hook input priority 0
@@ -141,11 +184,17 @@ pub(crate) async fn isolate(name: &Name, isolation: Option<&Isolation>) -> Resul
             }}\n"
         )
     });
-    replace_table(name, "policy.nft", "inet policies", &chain).await.context("cannot close ports")
+    replace_table(name, "policy.nft", "inet policies", &chain)
+        .await
+        .context("cannot close ports")
 }
 
 fn destination(port: Port) -> String {
-    format!("{} dport {}", if port.is_udp { "udp" } else { "tcp" }, port.number)
+    format!(
+        "{} dport {}",
+        if port.is_udp { "udp" } else { "tcp" },
+        port.number
+    )
 }
 
 /// Replaces a table of nftables in one transaction. Open connections keep their translation.
@@ -160,6 +209,10 @@ async fn replace_table(name: &Name, file: &str, table: &str, chains: &str) -> Re
     )?;
     let nft = move || Ok(Command::new("nft").arg("--file").arg(file).output()?);
     let output = spawn_blocking(move || nsm_helper::inside(&namespace, nft)).await??;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(())
 }

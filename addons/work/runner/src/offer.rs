@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 use work_model::{Offer, Pod, VolumeUse};
 
 use crate::limits::{
-    BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
-    MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
+    BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES,
+    MEASURE_INTERVAL, MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
 use crate::pods::Pods;
@@ -66,27 +66,42 @@ pub(crate) async fn set(pods: &Pods, network: &str, offer: &Offer) -> Result<()>
 
 /// The kernel charges the files of pods to the runner, which writes them, so the slice gets that much less.
 async fn limit_slice(bus: &Bus, network: &str) -> Result<()> {
-    let Some(offer) = read::<Offer>(network, OFFER) else { return Ok(()) };
-    let memory_bytes = offer.memory_bytes - files_bytes(network).min(offer.memory_bytes / FILES_SHARE);
-    bus.set(&format!("{}.slice", name::prefix(network)), systemd::limits(memory_bytes, offer.millicpus)).await
+    let Some(offer) = read::<Offer>(network, OFFER) else {
+        return Ok(());
+    };
+    let memory_bytes =
+        offer.memory_bytes - files_bytes(network).min(offer.memory_bytes / FILES_SHARE);
+    bus.set(
+        &format!("{}.slice", name::prefix(network)),
+        systemd::limits(memory_bytes, offer.millicpus),
+    )
+    .await
 }
 
 fn files_bytes(network: &str) -> u64 {
-    name::pods(network).iter().filter_map(|name| name.number(FILES)).sum()
+    name::pods(network)
+        .iter()
+        .filter_map(|name| name.number(FILES))
+        .sum()
 }
 
 /// Takes the memory for the files of a pod from the offer, before they are written.
 pub(crate) fn reserve_files(name: &Name, pod: &Pod) -> Result<()> {
     let paths = pod.containers.iter().flat_map(|container| {
-        container.files.keys().chain(&container.directories).chain(container.volumes.keys())
+        container
+            .files
+            .keys()
+            .chain(&container.directories)
+            .chain(container.volumes.keys())
     });
     let inodes: usize = paths.map(|path| path.matches('/').count()).sum();
     // Each file is stored twice: on its own, and in the description of the pod.
     let bytes = 2 * serde_json::to_vec(pod)?.len() as u64 + inodes as u64 * INODE_BYTES;
-    let share =
-        read::<Offer>(&name.network, OFFER).map_or(u64::MAX, |offer| offer.memory_bytes / FILES_SHARE);
+    let share = read::<Offer>(&name.network, OFFER)
+        .map_or(u64::MAX, |offer| offer.memory_bytes / FILES_SHARE);
     ensure!(
-        files_bytes(&name.network) + bytes <= share && bytes + RUN_RESERVE_BYTES <= free_bytes(PODS),
+        files_bytes(&name.network) + bytes <= share
+            && bytes + RUN_RESERVE_BYTES <= free_bytes(PODS),
         "its files and secrets do not fit into the memory that this machine offers: put large files into an image"
     );
     fs::create_dir_all(name.path("started"))?;
@@ -97,14 +112,26 @@ pub(crate) fn process_limits(network: &str) -> ProcessLimits {
     let offer = read::<Offer>(network, OFFER).unwrap_or_default();
     let own = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     ProcessLimits {
-        file_bytes: if offer.disk_bytes == 0 { u64::MAX } else { offer.disk_bytes },
-        open_files: (offer.memory_bytes / BYTES_PER_OPEN_FILE).max(OPEN_FILES_MIN).min(own),
+        file_bytes: if offer.disk_bytes == 0 {
+            u64::MAX
+        } else {
+            offer.disk_bytes
+        },
+        open_files: (offer.memory_bytes / BYTES_PER_OPEN_FILE)
+            .max(OPEN_FILES_MIN)
+            .min(own),
     }
 }
 
 /// The bytes of disk space that are left of the offer. Fails if the replicas exceed the offer.
 pub(crate) fn require_room(network: &str) -> Result<u64> {
-    let Some(Disk { used_bytes, limit_bytes }) = read(network, DISK) else { return Ok(u64::MAX) };
+    let Some(Disk {
+        used_bytes,
+        limit_bytes,
+    }) = read(network, DISK)
+    else {
+        return Ok(u64::MAX);
+    };
     ensure!(
         used_bytes <= limit_bytes,
         "replicas use {} MiB of disk, and this machine offers {}: raise `work offer --disk`, or delete old volumes",
@@ -124,14 +151,25 @@ pub(crate) async fn enforce(pods: Rc<Pods>) {
         let free = FreeSpace::now();
         let mut room = u64::MAX;
         for network in entries(PODS) {
-            let Some(offer) = read::<Offer>(&network, OFFER) else { continue };
-            if let Err(error) = reviews.entry(network.clone()).or_default().run(&pods, &network, &offer).await
+            let Some(offer) = read::<Offer>(&network, OFFER) else {
+                continue;
+            };
+            if let Err(error) = reviews
+                .entry(network.clone())
+                .or_default()
+                .run(&pods, &network, &offer)
+                .await
             {
                 tracing::warn!("cannot enforce the offer for {network}: {error:#}");
             }
             room = room.min(require_room(&network).unwrap_or(0));
         }
-        let due = Instant::now() + if room == 0 { MEASURE_INTERVAL_FULL } else { MEASURE_INTERVAL };
+        let due = Instant::now()
+            + if room == 0 {
+                MEASURE_INTERVAL_FULL
+            } else {
+                MEASURE_INTERVAL
+            };
         sleep(began.elapsed().max(FREE_SPACE_INTERVAL)).await;
         while Instant::now() < due
             && free.consumed() <= room
@@ -167,16 +205,39 @@ impl PreviousUsage {
         while of_pods + images::bytes(network) > limit_bytes
             && images::remove_oldest(network, Duration::ZERO).await
         {}
-        write(network, DISK, &Disk { used_bytes: of_pods + images::bytes(network), limit_bytes })?;
-        let Err(reason) = require_room(network) else { return Ok(()) };
+        write(
+            network,
+            DISK,
+            &Disk {
+                used_bytes: of_pods + images::bytes(network),
+                limit_bytes,
+            },
+        )?;
+        let Err(reason) = require_room(network) else {
+            return Ok(());
+        };
         // The growth of a claim counts for all pods that use it.
-        let running = |name| users(name).into_iter().filter(|user| pods.is_running(user)).collect::<Vec<_>>();
-        let growth = self
-            .usage
-            .iter()
-            .map(|(name, now)| (now.saturating_sub(before.get(name).copied().unwrap_or(0)), name));
-        let growth = growth.filter(|(bytes, _)| *bytes > 0).map(|(bytes, name)| (bytes, running(name)));
-        for name in growth.filter(|(_, pods)| !pods.is_empty()).max().into_iter().flat_map(|(_, pods)| pods) {
+        let running = |name| {
+            users(name)
+                .into_iter()
+                .filter(|user| pods.is_running(user))
+                .collect::<Vec<_>>()
+        };
+        let growth = self.usage.iter().map(|(name, now)| {
+            (
+                now.saturating_sub(before.get(name).copied().unwrap_or(0)),
+                name,
+            )
+        });
+        let growth = growth
+            .filter(|(bytes, _)| *bytes > 0)
+            .map(|(bytes, name)| (bytes, running(name)));
+        for name in growth
+            .filter(|(_, pods)| !pods.is_empty())
+            .max()
+            .into_iter()
+            .flat_map(|(_, pods)| pods)
+        {
             pods.evict(&name, reason.to_string()).await?;
         }
         Ok(())
@@ -187,8 +248,11 @@ impl PreviousUsage {
 pub(crate) async fn volume_use(network: &str) -> Result<Vec<VolumeUse>> {
     let directories = volumes(network, true);
     let usage = tokio::task::spawn_blocking(move || measure(&directories)).await??;
-    let describe =
-        |(name, bytes): (Name, u64)| VolumeUse { is_used: !users(&name).is_empty(), name: name.pod, bytes };
+    let describe = |(name, bytes): (Name, u64)| VolumeUse {
+        is_used: !users(&name).is_empty(),
+        name: name.pod,
+        bytes,
+    };
     Ok(usage.into_iter().map(describe).collect())
 }
 
@@ -213,7 +277,9 @@ fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
 
 fn volumes(network: &str, is_persistent: bool) -> BTreeMap<PathBuf, Name> {
     let parent = Path::new(PRIVATE).join(name::volumes(network, is_persistent));
-    let names = entries(&parent).into_iter().filter_map(|pod| Name::new(network, &pod).ok());
+    let names = entries(&parent)
+        .into_iter()
+        .filter_map(|pod| Name::new(network, &pod).ok());
     names.map(|name| (parent.join(&name.pod), name)).collect()
 }
 
@@ -223,7 +289,11 @@ fn read<T: serde::de::DeserializeOwned>(network: &str, file: &str) -> Option<T> 
 
 fn write(network: &str, file: &str, value: &impl Serialize) -> Result<()> {
     let path = Path::new(PODS).join(network).join(file);
-    Ok(durable::write(&path, &serde_json::to_vec(value)?, durable::PUBLIC)?)
+    Ok(durable::write(
+        &path,
+        &serde_json::to_vec(value)?,
+        durable::PUBLIC,
+    )?)
 }
 
 /// The free bytes of each file system that replicas write to, at one moment. Reading it is cheap.
@@ -236,7 +306,12 @@ impl FreeSpace {
 
     /// The largest drop in free space on any file system since this reading, whichever program caused it.
     pub(crate) fn consumed(&self) -> u64 {
-        self.0.iter().zip(Self::now().0).map(|(before, now)| before.saturating_sub(now)).max().unwrap_or(0)
+        self.0
+            .iter()
+            .zip(Self::now().0)
+            .map(|(before, now)| before.saturating_sub(now))
+            .max()
+            .unwrap_or(0)
     }
 }
 
@@ -248,17 +323,28 @@ fn free_bytes(path: &str) -> u64 {
 /// The disk use of each pod in bytes: its directories, and the deleted files that it keeps open. This call blocks.
 /// Nothing here follows a link that a pod can change.
 fn measure(directories: &BTreeMap<PathBuf, Name>) -> Result<BTreeMap<Name, u64>> {
-    let mut usage: BTreeMap<Name, u64> = directories.values().map(|name| (name.clone(), 0)).collect();
+    let mut usage: BTreeMap<Name, u64> =
+        directories.values().map(|name| (name.clone(), 0)).collect();
     if usage.is_empty() {
         return Ok(usage);
     }
     let mut find = Command::new("find");
-    find.args(directories.keys()).args(["-xdev", "-printf", "%b %H\\n"]);
-    let mut find = find.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("cannot run find")?;
+    find.args(directories.keys())
+        .args(["-xdev", "-printf", "%b %H\\n"]);
+    let mut find = find
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .context("cannot run find")?;
     let output = find.stdout.take().context("find has no output")?;
     for line in BufReader::new(output).lines().map_while(Result::ok) {
-        let Some((blocks, directory)) = line.split_once(' ') else { continue };
-        if let Some(bytes) = directories.get(Path::new(directory)).and_then(|name| usage.get_mut(name)) {
+        let Some((blocks, directory)) = line.split_once(' ') else {
+            continue;
+        };
+        if let Some(bytes) = directories
+            .get(Path::new(directory))
+            .and_then(|name| usage.get_mut(name))
+        {
             *bytes += INODE_BYTES.max(blocks.parse().unwrap_or(0) * 512);
         }
     }
@@ -269,13 +355,24 @@ fn measure(directories: &BTreeMap<PathBuf, Name>) -> Result<BTreeMap<Name, u64>>
 }
 
 fn add_deleted_files(usage: &mut BTreeMap<Name, u64>) {
-    let slices: BTreeMap<String, Name> = usage.keys().map(|name| (name.slice(), name.clone())).collect();
+    let slices: BTreeMap<String, Name> = usage
+        .keys()
+        .map(|name| (name.slice(), name.clone()))
+        .collect();
     let mut seen = BTreeSet::new();
     for process in entries("/proc") {
         let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap_or_default();
-        let Some(name) = groups.split('/').find_map(|group| slices.get(group)) else { continue };
+        let Some(name) = groups.split('/').find_map(|group| slices.get(group)) else {
+            continue;
+        };
         let links = ["fd", "map_files"].map(|kind| fs::read_dir(format!("/proc/{process}/{kind}")));
-        for link in links.into_iter().flatten().flatten().flatten().map(|link| link.path()) {
+        for link in links
+            .into_iter()
+            .flatten()
+            .flatten()
+            .flatten()
+            .map(|link| link.path())
+        {
             if let Ok(file) = fs::metadata(&link)
                 && file.is_file()
                 && file.nlink() == 0

@@ -53,8 +53,15 @@ impl Runtime for Podman {
     }
 
     async fn terminate(&self, task: &Task, grace: Duration) -> Result<()> {
-        let path = format!("containers/{}/stop?timeout={}", task.id(), grace.as_secs_f64().round());
-        timeout(grace + CALL_TIMEOUT, call_slow("POST", &path, Null)).await.context(SILENT)?.map(drop)
+        let path = format!(
+            "containers/{}/stop?timeout={}",
+            task.id(),
+            grace.as_secs_f64().round()
+        );
+        timeout(grace + CALL_TIMEOUT, call_slow("POST", &path, Null))
+            .await
+            .context(SILENT)?
+            .map(drop)
     }
 
     async fn stop(&self, task: &Task) -> Result<()> {
@@ -65,29 +72,45 @@ impl Runtime for Podman {
         let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?;
         // A container that has never run also has the exit code 0.
         let has_run = |reply: &Value| {
-            !["configured", "created", "initialized"].iter().any(|status| reply["State"]["Status"] == *status)
+            !["configured", "created", "initialized"]
+                .iter()
+                .any(|status| reply["State"]["Status"] == *status)
         };
-        Ok(reply.filter(has_run).map_or(State::Absent, |reply| state(&reply["State"])))
+        Ok(reply
+            .filter(has_run)
+            .map_or(State::Absent, |reply| state(&reply["State"])))
     }
 
     fn logs(&self, task: &Task) -> Vec<String> {
         let name = format!("CONTAINER_NAME={}", task.id());
-        vec![name, format!("CONTAINER_TAG={}", task.tag()), "_UID=0".into()]
+        vec![
+            name,
+            format!("CONTAINER_TAG={}", task.tag()),
+            "_UID=0".into(),
+        ]
     }
 
-    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
+    async fn exec(
+        &self,
+        task: &Task,
+        command: &[String],
+        terminal: bool,
+        client: &mut Client,
+    ) -> Result<u8> {
         let body = json!({"Cmd": command, "Tty": terminal, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true});
         let path = create_command(task, body).await?;
         let attached = start_command(&path, terminal).await?;
-        let (output, input) =
-            attached.with_context(|| format!("podman cannot run {command:?}; is it in the image?"))?;
+        let (output, input) = attached
+            .with_context(|| format!("podman cannot run {command:?}; is it in the image?"))?;
         let resize = async |columns, rows| {
             drop(call("POST", &format!("{path}/resize?w={columns}&h={rows}"), Null).await)
         };
         let Client { inbound, outbound } = client;
         let run = async {
             copy_output(output, terminal, outbound).await?;
-            Ok(wait(async || command_state(&path).await).await?.unwrap_or(KILLED))
+            Ok(wait(async || command_state(&path).await)
+                .await?
+                .unwrap_or(KILLED))
         };
         let code = tokio::select! {
             code = run => code,
@@ -105,7 +128,9 @@ impl Runtime for Podman {
         let starting = STARTING.lock().await;
         // podman reports the end of a command promptly only if it is attached.
         let path = create_command(task, json!({"Cmd": command, "AttachStdin": true})).await?;
-        let Some((_connection, _)) = start_command(&path, false).await? else { return Ok(Some(NOT_FOUND)) };
+        let Some((_connection, _)) = start_command(&path, false).await? else {
+            return Ok(Some(NOT_FOUND));
+        };
         drop(starting);
         let code = wait_at_most(limit, async || command_state(&path).await).await?;
         if code.is_none() {
@@ -118,7 +143,9 @@ impl Runtime for Podman {
 /// Fetches and pins the container's image, if it has one, so that a restart runs the same one even if its tag has moved.
 /// This may be cancelled.
 pub(crate) async fn prepare(task: &Task) -> Result<()> {
-    let Some(image) = &task.container.image else { return Ok(()) };
+    let Some(image) = &task.container.image else {
+        return Ok(());
+    };
     let pin = task.file(".image");
     if let Ok(id) = fs::read_to_string(&pin)
         && !id.is_empty()
@@ -128,7 +155,12 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
     }
     // The agent has already asked the registry, if the policy requires that.
     let policy = task.container.pull.min(Pull::Missing);
-    Ok(fs::write(pin, images::provide(&task.name.network, image, policy, &task.pod.logins).await?.id)?)
+    Ok(fs::write(
+        pin,
+        images::provide(&task.name.network, image, policy, &task.pod.logins)
+            .await?
+            .id,
+    )?)
 }
 
 /// Connects a client to the main process, until its output ends.
@@ -137,9 +169,18 @@ pub(crate) async fn attach_main(task: &Task, client: &mut Client) -> Result<()> 
     let has_input = task.container.input != Input::Closed;
     let path = format!("{container}/attach?detachKeys=&stdin={has_input}&stdout=true&stderr=true");
     let attached = timeout(CALL_TIMEOUT, attach(connect().await?, &path, Null)).await??;
-    let Some((output, input)) = attached else { return Ok(()) };
+    let Some((output, input)) = attached else {
+        return Ok(());
+    };
     let resize = async |columns, rows| {
-        drop(call("POST", &format!("{container}/resize?w={columns}&h={rows}"), Null).await)
+        drop(
+            call(
+                "POST",
+                &format!("{container}/resize?w={columns}&h={rows}"),
+                Null,
+            )
+            .await,
+        )
     };
     tokio::select! {
         copied = copy_output(output, task.container.has_terminal, &client.outbound) => copied,
@@ -149,7 +190,9 @@ pub(crate) async fn attach_main(task: &Task, client: &mut Client) -> Result<()> 
 
 /// Deletes the containers of replicas that `is_wanted` rejects by their name. A power failure leaves them behind.
 pub(crate) async fn remove_dead(is_wanted: impl Fn(&str) -> bool) -> Result<()> {
-    let all = call("GET", "containers/json?all=true&external=true", Null).await?.unwrap_or_default();
+    let all = call("GET", "containers/json?all=true&external=true", Null)
+        .await?
+        .unwrap_or_default();
     for container in all.as_array().into_iter().flatten() {
         let name = container["Names"][0].as_str().unwrap_or_default();
         if name.starts_with(&format!("{SLICE}-")) && !is_wanted(name) {
@@ -161,12 +204,20 @@ pub(crate) async fn remove_dead(is_wanted: impl Fn(&str) -> bool) -> Result<()> 
 }
 
 pub(crate) async fn remove(container: &str) -> Result<()> {
-    call("DELETE", &format!("containers/{container}?force=true&v=true&volumes=true"), Null).await.map(drop)
+    call(
+        "DELETE",
+        &format!("containers/{container}?force=true&v=true&volumes=true"),
+        Null,
+    )
+    .await
+    .map(drop)
 }
 
 /// Returns the path of a new command in podman's API.
 async fn create_command(task: &Task, body: Value) -> Result<String> {
-    let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
+    let created = call("POST", &format!("containers/{}/exec", task.id()), body)
+        .await?
+        .context(GONE)?;
     Ok(format!("exec/{}", created["Id"].as_str().context(GONE)?))
 }
 
@@ -175,7 +226,14 @@ async fn start_command(
     path: &str,
     terminal: bool,
 ) -> Result<Option<(impl AsyncRead + use<>, OwnedWriteHalf)>> {
-    let start = async { attach(connect().await?, &format!("{path}/start"), json!({"Tty": terminal})).await };
+    let start = async {
+        attach(
+            connect().await?,
+            &format!("{path}/start"),
+            json!({"Tty": terminal}),
+        )
+        .await
+    };
     timeout(CALL_TIMEOUT, start).await.context(SILENT)?
 }
 
@@ -193,37 +251,70 @@ async fn command_state(path: &str) -> Result<State> {
     timeout(CALL_TIMEOUT, started).await.context(SILENT)?
 }
 
-async fn copy_output(mut output: impl AsyncRead + Unpin, terminal: bool, outbound: &Outbound) -> Result<()> {
+async fn copy_output(
+    mut output: impl AsyncRead + Unpin,
+    terminal: bool,
+    outbound: &Outbound,
+) -> Result<()> {
     if terminal {
         outbound.copy(&mut output, Frame::Output).await?;
     }
     // Without a terminal, each chunk starts with its descriptor number and its length.
     while let (Ok(descriptor), Ok(length)) = (output.read_u32_le().await, output.read_u32().await) {
-        let frame = if descriptor == 1 { Frame::Output } else { Frame::Error };
-        outbound.copy((&mut output).take(length.into()), frame).await?;
+        let frame = if descriptor == 1 {
+            Frame::Output
+        } else {
+            Frame::Error
+        };
+        outbound
+            .copy((&mut output).take(length.into()), frame)
+            .await?;
     }
     Ok(())
 }
 
 async fn start_created(task: &Task) -> Result<()> {
-    let created = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
+    let created = call("GET", &format!("containers/{}/json", task.id()), Null)
+        .await?
+        .context(GONE)?;
     vetting::container(&created)?;
     record_directories(task, &created)?;
-    Rootfs::mount(task).await?.create_directory(task.container.directory.as_deref().unwrap_or("/"))?;
-    call("POST", &format!("containers/{}/start", task.id()), Null).await?.context(GONE).map(drop)
+    Rootfs::mount(task)
+        .await?
+        .create_directory(task.container.directory.as_deref().unwrap_or("/"))?;
+    call("POST", &format!("containers/{}/start", task.id()), Null)
+        .await?
+        .context(GONE)
+        .map(drop)
 }
 
 /// Records where the container writes outside the pod's volumes: its layer, and the volumes that its image
 /// declares.
 fn record_directories(task: &Task, reply: &Value) -> Result<()> {
-    let volumes = reply["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
-    let paths = volumes.map(|volume| &volume["Source"]).chain([&reply["GraphDriver"]["Data"]["UpperDir"]]);
-    Ok(fs::write(task.file(".directories"), paths.filter_map(Value::as_str).collect::<Vec<_>>().join("\n"))?)
+    let volumes = reply["Mounts"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|mount| mount["Type"] == "volume");
+    let paths = volumes
+        .map(|volume| &volume["Source"])
+        .chain([&reply["GraphDriver"]["Data"]["UpperDir"]]);
+    Ok(fs::write(
+        task.file(".directories"),
+        paths
+            .filter_map(Value::as_str)
+            .collect::<Vec<_>>()
+            .join("\n"),
+    )?)
 }
 
 /// The result of [`record_directories`].
 pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
-    fs::read_to_string(task.file(".directories")).unwrap_or_default().lines().map(PathBuf::from).collect()
+    fs::read_to_string(task.file(".directories"))
+        .unwrap_or_default()
+        .lines()
+        .map(PathBuf::from)
+        .collect()
 }
 
 /// Writes the settings of `hopmesh-work-podman.service`. runc 1.1 cannot run commands in a container whose user namespace
@@ -234,7 +325,9 @@ pub(crate) fn configure() -> Result<()> {
 }
 
 pub(crate) fn require_installed() -> Result<()> {
-    let is_installed = ["/usr/bin/podman", "/usr/bin/crun"].iter().all(|path| Path::new(path).exists());
+    let is_installed = ["/usr/bin/podman", "/usr/bin/crun"]
+        .iter()
+        .all(|path| Path::new(path).exists());
     ensure!(is_installed, "images need podman and crun: install both");
     Ok(())
 }
@@ -248,7 +341,13 @@ async fn kill(path: &str) -> Result<()> {
 }
 
 fn state(reply: &Value) -> State {
-    let pid = reply["Pid"].as_i64().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
-    let code = reply["ExitCode"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX);
-    pid.filter(|_| reply["Running"] == true).map_or(State::Ended(code), State::Running)
+    let pid = reply["Pid"]
+        .as_i64()
+        .and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+    let code = reply["ExitCode"]
+        .as_u64()
+        .and_then(|code| code.try_into().ok())
+        .unwrap_or(u8::MAX);
+    pid.filter(|_| reply["Running"] == true)
+        .map_or(State::Ended(code), State::Running)
 }

@@ -47,7 +47,10 @@ pub(crate) struct Entry {
 
 impl Entry {
     fn health(&self) -> Vec<(Role, &Health)> {
-        self.containers.iter().map(|(task, health)| (task.container.role, health)).collect()
+        self.containers
+            .iter()
+            .map(|(task, health)| (task.container.role, health))
+            .collect()
     }
 }
 
@@ -68,7 +71,11 @@ impl Pods {
         // Debian mounts /run with noexec, but the files of a pod may be scripts.
         if statvfs(PODS)?.f_flag.contains(StatVfsMountFlags::NOEXEC) {
             mount_bind_recursive(PODS, PODS)?;
-            mount_remount(PODS, MountFlags::BIND | MountFlags::NOSUID | MountFlags::NODEV, "")?;
+            mount_remount(
+                PODS,
+                MountFlags::BIND | MountFlags::NOSUID | MountFlags::NODEV,
+                "",
+            )?;
         }
         podman::configure()?;
         for unit in pods.bus.units(systemd::COMMANDS).await? {
@@ -80,7 +87,11 @@ impl Pods {
 
     /// Deletes the containers and temporary volumes that a power failure has left behind.
     pub(crate) async fn remove_remains(self: Rc<Self>) {
-        let is_wanted = |id: &str| all_pods().flat_map(|name| tasks(&name)).any(|task| task.id() == id);
+        let is_wanted = |id: &str| {
+            all_pods()
+                .flat_map(|name| tasks(&name))
+                .any(|task| task.id() == id)
+        };
         let mut results = vec![];
         if podman::require_installed().is_ok() {
             results.push(podman::remove_dead(is_wanted).await);
@@ -106,7 +117,12 @@ impl Pods {
             restarts: entry.restarts,
             ..health::status(&entry.health())
         };
-        self.all.borrow().iter().filter(|(name, _)| name.network == network).map(status).collect()
+        self.all
+            .borrow()
+            .iter()
+            .filter(|(name, _)| name.network == network)
+            .map(status)
+            .collect()
     }
 
     /// Changes of one pod happen in the order of their requests.
@@ -116,8 +132,12 @@ impl Pods {
 
     pub(crate) fn add(&self, name: &Name) -> Result<()> {
         if !self.all.borrow().contains_key(name) {
-            ensure!(self.all.borrow().len() < PODS_MAX, "a machine may run {PODS_MAX} replicas");
-            self.all.send_modify(|all| drop(all.insert(name.clone(), Entry::default())));
+            ensure!(
+                self.all.borrow().len() < PODS_MAX,
+                "a machine may run {PODS_MAX} replicas"
+            );
+            self.all
+                .send_modify(|all| drop(all.insert(name.clone(), Entry::default())));
         }
         Ok(())
     }
@@ -126,7 +146,11 @@ impl Pods {
         check::pod(&pod)?;
         require_runnable(&pod.containers)?;
         let locked = self.lock(name).await;
-        ensure!(name.path(network::NAMESPACE).exists(), "{} has no network yet", name.pod);
+        ensure!(
+            name.path(network::NAMESPACE).exists(),
+            "{} has no network yet",
+            name.pod
+        );
         self.halt(name, Duration::MAX).await?;
         offer::reserve_files(name, &pod)?;
         if let Some(fence_ms) = pod.fence_ms {
@@ -137,7 +161,10 @@ impl Pods {
         let containers = std::mem::take(&mut pod.containers);
         name.write(SETTINGS, serde_json::to_vec(&pod)?)?;
         let tasks = Task::all(name, pod, containers.clone());
-        let waiting: Vec<_> = containers.iter().map(|container| (container.role, &Health::Waiting)).collect();
+        let waiting: Vec<_> = containers
+            .iter()
+            .map(|container| (container.role, &Health::Waiting))
+            .collect();
         for task in &tasks {
             // A power failure leaves containers behind, whose exit codes must not count.
             self.stop(task).await?;
@@ -150,19 +177,28 @@ impl Pods {
         }
         volumes::remove(name, false).await?;
         let has_claims = containers.iter().flat_map(claims).next().is_some();
-        let claiming = if has_claims { Some(self.claims.lock().await) } else { None };
+        let claiming = if has_claims {
+            Some(self.claims.lock().await)
+        } else {
+            None
+        };
         tasks.iter().try_for_each(volumes::require_same_owner)?;
         name.write(CONTAINERS, serde_json::to_vec(&containers)?)?;
         self.supervise(name);
         drop(claiming);
         drop(locked);
-        self.until(name, |containers| containers.iter().all(|(_, health)| **health != Health::Starting))
-            .await;
+        self.until(name, |containers| {
+            containers
+                .iter()
+                .all(|(_, health)| **health != Health::Starting)
+        })
+        .await;
         Ok(())
     }
 
     pub(crate) fn set_context(&self, name: &Name, context: String) -> Result<()> {
-        name.write(CONTEXT, &context).context("the replica is not started")?;
+        name.write(CONTEXT, &context)
+            .context("the replica is not started")?;
         self.change(name, |entry| entry.context = context);
         Ok(())
     }
@@ -189,7 +225,12 @@ impl Pods {
     }
 
     pub(crate) fn is_running(&self, name: &Name) -> bool {
-        let runs = |entry: &Entry| entry.containers.iter().any(|(_, health)| health.is_running());
+        let runs = |entry: &Entry| {
+            entry
+                .containers
+                .iter()
+                .any(|(_, health)| health.is_running())
+        };
         self.all.borrow().get(name).is_some_and(runs)
     }
 
@@ -237,7 +278,9 @@ impl Pods {
     /// The state of a container of a started pod.
     pub(crate) fn health(&self, task: &Task) -> Health {
         let all = self.all.borrow();
-        let found = all.get(&task.name).and_then(|entry| entry.containers.get(task.index));
+        let found = all
+            .get(&task.name)
+            .and_then(|entry| entry.containers.get(task.index));
         found.map_or(Health::Waiting, |(_, health)| health.clone())
     }
 
@@ -246,7 +289,10 @@ impl Pods {
             return;
         }
         if let Err(error) = task.store_health(&health) {
-            tracing::warn!("cannot store the state of {}; is /run full? {error:#}", task.id());
+            tracing::warn!(
+                "cannot store the state of {}; is /run full? {error:#}",
+                task.id()
+            );
         }
         self.change(&task.name, |entry| {
             if let Some((_, old)) = entry.containers.get_mut(task.index) {
@@ -264,10 +310,14 @@ impl Pods {
 
     /// Waits until the containers of a pod meet a condition, or until the pod is stopped.
     pub(crate) async fn until(&self, name: &Name, condition: impl Fn(&health::Containers) -> bool) {
-        let first = |all: &BTreeMap<Name, Entry>| Some(Rc::clone(&all.get(name)?.containers.first()?.0));
-        let Some(original) = first(&self.all.borrow()) else { return };
+        let first =
+            |all: &BTreeMap<Name, Entry>| Some(Rc::clone(&all.get(name)?.containers.first()?.0));
+        let Some(original) = first(&self.all.borrow()) else {
+            return;
+        };
         let is_met = |all: &BTreeMap<Name, Entry>| {
-            first(all).is_none_or(|task| !Rc::ptr_eq(&task, &original)) || condition(&all[name].health())
+            first(all).is_none_or(|task| !Rc::ptr_eq(&task, &original))
+                || condition(&all[name].health())
         };
         drop(self.all.subscribe().wait_for(is_met).await);
     }
@@ -298,8 +348,9 @@ impl Pods {
             let grace = task.grace().min(grace_max).saturating_sub(began.elapsed());
             async move { supervisor::terminate(&pods, &Rc::new(task), grace).await }
         };
-        let (sidecars, others): (Vec<_>, Vec<_>) =
-            tasks(name).into_iter().partition(|task| task.container.role == Role::Sidecar);
+        let (sidecars, others): (Vec<_>, Vec<_>) = tasks(name)
+            .into_iter()
+            .partition(|task| task.container.role == Role::Sidecar);
         let mut ending = JoinSet::new();
         for task in others {
             ending.spawn_local(terminate(task));
@@ -314,7 +365,10 @@ impl Pods {
         for task in tasks(name) {
             match self.stop(&task).await {
                 Err(error) if task.container.image.is_some() => {
-                    tracing::warn!("{} is killed, and may remain in `podman ps --all`: {error:#}", task.id());
+                    tracing::warn!(
+                        "{} is killed, and may remain in `podman ps --all`: {error:#}",
+                        task.id()
+                    );
                 }
                 stopped => stopped?,
             }
@@ -325,18 +379,27 @@ impl Pods {
     fn supervise(self: &Rc<Self>, name: &Name) {
         let mut entry = Entry {
             context: fs::read_to_string(name.path(CONTEXT)).unwrap_or_default(),
-            restarts: name.number(RESTARTS).and_then(|count| count.try_into().ok()).unwrap_or(0),
+            restarts: name
+                .number(RESTARTS)
+                .and_then(|count| count.try_into().ok())
+                .unwrap_or(0),
             ..Entry::default()
         };
         for task in tasks(name).into_iter().map(Rc::new) {
-            entry.containers.push((Rc::clone(&task), task.stored_health()));
-            entry.supervisors.spawn_local(supervisor::supervise(Rc::clone(self), task));
+            entry
+                .containers
+                .push((Rc::clone(&task), task.stored_health()));
+            entry
+                .supervisors
+                .spawn_local(supervisor::supervise(Rc::clone(self), task));
         }
-        self.all.send_modify(|all| drop(all.insert(name.clone(), entry)));
+        self.all
+            .send_modify(|all| drop(all.insert(name.clone(), entry)));
     }
 
     fn change(&self, name: &Name, change: impl FnOnce(&mut Entry)) {
-        self.all.send_if_modified(|all| all.get_mut(name).map(change).is_some());
+        self.all
+            .send_if_modified(|all| all.get_mut(name).map(change).is_some());
     }
 
     fn mutex(&self, name: &Name) -> Arc<Mutex<()>> {
@@ -363,10 +426,12 @@ pub(crate) async fn stop_all() -> Result<()> {
 
 pub(crate) fn require_runnable(containers: &[Container]) -> Result<()> {
     check::containers(containers)?;
-    containers.iter().try_for_each(|container| match container.image {
-        Some(_) => podman::require_installed(),
-        None => sandbox::require_program(container),
-    })
+    containers
+        .iter()
+        .try_for_each(|container| match container.image {
+            Some(_) => podman::require_installed(),
+            None => sandbox::require_program(container),
+        })
 }
 
 fn create_files(task: &Task) -> Result<()> {
@@ -374,9 +439,15 @@ fn create_files(task: &Task) -> Result<()> {
     for (path, text) in crate::resolver::files(&task.pod, &network::addresses(&task.name)) {
         task.add_file(path, text.as_bytes())?;
     }
-    if task.container.image.is_none() { sandbox::create(task) } else { Ok(()) }
+    if task.container.image.is_none() {
+        sandbox::create(task)
+    } else {
+        Ok(())
+    }
 }
 
 fn all_pods() -> impl Iterator<Item = Name> {
-    entries(PODS).into_iter().flat_map(|network| name::pods(&network))
+    entries(PODS)
+        .into_iter()
+        .flat_map(|network| name::pods(&network))
 }

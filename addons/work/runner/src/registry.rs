@@ -14,16 +14,26 @@ use crate::limits::LOGINS_MAX;
 const DOCKER_HUB: &str = "docker.io";
 /// Phrases in podman's errors, and the reasons that a deployer learns instead.
 const REASONS: [(&[&str], &str); 4] = [
-    (&["manifest unknown", "name unknown"], "the registry has no such image or tag"),
-    (&["denied", "unauthorized", "authentication required"], "it does not exist, or needs another login"),
+    (
+        &["manifest unknown", "name unknown"],
+        "the registry has no such image or tag",
+    ),
+    (
+        &["denied", "unauthorized", "authentication required"],
+        "it does not exist, or needs another login",
+    ),
     (&["toomanyrequests"], "the registry's rate limit is reached"),
-    (&["no image found in"], "it is not built for this machine's architecture"),
+    (
+        &["no image found in"],
+        "it is not built for this machine's architecture",
+    ),
 ];
 
 /// The name of an image with its registry.
 pub(crate) fn qualify(image: &str) -> String {
-    let is_host =
-        |host: &str| host == "localhost" || host.contains(['.', ':']) || host.contains(char::is_uppercase);
+    let is_host = |host: &str| {
+        host == "localhost" || host.contains(['.', ':']) || host.contains(char::is_uppercase)
+    };
     match image.split_once('/') {
         Some((host, _)) if is_host(host) => image.to_owned(),
         Some(_) => format!("{DOCKER_HUB}/{image}"),
@@ -34,7 +44,9 @@ pub(crate) fn qualify(image: &str) -> String {
 /// A qualified name without its tag and digest.
 pub(crate) fn repository(reference: &str) -> &str {
     let name = reference.split('@').next().unwrap_or_default();
-    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+    name.rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'))
+        .map_or(name, |(name, _)| name)
 }
 
 /// Fails unless the registry of a qualified name is on the internet.
@@ -50,17 +62,29 @@ pub(crate) async fn require_public(reference: &str) -> Result<()> {
 /// The logins for a repository from files such as Docker's `config.json`, as values of podman's header.
 pub(crate) fn logins(repository: &str, files: &[String]) -> Vec<String> {
     let files: Vec<Value> = files.iter().filter_map(|file| file.parse().ok()).collect();
-    let entries = files.iter().filter_map(|file| file.get("auths").unwrap_or(file).as_object()).flatten();
+    let entries = files
+        .iter()
+        .filter_map(|file| file.get("auths").unwrap_or(file).as_object())
+        .flatten();
     let matching = entries.filter(|(server, _)| serves(server, repository));
-    matching.filter_map(|(_, entry)| header(entry)).take(LOGINS_MAX).collect()
+    matching
+        .filter_map(|(_, entry)| header(entry))
+        .take(LOGINS_MAX)
+        .collect()
 }
 
 /// Whether a key such as `https://index.docker.io/v1/`, `*.example.org` or `ghcr.io/team` covers a repository.
 fn serves(server: &str, repository: &str) -> bool {
-    let server = server.split_once("://").map_or(server, |(_, rest)| rest).trim_end_matches('/');
+    let server = server
+        .split_once("://")
+        .map_or(server, |(_, rest)| rest)
+        .trim_end_matches('/');
     let server = server.trim_end_matches("/v1").trim_end_matches("/v2");
-    let server =
-        if ["index.docker.io", "registry-1.docker.io"].contains(&server) { DOCKER_HUB } else { server };
+    let server = if ["index.docker.io", "registry-1.docker.io"].contains(&server) {
+        DOCKER_HUB
+    } else {
+        server
+    };
     let rest = match server.strip_prefix("*.") {
         Some(domain) => repository
             .split_once('.')
@@ -72,19 +96,23 @@ fn serves(server: &str, repository: &str) -> bool {
 }
 
 fn header(entry: &Value) -> Option<String> {
-    let joined = entry["auth"].as_str().and_then(|text| BASE64.decode(text.as_bytes()).ok());
+    let joined = entry["auth"]
+        .as_str()
+        .and_then(|text| BASE64.decode(text.as_bytes()).ok());
     let joined = String::from_utf8(joined.unwrap_or_default()).ok()?;
-    let (user, password) =
-        joined.split_once(':').or(entry["username"].as_str().zip(entry["password"].as_str()))?;
-    let login =
-        json!({"username": user, "password": password, "identitytoken": entry["identitytoken"].as_str()});
+    let (user, password) = joined
+        .split_once(':')
+        .or(entry["username"].as_str().zip(entry["password"].as_str()))?;
+    let login = json!({"username": user, "password": password, "identitytoken": entry["identitytoken"].as_str()});
     Some(BASE64URL.encode(login.to_string().as_bytes()))
 }
 
 /// Why a pull has failed, without any text from the registry. A registry can redirect podman to a local address, and the
 /// error would quote the answer.
 pub(crate) fn reason(error: &str) -> &'static str {
-    let known = REASONS.iter().find(|(phrases, _)| phrases.iter().any(|phrase| error.contains(phrase)));
+    let known = REASONS
+        .iter()
+        .find(|(phrases, _)| phrases.iter().any(|phrase| error.contains(phrase)));
     let other = "its registry is unreachable or has failed; see `journalctl --unit hopmesh-work-runner` on that machine";
     known.map_or(other, |(_, reason)| reason)
 }
@@ -96,20 +124,36 @@ pub(crate) fn is_listed(reference: &str, registries: &Value) -> bool {
     let matches = |prefix: &str| match prefix.strip_prefix('*') {
         Some(domain) => host.ends_with(domain),
         None => reference.strip_prefix(prefix).is_some_and(|rest| {
-            rest.is_empty() || rest.starts_with('/') || (prefix.contains('/') && rest.starts_with([':', '@']))
+            rest.is_empty()
+                || rest.starts_with('/')
+                || (prefix.contains('/') && rest.starts_with([':', '@']))
         }),
     };
-    let prefixes = registries.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
-    let search = registries["search"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    prefixes.filter(|key| *key != "search").chain(search).any(matches)
+    let prefixes = registries
+        .as_object()
+        .into_iter()
+        .flat_map(|all| all.keys().map(String::as_str));
+    let search = registries["search"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    prefixes
+        .filter(|key| *key != "search")
+        .chain(search)
+        .any(matches)
 }
 
 /// Whether `HOST[:PORT]` resolves, and all its addresses are public and belong to other machines.
 async fn is_public(host: &str) -> Result<bool> {
     let name = host.split(':').next().unwrap_or_default().to_owned();
     let resolve = move || {
-        let addresses: Vec<_> =
-            (name.as_str(), 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect();
+        let addresses: Vec<_> = (name.as_str(), 0)
+            .to_socket_addrs()
+            .into_iter()
+            .flatten()
+            .map(|it| it.ip())
+            .collect();
         Ok(!addresses.is_empty() && addresses.into_iter().all(|ip| is_global(ip) && !is_own(ip)))
     };
     // The runner has no network of its own.
@@ -119,15 +163,20 @@ async fn is_public(host: &str) -> Result<bool> {
 
 /// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC 6052).
 fn is_global(address: IpAddr) -> bool {
-    let is_nat64 = matches!(address, IpAddr::V6(v6) if matches!(v6.segments(), [0x64, 0xff9b, 0, ..]));
+    let is_nat64 =
+        matches!(address, IpAddr::V6(v6) if matches!(v6.segments(), [0x64, 0xff9b, 0, ..]));
     is_nat64 || sdk::is_internet(address.to_canonical())
 }
 
 /// An address is local if the kernel also selects it as the source address. No packet is sent.
 fn is_own(address: IpAddr) -> bool {
-    let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let source =
-        UdpSocket::bind(any).and_then(|socket| socket.connect((address, 443)).and(socket.local_addr()));
+    let any = if address.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    };
+    let source = UdpSocket::bind(any)
+        .and_then(|socket| socket.connect((address, 443)).and(socket.local_addr()));
     source.is_ok_and(|source| source.ip().to_canonical() == address.to_canonical())
 }
 
@@ -137,13 +186,24 @@ mod tests {
 
     #[test]
     fn listing_a_registry_allows_no_other_port_or_path() {
-        let registries =
-            serde_json::json!({"nas:5000/team": {}, "localhost": {}, "*.lan": {}, "search": ["10.0.0.1"]});
-        for listed in ["nas:5000/team/x", "nas:5000/team:1", "localhost/x", "a.lan/x", "10.0.0.1/x"] {
+        let registries = serde_json::json!({"nas:5000/team": {}, "localhost": {}, "*.lan": {}, "search": ["10.0.0.1"]});
+        for listed in [
+            "nas:5000/team/x",
+            "nas:5000/team:1",
+            "localhost/x",
+            "a.lan/x",
+            "10.0.0.1/x",
+        ] {
             assert!(is_listed(listed, &registries), "{listed}");
         }
-        for other in ["nas:5000/teams", "localhost:22/x", "a.lan:22/x", "a/b.lan", "10.0.0.11/x", "search/x"]
-        {
+        for other in [
+            "nas:5000/teams",
+            "localhost:22/x",
+            "a.lan:22/x",
+            "a/b.lan",
+            "10.0.0.11/x",
+            "search/x",
+        ] {
             assert!(!is_listed(other, &registries), "{other}");
         }
     }
@@ -161,7 +221,11 @@ mod tests {
             "fd00::1",
         ];
         assert!(local.iter().all(|text| !is_global(text.parse().unwrap())));
-        assert!(["1.1.1.1", "2606:4700::1"].iter().all(|text| is_global(text.parse().unwrap())));
+        assert!(
+            ["1.1.1.1", "2606:4700::1"]
+                .iter()
+                .all(|text| is_global(text.parse().unwrap()))
+        );
     }
 
     #[test]
@@ -182,7 +246,10 @@ mod tests {
 
     #[test]
     fn a_reason_never_quotes_the_registry() {
-        assert_eq!(reason("reading manifest 2: manifest unknown: secret"), REASONS[0].1);
+        assert_eq!(
+            reason("reading manifest 2: manifest unknown: secret"),
+            REASONS[0].1
+        );
         assert!(!reason("status 500: secret").contains("secret"));
     }
 }

@@ -20,8 +20,16 @@ pub(crate) struct Rootfs(File);
 impl Rootfs {
     /// Mounts it until the container is removed. The image's device nodes, which may name the machine's disk, do not open.
     pub(crate) async fn mount(task: &Task) -> Result<Self> {
-        let reply = call("POST", &format!("containers/{}/mount", task.id()), Value::Null).await?;
-        let path = reply.as_ref().and_then(Value::as_str).context("podman cannot mount the image")?;
+        let reply = call(
+            "POST",
+            &format!("containers/{}/mount", task.id()),
+            Value::Null,
+        )
+        .await?;
+        let path = reply
+            .as_ref()
+            .and_then(Value::as_str)
+            .context("podman cannot mount the image")?;
         match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
             // The storage drivers vfs and btrfs mount nothing. There, only the container's cgroup denies devices.
             Ok(()) | Err(Errno::INVAL) => Ok(Self(File::open(path)?)),
@@ -48,7 +56,9 @@ impl Rootfs {
     pub(crate) fn create_directory(&self, path: &str) -> Result<()> {
         let mut above = PathBuf::from("/");
         for name in path.split('/').filter(|name| !name.is_empty()) {
-            let Some(parent) = self.directory(&above)? else { break };
+            let Some(parent) = self.directory(&above)? else {
+                break;
+            };
             let new = reopened(&parent).join(name);
             if fs::create_dir(&new).is_ok() {
                 lchown(new, Some(ROOT), Some(ROOT))?;

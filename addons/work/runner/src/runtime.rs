@@ -26,7 +26,13 @@ pub(crate) trait Runtime {
     /// The journal matches that select the container's output.
     fn logs(&self, task: &Task) -> Vec<String>;
     /// Runs a command in the container, and returns the exit code. Kills the command if the client disconnects.
-    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8>;
+    async fn exec(
+        &self,
+        task: &Task,
+        command: &[String],
+        terminal: bool,
+        client: &mut Client,
+    ) -> Result<u8>;
     /// Runs a command without input and output. Returns `None` if it was killed after `limit`. Do not cancel this.
     async fn run(&self, task: &Task, command: &[String], limit: Duration) -> Result<Option<u8>>;
 }
@@ -76,7 +82,13 @@ impl Runtime for Pods {
         }
     }
 
-    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
+    async fn exec(
+        &self,
+        task: &Task,
+        command: &[String],
+        terminal: bool,
+        client: &mut Client,
+    ) -> Result<u8> {
         match task.container.image {
             Some(_) => Podman.exec(task, command, terminal, client).await,
             None => self.bus.exec(task, command, terminal, client).await,
@@ -97,7 +109,10 @@ pub(crate) async fn wait(state: impl AsyncFn() -> Result<State>) -> Result<Optio
 }
 
 /// Like [`wait`], but also returns `None` if the process still runs after `limit`. A slow runtime does not cause that.
-#[expect(deprecated, reason = "`AsyncFd::new` is sound with an owned descriptor")]
+#[expect(
+    deprecated,
+    reason = "`AsyncFd::new` is sound with an owned descriptor"
+)]
 pub(crate) async fn wait_at_most(
     limit: Duration,
     state: impl AsyncFn() -> Result<State>,
@@ -113,7 +128,10 @@ pub(crate) async fn wait_at_most(
             // The process ID may have been reused, so check it again.
             Ok(process) if state().await? == State::Running(pid) => {
                 let left = limit.saturating_sub(began.elapsed()).max(PROGRESS_INTERVAL);
-                if timeout(left, AsyncFd::new(process)?.readable()).await.is_err() {
+                if timeout(left, AsyncFd::new(process)?.readable())
+                    .await
+                    .is_err()
+                {
                     return Ok(None);
                 }
             }

@@ -51,14 +51,25 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
 }
 
 /// Copies to a place that no pod sees, because another pod of the same claim could put links in the way.
-async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl Fn() -> bool) -> Result<()> {
-    let Some(source) = root.directory(path.as_ref())? else { return Ok(()) };
+async fn copy(
+    root: &Rootfs,
+    path: &str,
+    top: &Path,
+    container: &str,
+    fits: impl Fn() -> bool,
+) -> Result<()> {
+    let Some(source) = root.directory(path.as_ref())? else {
+        return Ok(());
+    };
     if top.exists() && is_empty(&volumes::reopened(&source)) {
         return Ok(());
     }
     let partial = top.with_file_name(format!(".{container}"));
     name::remove(partial.clone()).await?;
-    DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&partial)?;
     let mut cp = Command::new("cp");
     cp.current_dir(volumes::reopened(&source)).args([
         "-RP",
@@ -75,7 +86,10 @@ async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl
         tokio::task::spawn_blocking(move || publish(&partial, &top)).await??;
     }
     name::remove(partial).await?;
-    ensure!(is_copied, "it does not fit: raise `work offer --disk`, or free the disk");
+    ensure!(
+        is_copied,
+        "it does not fit: raise `work offer --disk`, or free the disk"
+    );
     Ok(())
 }
 

@@ -49,14 +49,19 @@ pub(crate) async fn serve() -> Result<()> {
 
 async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
     let received = timeout(CALL_TIMEOUT, receive::<(String, Request)>(&mut stream)).await?;
-    let (network, request) = match received.and_then(|both| check::label(&both.0).map(drop).map(|()| both)) {
-        Ok(both) => both,
-        Err(error) => return reply::<()>(stream, Err(error)).await,
-    };
+    let (network, request) =
+        match received.and_then(|both| check::label(&both.0).map(drop).map(|()| both)) {
+            Ok(both) => both,
+            Err(error) => return reply::<()>(stream, Err(error)).await,
+        };
     match request {
         Request::Limit(offer) => reply(stream, offer::set(pods, &network, &offer).await).await,
         Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
-        Request::Pull { image, policy, logins } => {
+        Request::Pull {
+            image,
+            policy,
+            logins,
+        } => {
             let provided = images::provide(&network, &image, policy, &logins).await;
             // The disk is measured after each change.
             pods.all.send_modify(|_| {});
@@ -66,7 +71,13 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
         Request::List => reply(stream, Ok(pods.list(&network))).await,
         Request::Watch => watch(pods, &network, stream).await,
         Request::Volumes => {
-            reply(stream, Ok(name::entries(Path::new(PRIVATE).join(name::volumes(&network, true))))).await
+            reply(
+                stream,
+                Ok(name::entries(
+                    Path::new(PRIVATE).join(name::volumes(&network, true)),
+                )),
+            )
+            .await
         }
         Request::Pod(pod, action) => match Name::new(&network, &pod) {
             Ok(name) => act(pods, &name, action, stream).await,
@@ -129,11 +140,14 @@ async fn watch(pods: &Pods, network: &str, mut stream: UnixStream) -> Result<()>
 
 async fn attach(pods: &Pods, name: &Name, request: Attach, mut stream: UnixStream) -> Result<()> {
     static STREAMS: Semaphore = Semaphore::const_new(STREAMS_MAX);
-    let permit = STREAMS.try_acquire().context("too many logs and commands are open on this machine");
-    let (_permit, task) = match permit.and_then(|permit| Ok((permit, attach::find(pods, name, &request)?))) {
-        Ok(both) => both,
-        Err(error) => return reply::<()>(stream, Err(error)).await,
-    };
+    let permit = STREAMS
+        .try_acquire()
+        .context("too many logs and commands are open on this machine");
+    let (_permit, task) =
+        match permit.and_then(|permit| Ok((permit, attach::find(pods, name, &request)?))) {
+            Ok(both) => both,
+            Err(error) => return reply::<()>(stream, Err(error)).await,
+        };
     reply(&mut stream, Ok(())).await?;
     attach::relay(pods, &task, request, Client::new(stream)).await
 }

@@ -4,7 +4,9 @@ use std::process::Stdio;
 
 use anyhow::{Context, Error, Result, anyhow};
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Interest};
+use tokio::io::{
+    AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Interest,
+};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::process::Command;
@@ -32,7 +34,10 @@ pub(crate) struct Journal {
 impl Client {
     pub(crate) fn new(stream: UnixStream) -> Self {
         let (inbound, outbound) = stream.into_split();
-        Self { inbound: Inbound(inbound), outbound: Outbound(outbound.into()) }
+        Self {
+            inbound: Inbound(inbound),
+            outbound: Outbound(outbound.into()),
+        }
     }
 
     /// Sends entries of the journal, and copies the client's input. With `until`, it also waits for entries until then.
@@ -46,9 +51,15 @@ impl Client {
             if let Some(until) = until {
                 journal.send(&self.outbound, &["--follow"], until).await?;
                 // The last lines may still be on their way to the journal.
-                Command::new("journalctl").arg("--sync").kill_on_drop(true).status().await?;
+                Command::new("journalctl")
+                    .arg("--sync")
+                    .kill_on_drop(true)
+                    .status()
+                    .await?;
             }
-            journal.send(&self.outbound, &[], std::future::pending()).await
+            journal
+                .send(&self.outbound, &[], std::future::pending())
+                .await
         };
         tokio::select! {
             code = copy => code,
@@ -58,9 +69,13 @@ impl Client {
 
     pub(crate) async fn finish(self, code: Result<u8>) -> Result<()> {
         if let Err(error) = &code {
-            self.outbound.copy(format!("error: {error:#}\n").as_bytes(), Frame::Error).await?;
+            self.outbound
+                .copy(format!("error: {error:#}\n").as_bytes(), Frame::Error)
+                .await?;
         }
-        Ok(Frame::Exit(code.unwrap_or(u8::MAX)).write(&mut self.outbound.0.into_inner()).await?)
+        Ok(Frame::Exit(code.unwrap_or(u8::MAX))
+            .write(&mut self.outbound.0.into_inner())
+            .await?)
     }
 }
 
@@ -79,8 +94,13 @@ impl Journal {
             "--output-fields=MESSAGE,CONTAINER_PARTIAL_MESSAGE",
         ]);
         command.args(options).arg(&self.start).args(&self.matches);
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let mut entries = BufReader::new(child.stdout.take().context("journalctl has no output")?).lines();
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let mut entries =
+            BufReader::new(child.stdout.take().context("journalctl has no output")?).lines();
         let mut until = std::pin::pin!(until);
         let mut is_new_line = true;
         loop {
@@ -88,13 +108,20 @@ impl Journal {
                 entry = entries.next_line() => entry?,
                 () = &mut until => return Ok(0),
             };
-            let Some(entry) = entry else { return Ok((!child.wait().await?.success()).into()) };
+            let Some(entry) = entry else {
+                return Ok((!child.wait().await?.success()).into());
+            };
             let entry = entry.parse()?;
-            let time = timestamp(&entry).filter(|_| self.timestamps && is_new_line).unwrap_or_default();
+            let time = timestamp(&entry)
+                .filter(|_| self.timestamps && is_new_line)
+                .unwrap_or_default();
             let line = [time.into_bytes(), line(&entry)].concat();
             is_new_line = line.ends_with(b"\n");
             outbound.copy(&line[..], Frame::Output).await?;
-            self.start = format!("--after-cursor={}", entry["__CURSOR"].as_str().unwrap_or_default());
+            self.start = format!(
+                "--after-cursor={}",
+                entry["__CURSOR"].as_str().unwrap_or_default()
+            );
         }
     }
 }
@@ -123,7 +150,12 @@ impl Inbound {
 
     /// Returns when the client closes the stream, even if unread input is still queued.
     async fn closed(&self) {
-        while self.0.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
+        while self
+            .0
+            .ready(Interest::READABLE)
+            .await
+            .is_ok_and(|ready| !ready.is_read_closed())
+        {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
     }
@@ -138,7 +170,9 @@ impl Outbound {
     ) -> Result<()> {
         let mut buffer = vec![0; FRAME_MAX];
         while let Ok(length @ 1..) = output.read(&mut buffer).await {
-            frame(buffer[..length].into()).write(&mut *self.0.lock().await).await?;
+            frame(buffer[..length].into())
+                .write(&mut *self.0.lock().await)
+                .await?;
         }
         Ok(())
     }
@@ -160,5 +194,9 @@ fn timestamp(entry: &Value) -> Option<String> {
     let microseconds: i64 = entry["__REALTIME_TIMESTAMP"].as_str()?.parse().ok()?;
     let time = time::OffsetDateTime::from_unix_timestamp(microseconds / 1_000_000).ok()?;
     let (hour, minute, second) = time.to_hms();
-    Some(format!("{}T{hour:02}:{minute:02}:{second:02}.{:06}Z ", time.date(), microseconds % 1_000_000))
+    Some(format!(
+        "{}T{hour:02}:{minute:02}:{second:02}.{:06}Z ",
+        time.date(),
+        microseconds % 1_000_000
+    ))
 }

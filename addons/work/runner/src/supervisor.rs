@@ -28,8 +28,11 @@ pub(crate) async fn supervise(pods: Rc<Pods>, task: Rc<Task>) {
         return repeat(&pods, &task).await;
     }
     let is_needless = |containers: &health::Containers| {
-        let mut later = containers[task.index + 1..].iter().filter(|(role, _)| *role == Role::Sidecar);
-        health::outcome(containers).is_some() && later.all(|(_, health)| matches!(health, Health::Ended(..)))
+        let mut later = containers[task.index + 1..]
+            .iter()
+            .filter(|(role, _)| *role == Role::Sidecar);
+        health::outcome(containers).is_some()
+            && later.all(|(_, health)| matches!(health, Health::Ended(..)))
     };
     let needless = async {
         pods.until(&task.name, is_needless).await;
@@ -50,7 +53,12 @@ pub(crate) async fn terminate(pods: &Rc<Pods>, task: &Rc<Task>, mut grace: Durat
     if !matches!(pods.state(task).await, Ok(State::Running(_))) {
         return;
     }
-    if let Some(hook) = task.container.pre_stop.as_ref().filter(|_| !grace.is_zero()) {
+    if let Some(hook) = task
+        .container
+        .pre_stop
+        .as_ref()
+        .filter(|_| !grace.is_zero())
+    {
         let began = Instant::now();
         tokio::select! {
             result = timeout(grace, probe::hook(pods, task, hook)) => {
@@ -69,7 +77,10 @@ pub(crate) async fn terminate(pods: &Rc<Pods>, task: &Rc<Task>, mut grace: Durat
 
 async fn repeat(pods: &Rc<Pods>, task: &Rc<Task>) {
     if pods.health(task) == Health::Waiting {
-        pods.until(&task.name, |containers| health::may_start(containers, task.index)).await;
+        pods.until(&task.name, |containers| {
+            health::may_start(containers, task.index)
+        })
+        .await;
         pods.report(task, Health::Starting);
     }
     let mut pause = Duration::ZERO;
@@ -88,7 +99,9 @@ async fn repeat(pods: &Rc<Pods>, task: &Rc<Task>) {
                 remove(pods, task).await;
             }
             // The runtime does not answer, and the container may well be running.
-            Err(error) if pods.health(task).is_running() => tracing::warn!("{}: {error:#}", task.id()),
+            Err(error) if pods.health(task).is_running() => {
+                tracing::warn!("{}: {error:#}", task.id())
+            }
             Err(error) => pods.report(task, Health::Failed(NOT_STARTED, format!("{error:#}"))),
         }
         drop(locked);
@@ -121,7 +134,10 @@ async fn run(pods: &Rc<Pods>, task: &Rc<Task>) -> Result<End> {
         let _locked = pods.lock(&task.name).await;
         fence::require_open(&task.name)?;
         if let Err(error) = pods.start(task).await {
-            return Ok(End { code: NOT_STARTED, cause: Some(format!("{error:#}")) });
+            return Ok(End {
+                code: NOT_STARTED,
+                cause: Some(format!("{error:#}")),
+            });
         }
     }
     fence::require_open(&task.name)?;
@@ -136,8 +152,14 @@ async fn run(pods: &Rc<Pods>, task: &Rc<Task>) -> Result<End> {
         }
         code = ended() => (code?, None),
     };
-    let lost = || code.is_none().then(|| format!("{} was stopped on its machine", task.container.name));
-    Ok(End { code: code.unwrap_or(KILLED), cause: cause.or_else(lost) })
+    let lost = || {
+        code.is_none()
+            .then(|| format!("{} was stopped on its machine", task.container.name))
+    };
+    Ok(End {
+        code: code.unwrap_or(KILLED),
+        cause: cause.or_else(lost),
+    })
 }
 
 async fn remove(pods: &Pods, task: &Task) {

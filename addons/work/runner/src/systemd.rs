@@ -39,11 +39,14 @@ impl Runtime for Bus {
         // Earlier mounts may still show the programs from before an upgrade.
         sandbox::unmount_shared(task);
         sandbox::mount_shared(task)?;
-        self.start(&unit(task), &["launch"], sandbox::properties(task)).await
+        self.start(&unit(task), &["launch"], sandbox::properties(task))
+            .await
     }
 
     async fn terminate(&self, task: &Task, grace: Duration) -> Result<()> {
-        let _no_process = self.manage("KillUnit", &(unit(task), "main", Signal::TERM.as_raw())).await;
+        let _no_process = self
+            .manage("KillUnit", &(unit(task), "main", Signal::TERM.as_raw()))
+            .await;
         wait_at_most(grace, async || self.state(task).await).await?;
         self.kill(&unit(task)).await;
         Ok(())
@@ -60,33 +63,59 @@ impl Runtime for Bus {
     }
 
     fn logs(&self, task: &Task) -> Vec<String> {
-        vec![format!("_SYSTEMD_UNIT={}", unit(task)), format!("SYSLOG_IDENTIFIER={}", task.tag())]
+        vec![
+            format!("_SYSTEMD_UNIT={}", unit(task)),
+            format!("SYSLOG_IDENTIFIER={}", task.tag()),
+        ]
     }
 
-    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
+    async fn exec(
+        &self,
+        task: &Task,
+        command: &[String],
+        terminal: bool,
+        client: &mut Client,
+    ) -> Result<u8> {
         let ([input, output, errors], theirs) = descriptors(terminal)?;
         let window = input.try_clone().ok().filter(|_| terminal);
         let resize = async |ws_col, ws_row| {
-            let size = Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 };
+            let size = Winsize {
+                ws_row,
+                ws_col,
+                ws_xpixel: 0,
+                ws_ypixel: 0,
+            };
             let _closed = window.as_ref().map(|window| tcsetwinsize(window, size));
         };
         let input = Sender::from_owned_fd_unchecked(input)?;
         let output = Receiver::from_owned_fd_unchecked(output)?;
         let errors = Receiver::from_owned_fd_unchecked(errors)?;
 
-        let names =
-            ["StandardInputFileDescriptor", "StandardOutputFileDescriptor", "StandardErrorFileDescriptor"];
-        let streams = names.into_iter().zip(theirs.map(|end| zbus::Fd::from(end).into()));
+        let names = [
+            "StandardInputFileDescriptor",
+            "StandardOutputFileDescriptor",
+            "StandardErrorFileDescriptor",
+        ];
+        let streams = names
+            .into_iter()
+            .zip(theirs.map(|end| zbus::Fd::from(end).into()));
         let unit = start_command(self, task, command, streams.collect()).await?;
 
         // systemd keeps its copies of the descriptors open for as long as the unit exists.
         let run = async {
             let code = wait(async || state(self, &unit).await).await;
-            self.stop(&unit).await.and(code).map(|code| code.unwrap_or(KILLED))
+            self.stop(&unit)
+                .await
+                .and(code)
+                .map(|code| code.unwrap_or(KILLED))
         };
         let Client { inbound, outbound } = client;
         let all = async {
-            tokio::try_join!(run, outbound.copy(output, Frame::Output), outbound.copy(errors, Frame::Error))
+            tokio::try_join!(
+                run,
+                outbound.copy(output, Frame::Output),
+                outbound.copy(errors, Frame::Error)
+            )
         };
         let code = tokio::select! {
             all = all => all.map(|(code, ..)| code),
@@ -111,34 +140,57 @@ impl Runtime for Bus {
 }
 
 /// Starts a command as a unit beside the container's, and returns the unit's name.
-async fn start_command(bus: &Bus, task: &Task, command: &[String], settings: Properties) -> Result<String> {
+async fn start_command(
+    bus: &Bus,
+    task: &Task,
+    command: &[String],
+    settings: Properties,
+) -> Result<String> {
     // An older runner may have started the container.
     sandbox::mount_shared(task)?;
     let mut properties = sandbox::properties(task);
     properties.extend(
-        ["JoinsNamespaceOf", "Requisite", "After"].map(|relation| (relation, vec![unit(task)].into())),
+        ["JoinsNamespaceOf", "Requisite", "After"]
+            .map(|relation| (relation, vec![unit(task)].into())),
     );
     properties.push(("KillSignal", Signal::KILL.as_raw().into()));
     properties.extend(settings);
     let unit = COMMANDS.replace('*', &HEXLOWER.encode(&sdk::random::<8>()));
-    bus.start(&unit, &["launch", &BASE64.encode(&serde_json::to_vec(command)?)], properties).await?;
+    bus.start(
+        &unit,
+        &["launch", &BASE64.encode(&serde_json::to_vec(command)?)],
+        properties,
+    )
+    .await?;
     Ok(unit)
 }
 
 /// The host paths of a container's `/tmp` and `/var/tmp`.
 pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let prefix = format!("systemd-private-{}-{}-", boot.trim().replace('-', ""), unit(task));
+    let prefix = format!(
+        "systemd-private-{}-{}-",
+        boot.trim().replace('-', ""),
+        unit(task)
+    );
     let all = ["/tmp", "/var/tmp"].into_iter().flat_map(|parent| {
-        let own = entries(parent).into_iter().filter(|entry| entry.starts_with(&prefix));
+        let own = entries(parent)
+            .into_iter()
+            .filter(|entry| entry.starts_with(&prefix));
         own.map(move |entry| Path::new(parent).join(entry))
     });
     // Any user can create a directory with such a name, so check the owner.
-    all.filter(|path| path.symlink_metadata().is_ok_and(|directory| directory.uid() == 0)).collect()
+    all.filter(|path| {
+        path.symlink_metadata()
+            .is_ok_and(|directory| directory.uid() == 0)
+    })
+    .collect()
 }
 
 async fn state(bus: &Bus, unit: &str) -> Result<State> {
-    let Some(path) = bus.settled(unit).await? else { return Ok(State::Absent) };
+    let Some(path) = bus.settled(unit).await? else {
+        return Ok(State::Absent);
+    };
     if let Some(pid) = Pid::from_raw(bus.property::<u32>(&path, "MainPID").await?.try_into()?) {
         return Ok(State::Running(pid));
     }
@@ -160,14 +212,18 @@ fn descriptors(terminal: bool) -> Result<([OwnedFd; 3], [OwnedFd; 3])> {
         let ours = openpt(flags)?;
         unlockpt(&ours)?;
         let theirs = ioctl_tiocgptpeer(&ours, flags)?;
-        ([ours.try_clone()?, ours, errors.0.into()], [theirs.try_clone()?, theirs.try_clone()?, theirs])
+        (
+            [ours.try_clone()?, ours, errors.0.into()],
+            [theirs.try_clone()?, theirs.try_clone()?, theirs],
+        )
     } else {
         (
             [input.1.into(), output.0.into(), errors.0.into()],
             [input.0.into(), output.1.into(), errors.1.into()],
         )
     };
-    ours.iter().try_for_each(|end| rustix::io::ioctl_fionbio(end, true))?;
+    ours.iter()
+        .try_for_each(|end| rustix::io::ioctl_fionbio(end, true))?;
     Ok((ours, theirs))
 }
 
@@ -177,8 +233,18 @@ fn unit(task: &Task) -> String {
 
 pub(crate) type Properties = Vec<(&'static str, Variant<'static>)>;
 /// The name, description, three states, alias and path of a unit, and the ID, type and path of its job.
-type ListedUnit =
-    (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
+type ListedUnit = (
+    String,
+    String,
+    String,
+    String,
+    String,
+    String,
+    OwnedObjectPath,
+    u32,
+    String,
+    OwnedObjectPath,
+);
 
 /// A unit that systemd has loaded.
 pub(crate) struct Unit {
@@ -189,8 +255,13 @@ pub(crate) struct Unit {
 
 impl From<ListedUnit> for Unit {
     fn from(listed: ListedUnit) -> Self {
-        let (name, _description, _load, _active, _sub, _alias, path, job_id, _job_type, _job_path) = listed;
-        Self { name, path, has_job: job_id != 0 }
+        let (name, _description, _load, _active, _sub, _alias, path, job_id, _job_type, _job_path) =
+            listed;
+        Self {
+            name,
+            path,
+            has_job: job_id != 0,
+        }
     }
 }
 
@@ -202,13 +273,24 @@ pub(crate) struct Bus {
 
 impl Bus {
     pub(crate) async fn connect() -> Result<Self> {
-        let connection = Connection::system().await.context("cannot reach systemd; is dbus running?")?;
-        Ok(Self { connection, calls: Semaphore::new(CALLS_MAX) })
+        let connection = Connection::system()
+            .await
+            .context("cannot reach systemd; is dbus running?")?;
+        Ok(Self {
+            connection,
+            calls: Semaphore::new(CALLS_MAX),
+        })
     }
 
     /// Starts this program as a transient service.
-    pub(crate) async fn start(&self, unit: &str, arguments: &[&str], properties: Properties) -> Result<()> {
-        self.start_program(unit, &[&[PROGRAM], arguments].concat(), properties).await
+    pub(crate) async fn start(
+        &self,
+        unit: &str,
+        arguments: &[&str],
+        properties: Properties,
+    ) -> Result<()> {
+        self.start_program(unit, &[&[PROGRAM], arguments].concat(), properties)
+            .await
     }
 
     /// Starts any program as a transient service. `command` begins with its path.
@@ -219,9 +301,15 @@ impl Bus {
         mut properties: Properties,
     ) -> Result<()> {
         let command: Vec<String> = command.iter().map(|text| (*text).into()).collect();
-        properties.push(("ExecStart", vec![(command[0].clone(), command, false)].into()));
-        self.manage("StartTransientUnit", &(unit, "fail", properties, Vec::<(&str, Properties)>::new()))
-            .await?;
+        properties.push((
+            "ExecStart",
+            vec![(command[0].clone(), command, false)].into(),
+        ));
+        self.manage(
+            "StartTransientUnit",
+            &(unit, "fail", properties, Vec::<(&str, Properties)>::new()),
+        )
+        .await?;
         Ok(())
     }
 
@@ -238,12 +326,16 @@ impl Bus {
     }
 
     pub(crate) async fn kill(&self, unit: &str) {
-        let _no_process = self.manage("KillUnit", &(unit, "all", Signal::KILL.as_raw())).await;
+        let _no_process = self
+            .manage("KillUnit", &(unit, "all", Signal::KILL.as_raw()))
+            .await;
     }
 
     /// Changes a unit until the next boot.
     pub(crate) async fn set(&self, unit: &str, properties: Properties) -> Result<()> {
-        self.manage("SetUnitProperties", &(unit, true, properties)).await.map(drop)
+        self.manage("SetUnitProperties", &(unit, true, properties))
+            .await
+            .map(drop)
     }
 
     /// Waits until the unit has no job, and returns its path if it exists.
@@ -262,20 +354,39 @@ impl Bus {
     }
 
     pub(crate) async fn units(&self, pattern: &str) -> Result<Vec<Unit>> {
-        let reply = self.manage("ListUnitsByPatterns", &(Vec::<&str>::new(), vec![pattern])).await?;
+        let reply = self
+            .manage("ListUnitsByPatterns", &(Vec::<&str>::new(), vec![pattern]))
+            .await?;
         let listed: Vec<ListedUnit> = reply.body().deserialize()?;
         Ok(listed.into_iter().map(Unit::from).collect())
     }
 
     /// A property of a service.
-    pub(crate) async fn property<T: TryFrom<OwnedVariant>>(&self, path: &str, name: &str) -> Result<T> {
+    pub(crate) async fn property<T: TryFrom<OwnedVariant>>(
+        &self,
+        path: &str,
+        name: &str,
+    ) -> Result<T> {
         let body = ("org.freedesktop.systemd1.Service", name);
-        let reply = self.call(path, "org.freedesktop.DBus.Properties", "Get", &body).await?;
-        reply.body().deserialize::<OwnedVariant>()?.try_into().ok().context("systemd has sent another type")
+        let reply = self
+            .call(path, "org.freedesktop.DBus.Properties", "Get", &body)
+            .await?;
+        reply
+            .body()
+            .deserialize::<OwnedVariant>()?
+            .try_into()
+            .ok()
+            .context("systemd has sent another type")
     }
 
     async fn manage(&self, method: &str, body: &(impl Serialize + DynamicType)) -> Result<Message> {
-        self.call("/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", method, body).await
+        self.call(
+            "/org/freedesktop/systemd1",
+            "org.freedesktop.systemd1.Manager",
+            method,
+            body,
+        )
+        .await
     }
 
     async fn call(
@@ -286,8 +397,12 @@ impl Bus {
         body: &(impl Serialize + DynamicType),
     ) -> Result<Message> {
         let _permit = self.calls.acquire().await?;
-        let call = self.connection.call_method(Some(SYSTEMD), path, Some(interface), method, body);
-        let reply = timeout(CALL_TIMEOUT, call).await.context("systemd does not answer")?;
+        let call = self
+            .connection
+            .call_method(Some(SYSTEMD), path, Some(interface), method, body);
+        let reply = timeout(CALL_TIMEOUT, call)
+            .await
+            .context("systemd does not answer")?;
         reply.with_context(|| format!("{method} has failed"))
     }
 }

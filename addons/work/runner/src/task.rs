@@ -43,20 +43,33 @@ pub(crate) fn tasks(name: &Name) -> Vec<Task> {
 /// The started pods that have this name, or use a claim of this name.
 pub(crate) fn users(name: &Name) -> Vec<Name> {
     let uses = |pod: &Name| {
-        tasks(pod).iter().any(|task| pod == name || claims(&task.container).any(|claim| *claim == name.pod))
+        tasks(pod)
+            .iter()
+            .any(|task| pod == name || claims(&task.container).any(|claim| *claim == name.pod))
     };
     name::pods(&name.network).into_iter().filter(uses).collect()
 }
 
 pub(crate) fn claims(container: &Container) -> impl Iterator<Item = &String> {
-    container.volumes.values().filter_map(|volume| volume.claim.as_ref())
+    container
+        .volumes
+        .values()
+        .filter_map(|volume| volume.claim.as_ref())
 }
 
 impl Task {
     pub(crate) fn all(name: &Name, pod: Pod, containers: Vec<Container>) -> Vec<Self> {
         // systemd gives a volume to the user of each unit, so programs that share a claim must share the user.
-        let owner = containers.iter().flat_map(claims).min().unwrap_or(&name.pod);
-        let user = Name { network: name.network.clone(), pod: owner.clone() }.user();
+        let owner = containers
+            .iter()
+            .flat_map(claims)
+            .min()
+            .unwrap_or(&name.pod);
+        let user = Name {
+            network: name.network.clone(),
+            pod: owner.clone(),
+        }
+        .user();
         let pod = Rc::new(pod);
         let task = |(index, container)| Self {
             name: name.clone(),
@@ -74,11 +87,19 @@ impl Task {
 
     /// Its identifier in the journal.
     pub(crate) fn tag(&self) -> String {
-        format!("{}.{:08x}", self.name.pod, self.name.number(INSTANCE).unwrap_or(0))
+        format!(
+            "{}.{:08x}",
+            self.name.pod,
+            self.name.number(INSTANCE).unwrap_or(0)
+        )
     }
 
     pub(crate) fn hostname(&self) -> &str {
-        if self.pod.hostname.is_empty() { &self.name.pod } else { &self.pod.hostname }
+        if self.pod.hostname.is_empty() {
+            &self.name.pod
+        } else {
+            &self.pod.hostname
+        }
     }
 
     /// The time from the request to stop until SIGKILL.
@@ -93,7 +114,9 @@ impl Task {
     }
 
     pub(crate) fn store_health(&self, health: &Health) -> Result<()> {
-        Ok(self.name.write(&self.health_file(), serde_json::to_vec(health)?)?)
+        Ok(self
+            .name
+            .write(&self.health_file(), serde_json::to_vec(health)?)?)
     }
 
     fn health_file(&self) -> String {
@@ -103,22 +126,39 @@ impl Task {
     /// The host path of the file that the container sees at `path`.
     pub(crate) fn file(&self, path: &str) -> String {
         // systemd mounts over the root's /run before it mounts files there.
-        let beside = if Path::new(path).starts_with("/run") { ".covered" } else { "" };
-        format!("{}/{}{beside}{path}", self.name.path("started").display(), self.container.name)
+        let beside = if Path::new(path).starts_with("/run") {
+            ".covered"
+        } else {
+            ""
+        };
+        format!(
+            "{}/{}{beside}{path}",
+            self.name.path("started").display(),
+            self.container.name
+        )
     }
 
     /// Creates the container's own files and directories.
     pub(crate) fn create_files(&self) -> Result<()> {
         let container = &self.container;
         // A read-only directory must already have the mount points of the volumes in it.
-        let is_inside =
-            |path: &&String| container.directories.iter().any(|outer| Path::new(path).starts_with(outer));
-        for path in container.directories.iter().chain(container.volumes.keys().filter(is_inside)) {
+        let is_inside = |path: &&String| {
+            container
+                .directories
+                .iter()
+                .any(|outer| Path::new(path).starts_with(outer))
+        };
+        for path in container
+            .directories
+            .iter()
+            .chain(container.volumes.keys().filter(is_inside))
+        {
             fs::create_dir_all(self.file(path))?;
         }
         for (path, content) in &container.files {
-            let content =
-                BASE64.decode(content.as_bytes()).with_context(|| format!("{path} is not base64"))?;
+            let content = BASE64
+                .decode(content.as_bytes())
+                .with_context(|| format!("{path} is not base64"))?;
             self.add_file(path, &content)?;
             if container.image.is_some() {
                 chown(
@@ -135,23 +175,37 @@ impl Task {
     }
 
     fn mode(&self, path: &str) -> Option<u32> {
-        let matches = self.container.modes.iter().filter(|(prefix, _)| Path::new(path).starts_with(prefix));
+        let matches = self
+            .container
+            .modes
+            .iter()
+            .filter(|(prefix, _)| Path::new(path).starts_with(prefix));
         let (_, &mode) = matches.max_by_key(|(prefix, _)| prefix.len())?;
-        Some(match (&self.container.image, self.container.security.volume_group) {
-            // The ID of a dynamic user is not known yet, so it gets the owner's rights as one of the others.
-            (None, _) => mode | mode >> 6,
-            (Some(_), Some(_)) => mode | 0o440,
-            (Some(_), None) => mode,
-        })
+        Some(
+            match (&self.container.image, self.container.security.volume_group) {
+                // The ID of a dynamic user is not known yet, so it gets the owner's rights as one of the others.
+                (None, _) => mode | mode >> 6,
+                (Some(_), Some(_)) => mode | 0o440,
+                (Some(_), None) => mode,
+            },
+        )
     }
 
     /// Creates a file unless it exists. The file may be a script.
     pub(crate) fn add_file(&self, path: &str, content: &[u8]) -> Result<()> {
         let file = self.file(path);
         if !Path::new(&file).exists() {
-            Path::new(&file).parent().map_or(Ok(()), fs::create_dir_all)?;
-            let created = File::options().write(true).create_new(true).mode(0o555).open(file);
-            created.with_context(|| format!("cannot create {path}"))?.write_all(content)?;
+            Path::new(&file)
+                .parent()
+                .map_or(Ok(()), fs::create_dir_all)?;
+            let created = File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o555)
+                .open(file);
+            created
+                .with_context(|| format!("cannot create {path}"))?
+                .write_all(content)?;
         }
         Ok(())
     }

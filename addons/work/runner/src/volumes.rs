@@ -25,28 +25,42 @@ const CLAIM: &str = "claim";
 /// The directory of a volume relative to [`PRIVATE`], unless it is in memory.
 pub(crate) fn stored(name: &Name, volume: &Volume) -> Option<String> {
     match &volume.claim {
-        Some(claim) => Some(format!("{}/{claim}/{CLAIM}", name::volumes(&name.network, true))),
+        Some(claim) => Some(format!(
+            "{}/{claim}/{CLAIM}",
+            name::volumes(&name.network, true)
+        )),
         None if volume.is_memory && !volume.is_persistent => None,
-        None => Some(format!("{}/{}", name.volumes(volume.is_persistent), volume.name)),
+        None => Some(format!(
+            "{}/{}",
+            name.volumes(volume.is_persistent),
+            volume.name
+        )),
     }
 }
 
 /// The path of each volume in the container, and the path on the host that a runtime may safely mount there.
 pub(crate) fn sources(task: &Task) -> impl Iterator<Item = (&str, &Volume, PathBuf)> {
-    task.container.volumes.iter().enumerate().map(|(number, (path, volume))| {
-        let source = match volume.sub_path {
-            Some(_) => mounts(&task.name).join(format!("{}.{number}", task.container.name)),
-            None => top(&task.name, volume),
-        };
-        (&**path, volume, source)
-    })
+    task.container
+        .volumes
+        .iter()
+        .enumerate()
+        .map(|(number, (path, volume))| {
+            let source = match volume.sub_path {
+                Some(_) => mounts(&task.name).join(format!("{}.{number}", task.container.name)),
+                None => top(&task.name, volume),
+            };
+            (&**path, volume, source)
+        })
 }
 
 /// Fails if a start would take the files of a claim away from another pod's user.
 pub(crate) fn require_same_owner(task: &Task) -> Result<()> {
     let owner = |task: &Task| task.container.image.is_none().then(|| task.user.clone());
     for claim in claims(&task.container) {
-        for other in users(&Name::new(&task.name.network, claim)?).iter().flat_map(tasks) {
+        for other in users(&Name::new(&task.name.network, claim)?)
+            .iter()
+            .flat_map(tasks)
+        {
             ensure!(
                 owner(&other) == owner(task),
                 "{} uses the same claim as another user: give both an image, or both the same claims and no image",
@@ -65,19 +79,31 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&top)?;
         if is_new && stored(&task.name, volume).is_none() {
             // The kernel charges the content to the container that writes it.
-            mount("tmpfs", &top, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=1777")?;
+            mount(
+                "tmpfs",
+                &top,
+                "tmpfs",
+                MountFlags::NOSUID | MountFlags::NODEV,
+                c"mode=1777",
+            )?;
         }
         if task.container.image.is_some() {
             give_to_image(&top).await?;
         }
         // A backup must not change the modes of a running database's files.
         let only_reads_claim = volume.is_read_only && volume.claim.is_some();
-        if let Some(group) = task.container.security.volume_group.filter(|_| !only_reads_claim) {
+        if let Some(group) = task
+            .container
+            .security
+            .volume_group
+            .filter(|_| !only_reads_claim)
+        {
             let top = top.clone();
             spawn_blocking(move || share(&open_name(&top)?, ROOT + group, 0)).await??;
         }
         if let Some(sub_path) = &volume.sub_path {
-            pin(&top, sub_path, &source).with_context(|| format!("cannot mount {sub_path} at {path}"))?;
+            pin(&top, sub_path, &source)
+                .with_context(|| format!("cannot mount {sub_path} at {path}"))?;
         }
     }
     Ok(())
@@ -100,7 +126,10 @@ pub(crate) async fn remove(name: &Name, is_persistent: bool) -> Result<()> {
 }
 
 fn top(name: &Name, volume: &Volume) -> PathBuf {
-    stored(name, volume).map_or_else(|| mounts(name).join(&volume.name), |path| Path::new(PRIVATE).join(path))
+    stored(name, volume).map_or_else(
+        || mounts(name).join(&volume.name),
+        |path| Path::new(PRIVATE).join(path),
+    )
 }
 
 /// It lies outside the pod's directory, which is deleted recursively.
@@ -113,8 +142,15 @@ async fn give_to_image(top: &Path) -> Result<()> {
     if top.metadata()?.uid() < ROOT {
         // chown follows no link, and changes the top directory last.
         let mut chown = tokio::process::Command::new("chown");
-        chown.args(["-RPh", &format!("+{ROOT}:+{ROOT}")]).arg(top).kill_on_drop(true);
-        ensure!(chown.status().await?.success(), "cannot change the owner of {}", top.display());
+        chown
+            .args(["-RPh", &format!("+{ROOT}:+{ROOT}")])
+            .arg(top)
+            .kill_on_drop(true);
+        ensure!(
+            chown.status().await?.success(),
+            "cannot change the owner of {}",
+            top.display()
+        );
         // The image may name any user.
         fs::set_permissions(top, Permissions::from_mode(0o777))?;
     }
@@ -129,7 +165,10 @@ fn share(file: &File, group: u32, depth: usize) -> Result<()> {
     }
     let mut mode = metadata.mode() & 0o1777 | 0o660;
     if metadata.is_dir() {
-        ensure!(depth < DEPTH_MAX, "a volume with a group may have {DEPTH_MAX} levels of directories");
+        ensure!(
+            depth < DEPTH_MAX,
+            "a volume with a group may have {DEPTH_MAX} levels of directories"
+        );
         mode |= 0o2110;
         for entry in fs::read_dir(reopened(file))? {
             // Another container may have deleted the entry.
@@ -137,7 +176,10 @@ fn share(file: &File, group: u32, depth: usize) -> Result<()> {
         }
     }
     chown(reopened(file), None, Some(group))?;
-    Ok(fs::set_permissions(reopened(file), Permissions::from_mode(mode))?)
+    Ok(fs::set_permissions(
+        reopened(file),
+        Permissions::from_mode(mode),
+    )?)
 }
 
 /// Mounts a part of a volume at `target`, where the pod cannot exchange it for a link.
@@ -147,7 +189,11 @@ fn pin(top: &Path, sub_path: &str, target: &Path) -> Result<()> {
         remove_mount(target)?;
     }
     target.parent().map_or(Ok(()), fs::create_dir_all)?;
-    if part.metadata()?.is_dir() { fs::create_dir(target) } else { fs::write(target, "") }?;
+    if part.metadata()?.is_dir() {
+        fs::create_dir(target)
+    } else {
+        fs::write(target, "")
+    }?;
     Ok(mount_bind(reopened(&part), target)?)
 }
 
@@ -160,7 +206,10 @@ fn open_beneath(top: &Path, sub_path: &str) -> Result<File> {
         let is_new = fs::create_dir(&path).is_ok();
         current = open_name(&path)?;
         let metadata = current.metadata()?;
-        ensure!(metadata.is_dir() || metadata.is_file(), "{name} is a symbolic link or a special file");
+        ensure!(
+            metadata.is_dir() || metadata.is_file(),
+            "{name} is a symbolic link or a special file"
+        );
         if is_new && metadata.is_dir() {
             chown(reopened(&current), Some(model.uid()), Some(model.gid()))?;
             fs::set_permissions(reopened(&current), model.permissions())?;
@@ -176,7 +225,12 @@ fn remove_mount(target: &Path) -> Result<()> {
 
 /// A handle of the last name in `path` itself, even if that is a link or a FIFO.
 fn open_name(path: &Path) -> Result<File> {
-    Ok(open(path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?.into())
+    Ok(open(
+        path,
+        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?
+    .into())
 }
 
 /// A path that always leads to this open file.
@@ -201,7 +255,10 @@ mod tests {
         open_beneath(volume.path(), "a/link/new").unwrap_err();
         share(&open_name(volume.path()).unwrap(), before.gid(), 1).unwrap();
 
-        assert_eq!(volume.path().join("a/b").metadata().unwrap().mode() & 0o2070, 0o2070);
+        assert_eq!(
+            volume.path().join("a/b").metadata().unwrap().mode() & 0o2070,
+            0o2070
+        );
         assert_eq!(outside.path().metadata().unwrap().mode(), before.mode());
         assert!(entries(outside.path()).is_empty());
     }

@@ -26,7 +26,10 @@ pub(crate) async fn keep(bus: &Bus, name: &Name, annotation: &str) -> Result<()>
         "wires need the package hopmesh-nsm on this machine: install it, and enable hopmesh-nsm@{}",
         name.network
     );
-    ensure!(name.path(NAMESPACE).exists(), "the replica has no network yet");
+    ensure!(
+        name.path(NAMESPACE).exists(),
+        "the replica has no network yet"
+    );
     name.write(MARK, "")?;
     for (number, wire) in wires.iter().enumerate() {
         let unit = unit(name, number);
@@ -52,10 +55,16 @@ async fn start(bus: &Bus, name: &Name, unit: &str, wire: &Wire<'_>) -> Result<()
     command.extend(["--netns", &namespace, "--interface", &wire.interface]);
     command.extend(wire.labels.iter().flat_map(|label| ["--label", label]));
     let properties = vec![
-        ("Description", format!("Wire of the replica {} to {}", name.pod, wire.service).into()),
+        (
+            "Description",
+            format!("Wire of the replica {} to {}", name.pod, wire.service).into(),
+        ),
         ("Type", "notify".into()),
         // The offer covers the process. The pod's own slice would end at each of its starts.
-        ("Slice", format!("{}.slice", name::prefix(&name.network)).into()),
+        (
+            "Slice",
+            format!("{}.slice", name::prefix(&name.network)).into(),
+        ),
         ("SyslogIdentifier", unit.to_owned().into()),
         ("NoNewPrivileges", true.into()),
     ];
@@ -63,25 +72,48 @@ async fn start(bus: &Bus, name: &Name, unit: &str, wire: &Wire<'_>) -> Result<()
     bus.start_program(unit, &command, properties).await?;
     if !is_active(bus, unit).await? {
         bus.stop(unit).await?;
-        bail!("it has no wire to {}: {}", wire.service, last_line(unit).await?);
+        bail!(
+            "it has no wire to {}: {}",
+            wire.service,
+            last_line(unit).await?
+        );
     }
     Ok(())
 }
 
 async fn is_active(bus: &Bus, unit: &str) -> Result<bool> {
-    let Some(path) = bus.settled(unit).await? else { return Ok(false) };
+    let Some(path) = bus.settled(unit).await? else {
+        return Ok(false);
+    };
     Ok(bus.property::<u32>(&path, "MainPID").await? != 0)
 }
 
 /// The reason why the program of a unit has failed.
 async fn last_line(unit: &str) -> Result<String> {
     Command::new("journalctl").arg("--sync").status().await?;
-    let options = ["--quiet", "--boot", "--lines=1", "--output=cat", "_UID=0", "--identifier", unit];
-    Ok(String::from_utf8_lossy(&Command::new("journalctl").args(options).output().await?.stdout)
-        .trim()
-        .into())
+    let options = [
+        "--quiet",
+        "--boot",
+        "--lines=1",
+        "--output=cat",
+        "_UID=0",
+        "--identifier",
+        unit,
+    ];
+    Ok(String::from_utf8_lossy(
+        &Command::new("journalctl")
+            .args(options)
+            .output()
+            .await?
+            .stdout,
+    )
+    .trim()
+    .into())
 }
 
 fn unit(name: &Name, number: usize) -> String {
-    format!("hopmesh_wire-{}.{}.{number}.service", name.network, name.pod)
+    format!(
+        "hopmesh_wire-{}.{}.{number}.service",
+        name.network, name.pod
+    )
 }

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, bail, ensure};
 use work_model::{Container, Handler, Input, Pod, Role, Security};
 
 use crate::limits::{
-    CONTAINERS_MAX, GROUPS_MAX, IDS, LABEL_MAX, MOUNTS_MAX, PATH_BYTES_MAX, PATHS_MAX, STOP_GRACE_S_MAX,
+    CONTAINERS_MAX, GROUPS_MAX, IDS, LABEL_MAX, MOUNTS_MAX, PATH_BYTES_MAX, PATHS_MAX,
+    STOP_GRACE_S_MAX,
 };
 
 /// The capabilities that a container with an image can have, in its user namespace. It has all of them by default.
@@ -27,10 +28,23 @@ pub const CAPABILITIES: [&str; 11] = [
 ];
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The read-only parts of the machine in a container without an image.
-pub const SHARED: [&str; 5] = ["/usr", "/opt", "/etc/alternatives", "/etc/ssl/certs", "/etc/ld.so.cache"];
+pub const SHARED: [&str; 5] = [
+    "/usr",
+    "/opt",
+    "/etc/alternatives",
+    "/etc/ssl/certs",
+    "/etc/ld.so.cache",
+];
 /// The paths that the runner creates in a container without an image.
-pub const CREATED: [&str; 7] =
-    ["/bin", "/sbin", "/lib", "/lib64", "/etc/passwd", "/etc/group", "/.container"];
+pub const CREATED: [&str; 7] = [
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/lib64",
+    "/etc/passwd",
+    "/etc/group",
+    "/.container",
+];
 /// The paths that systemd mounts in a container without an image.
 const MANAGED: [&str; 7] = [
     "/tmp",
@@ -57,7 +71,10 @@ pub fn pod(pod: &Pod) -> Result<()> {
         hostname.is_empty() || hostname.len() <= LABEL_MAX && is_word(hostname, "._-"),
         "{hostname:?} is not a host name: use up to {LABEL_MAX} letters, digits, dots and hyphens"
     );
-    ensure!(pod.stop_grace_s <= Some(STOP_GRACE_S_MAX), "a replica may take {STOP_GRACE_S_MAX} s to stop");
+    ensure!(
+        pod.stop_grace_s <= Some(STOP_GRACE_S_MAX),
+        "a replica may take {STOP_GRACE_S_MAX} s to stop"
+    );
     containers(&pod.containers)
 }
 
@@ -67,39 +84,66 @@ pub fn containers(containers: &[Container]) -> Result<()> {
         (1..=CONTAINERS_MAX).contains(&containers.len()),
         "a replica needs 1 to {CONTAINERS_MAX} containers"
     );
-    ensure!(containers[0].role == Role::Main, "the first container must be a main one");
-    let all = || containers.iter().flat_map(|container| container.volumes.values());
-    let in_memory: BTreeSet<_> = all().filter(|volume| volume.is_memory).map(|volume| &volume.name).collect();
+    ensure!(
+        containers[0].role == Role::Main,
+        "the first container must be a main one"
+    );
+    let all = || {
+        containers
+            .iter()
+            .flat_map(|container| container.volumes.values())
+    };
+    let in_memory: BTreeSet<_> = all()
+        .filter(|volume| volume.is_memory)
+        .map(|volume| &volume.name)
+        .collect();
     ensure!(
         in_memory.len() + all().filter(|volume| volume.sub_path.is_some()).count() <= MOUNTS_MAX,
         "a replica may have {MOUNTS_MAX} sub-paths and volumes in memory: mount whole volumes"
     );
     let mut names = BTreeSet::new();
     for container in containers {
-        ensure!(names.insert(label(&container.name)?), "two containers are named {}", container.name);
+        ensure!(
+            names.insert(label(&container.name)?),
+            "two containers are named {}",
+            container.name
+        );
         ensure!(
             container.image.is_some() == containers[0].image.is_some(),
             "either all containers of a replica have an image, or none has"
         );
-        container.image.as_deref().map_or_else(|| program(container), image)?;
+        container
+            .image
+            .as_deref()
+            .map_or_else(|| program(container), image)?;
         for name in container.environment.keys() {
             // For podman, `*` selects variables of the machine.
-            let is_valid = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"=*".contains(&byte));
-            ensure!(is_valid && !name.is_empty(), "{name:?} is not the name of a variable");
+            let is_valid = name
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && !b"=*".contains(&byte));
+            ensure!(
+                is_valid && !name.is_empty(),
+                "{name:?} is not the name of a variable"
+            );
         }
         paths(container)?;
         volumes(container)?;
         security(&container.security)?;
-        handlers(container).with_context(|| format!("a probe or hook of {} is invalid", container.name))?;
+        handlers(container)
+            .with_context(|| format!("a probe or hook of {} is invalid", container.name))?;
     }
     Ok(())
 }
 
 /// Checks the name of an image.
 pub fn image(image: &str) -> Result<()> {
-    let is_valid =
-        image.starts_with(char::is_alphanumeric) && !image.contains(":/") && is_relative(image, "._-:@");
-    ensure!(is_valid, "{image:?} is not the name of an image in a registry");
+    let is_valid = image.starts_with(char::is_alphanumeric)
+        && !image.contains(":/")
+        && is_relative(image, "._-:@");
+    ensure!(
+        is_valid,
+        "{image:?} is not the name of an image in a registry"
+    );
     Ok(())
 }
 
@@ -109,30 +153,46 @@ pub fn image(image: &str) -> Result<()> {
 /// point as root. crun creates mount points as the container's root, and resolves links inside the container.
 pub fn paths(container: &Container) -> Result<()> {
     let files = container.files.keys().map(|path| (path, Mount::File));
-    let directories = container.directories.iter().map(|path| (path, Mount::Directory));
+    let directories = container
+        .directories
+        .iter()
+        .map(|path| (path, Mount::Directory));
     let volumes = container.volumes.keys().map(|path| (path, Mount::Volume));
     let own: Vec<_> = files.chain(directories).chain(volumes).collect();
-    ensure!(own.len() <= PATHS_MAX, "a container may have {PATHS_MAX} files and volumes");
+    ensure!(
+        own.len() <= PATHS_MAX,
+        "a container may have {PATHS_MAX} files and volumes"
+    );
     let has_image = container.image.is_some();
     let mut reserved = KERNEL.to_vec();
     if !has_image {
         reserved.extend(SHARED.into_iter().chain(CREATED).chain(MANAGED));
     }
     for (position, &(text, mount)) in own.iter().enumerate() {
-        ensure!(text.len() <= PATH_BYTES_MAX, "a path has at most {PATH_BYTES_MAX} bytes");
+        ensure!(
+            text.len() <= PATH_BYTES_MAX,
+            "a path has at most {PATH_BYTES_MAX} bytes"
+        );
         let rest = text.strip_prefix('/').filter(|rest| is_sub_path(rest));
-        let rest = rest.with_context(|| format!("{text:?} is not an absolute path without `.` and `..`"))?;
+        let rest =
+            rest.with_context(|| format!("{text:?} is not an absolute path without `.` and `..`"))?;
         ensure!(
             has_image || is_relative(rest.trim_end_matches('/'), "._-+@"),
             "{text:?} is not an absolute path of letters, digits, '.', '_' and '-'"
         );
         let path = Path::new(text);
-        let replaces = mount == Mount::Volume && path == if has_image { "/dev/shm" } else { "/tmp" };
-        let overlaps = |other: &&&str| path.starts_with(other) || Path::new(other).starts_with(path);
+        let replaces =
+            mount == Mount::Volume && path == if has_image { "/dev/shm" } else { "/tmp" };
+        let overlaps =
+            |other: &&&str| path.starts_with(other) || Path::new(other).starts_with(path);
         if let Some(other) = reserved.iter().find(overlaps).filter(|_| !replaces) {
             bail!("{text} overlaps {other}: put the file or volume elsewhere, such as in /srv");
         }
-        for (_, &(outer, kind)) in own.iter().enumerate().filter(|(other, _)| *other != position) {
+        for (_, &(outer, kind)) in own
+            .iter()
+            .enumerate()
+            .filter(|(other, _)| *other != position)
+        {
             let may_contain = kind == Mount::Directory || kind == Mount::Volume && has_image;
             ensure!(
                 !path.starts_with(outer) || may_contain && path != Path::new(outer),
@@ -146,13 +206,23 @@ pub fn paths(container: &Container) -> Result<()> {
 /// Returns `text` if it is a DNS label.
 pub fn label(text: &str) -> Result<&str> {
     let is_valid = text.len() <= LABEL_MAX && is_word(text, "-");
-    ensure!(is_valid, "{text:?} is not a name: use 1 to {LABEL_MAX} letters, digits and hyphens");
+    ensure!(
+        is_valid,
+        "{text:?} is not a name: use 1 to {LABEL_MAX} letters, digits and hyphens"
+    );
     Ok(text)
 }
 
 /// Refuses the settings that only podman can honour.
 fn program(container: &Container) -> Result<()> {
-    let Security { user, group, groups, volume_group, added, .. } = &container.security;
+    let Security {
+        user,
+        group,
+        groups,
+        volume_group,
+        added,
+        ..
+    } = &container.security;
     ensure!(
         user.or(*group).or(*volume_group).is_none()
             && groups.is_empty()
@@ -180,50 +250,106 @@ fn volumes(container: &Container) -> Result<()> {
         );
         label(volume.claim.as_ref().unwrap_or(&volume.name))?;
         if let Some(path) = &volume.sub_path {
-            ensure!(is_sub_path(path), "{path:?} is not a relative path without `.` and `..`");
+            ensure!(
+                is_sub_path(path),
+                "{path:?} is not a relative path without `.` and `..`"
+            );
         }
     }
-    ensure!(container.modes.len() <= PATHS_MAX, "a container may have {PATHS_MAX} modes of files");
-    ensure!(container.modes.values().all(|mode| *mode <= 0o777), "the mode of a file is at most 0777");
+    ensure!(
+        container.modes.len() <= PATHS_MAX,
+        "a container may have {PATHS_MAX} modes of files"
+    );
+    ensure!(
+        container.modes.values().all(|mode| *mode <= 0o777),
+        "the mode of a file is at most 0777"
+    );
     Ok(())
 }
 
 fn security(security: &Security) -> Result<()> {
-    ensure!(security.groups.len() <= GROUPS_MAX, "a container may have {GROUPS_MAX} groups");
+    ensure!(
+        security.groups.len() <= GROUPS_MAX,
+        "a container may have {GROUPS_MAX} groups"
+    );
     let mut ids = [&security.user, &security.group, &security.volume_group]
         .into_iter()
         .flatten()
         .chain(&security.groups);
-    ensure!(ids.all(|id| *id < IDS), "user and group IDs must be below {IDS}");
-    for part in security.account.iter().flat_map(|account| account.splitn(2, ':')) {
+    ensure!(
+        ids.all(|id| *id < IDS),
+        "user and group IDs must be below {IDS}"
+    );
+    for part in security
+        .account
+        .iter()
+        .flat_map(|account| account.splitn(2, ':'))
+    {
         let is_name = part.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
-        let is_valid = is_name && is_word(part, "._-") || part.parse().is_ok_and(|id: u32| id < IDS);
-        ensure!(is_valid, "{part:?} is neither the name of a user or group, nor an ID below {IDS}");
+        let is_valid =
+            is_name && is_word(part, "._-") || part.parse().is_ok_and(|id: u32| id < IDS);
+        ensure!(
+            is_valid,
+            "{part:?} is neither the name of a user or group, nor an ID below {IDS}"
+        );
     }
-    if let Some(name) = security.added.iter().find(|name| !CAPABILITIES.contains(&name.as_str())) {
-        bail!("no replica may have the capability {name:?}; it can keep only {}", CAPABILITIES.join(", "));
+    if let Some(name) = security
+        .added
+        .iter()
+        .find(|name| !CAPABILITIES.contains(&name.as_str()))
+    {
+        bail!(
+            "no replica may have the capability {name:?}; it can keep only {}",
+            CAPABILITIES.join(", ")
+        );
     }
     Ok(())
 }
 
 fn handlers(container: &Container) -> Result<()> {
-    let probes = [&container.startup, &container.readiness, &container.liveness].into_iter().flatten();
+    let probes = [
+        &container.startup,
+        &container.readiness,
+        &container.liveness,
+    ]
+    .into_iter()
+    .flatten();
     for probe in probes.clone() {
-        let numbers = [probe.period_s, probe.timeout_s, probe.successes, probe.failures];
-        ensure!(!numbers.contains(&0), "its period, timeout and thresholds must be at least 1");
+        let numbers = [
+            probe.period_s,
+            probe.timeout_s,
+            probe.successes,
+            probe.failures,
+        ];
+        ensure!(
+            !numbers.contains(&0),
+            "its period, timeout and thresholds must be at least 1"
+        );
     }
-    for handler in probes.map(|probe| &probe.handler).chain(&container.post_start).chain(&container.pre_stop)
+    for handler in probes
+        .map(|probe| &probe.handler)
+        .chain(&container.post_start)
+        .chain(&container.pre_stop)
     {
-        ensure!(container.role != Role::Init, "an init container cannot have one");
+        ensure!(
+            container.role != Role::Init,
+            "an init container cannot have one"
+        );
         match handler {
             Handler::Exec(command) => ensure!(!command.is_empty(), "its command is empty"),
             Handler::Tcp(0) | Handler::Http { port: 0, .. } | Handler::Grpc { port: 0, .. } => {
                 bail!("a port is a number from 1 to 65535")
             }
             Handler::Http { path, headers, .. } => {
-                ensure!(path.starts_with('/') && is_line(path), "{path:?} is not a path");
+                ensure!(
+                    path.starts_with('/') && is_line(path),
+                    "{path:?} is not a path"
+                );
                 for (name, value) in headers {
-                    ensure!(is_word(name, "._-") && is_line(value), "{name:?} is not a valid header");
+                    ensure!(
+                        is_word(name, "._-") && is_line(value),
+                        "{name:?} is not a valid header"
+                    );
                 }
             }
             Handler::Tcp(_) | Handler::Grpc { .. } | Handler::Sleep(_) => {}
@@ -235,15 +361,21 @@ fn handlers(container: &Container) -> Result<()> {
 /// Whether a path stays below its start. It may end with a slash.
 fn is_sub_path(path: &str) -> bool {
     let is_name = |part| !["", ".", ".."].contains(&part);
-    (1..=PATH_BYTES_MAX).contains(&path.len()) && is_line(path) && path.split_terminator('/').all(is_name)
+    (1..=PATH_BYTES_MAX).contains(&path.len())
+        && is_line(path)
+        && path.split_terminator('/').all(is_name)
 }
 
 fn is_relative(path: &str, also: &str) -> bool {
-    path.split('/').all(|part| is_word(part, also) && part != "." && part != "..")
+    path.split('/')
+        .all(|part| is_word(part, also) && part != "." && part != "..")
 }
 
 fn is_word(text: &str, also: &str) -> bool {
-    !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || also.contains(letter))
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || also.contains(letter))
 }
 
 fn is_line(text: &str) -> bool {

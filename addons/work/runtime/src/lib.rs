@@ -58,14 +58,22 @@ impl Runner {
 
     /// Creates the pod's network namespace if necessary, and returns a TUN device in it, which replaces any earlier one.
     pub async fn connect(&self, pod: &str, link: Link) -> Result<OwnedFd> {
-        let ((), stream) = self.open(Request::Pod(pod.into(), Action::Connect(link))).await?;
-        stream.descriptors().take(0).context("the runner has returned no device")
+        let ((), stream) = self
+            .open(Request::Pod(pod.into(), Action::Connect(link)))
+            .await?;
+        stream
+            .descriptors()
+            .take(0)
+            .context("the runner has returned no device")
     }
 
     /// Returns a socket that listens at [`API_ADDRESS`] in the network namespace of a connected pod.
     pub async fn listen(&self, pod: &str) -> Result<TcpListener> {
         let ((), stream) = self.open(Request::Pod(pod.into(), Action::Listen)).await?;
-        let socket = stream.descriptors().take(0).context("the runner has returned no socket")?;
+        let socket = stream
+            .descriptors()
+            .take(0)
+            .context("the runner has returned no socket")?;
         let listener = std::net::TcpListener::from(socket);
         listener.set_nonblocking(true)?;
         Ok(listener.try_into()?)
@@ -73,7 +81,9 @@ impl Runner {
 
     /// Reads the log, or runs a command.
     pub async fn attach(&self, pod: &str, request: Attach) -> Result<Stream> {
-        let ((), stream) = self.open(Request::Pod(pod.into(), Action::Attach(request))).await?;
+        let ((), stream) = self
+            .open(Request::Pod(pod.into(), Action::Attach(request)))
+            .await?;
         Ok(Box::new(stream))
     }
 
@@ -83,9 +93,12 @@ impl Runner {
             sdk::control::write(&mut stream, &(&self.network, request)).await?;
             anyhow::Ok((receive::<Result<T, String>>(&mut stream).await?, stream))
         };
-        let silent = "the runner does not answer; check `systemctl status hopmesh-work-runner.socket`";
-        let (reply, stream) =
-            tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context(silent)?.context(silent)?;
+        let silent =
+            "the runner does not answer; check `systemctl status hopmesh-work-runner.socket`";
+        let (reply, stream) = tokio::time::timeout(REQUEST_TIMEOUT, exchange)
+            .await
+            .context(silent)?
+            .context(silent)?;
         Ok((reply.map_err(|sentence| anyhow!(sentence))?, stream))
     }
 }
@@ -104,7 +117,14 @@ pub struct Link {
 impl From<&api::Wire> for Link {
     fn from(wire: &api::Wire) -> Self {
         // The node decides where a packet can go, so new subnets and exits need no change in the pod.
-        let default = |address: &String| if address.contains(':') { "::/0" } else { "0.0.0.0/0" }.to_owned();
+        let default = |address: &String| {
+            if address.contains(':') {
+                "::/0"
+            } else {
+                "0.0.0.0/0"
+            }
+            .to_owned()
+        };
         Self {
             addresses: wire.addresses.clone(),
             mtu: wire.mtu,
@@ -205,7 +225,10 @@ pub enum Action {
 /// Reads a message that [`sdk::control::write`] has written.
 pub async fn receive<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> Result<T> {
     let length = stream.read_u32().await?;
-    ensure!(length <= MESSAGE_MAX, "a replica and its files may have {MESSAGE_MAX} bytes");
+    ensure!(
+        length <= MESSAGE_MAX,
+        "a replica and its files may have {MESSAGE_MAX} bytes"
+    );
     let mut json = vec![0; length as usize];
     stream.read_exact(&mut json).await?;
     Ok(serde_json::from_slice(&json)?)

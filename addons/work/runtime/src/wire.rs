@@ -21,14 +21,25 @@ pub struct Wire<'a> {
 /// Parses the value of the [`ANNOTATION`], which may be empty.
 pub fn parse(annotation: &str) -> Result<Vec<Wire<'_>>> {
     let mut wires: Vec<Wire<'_>> = vec![];
-    for url in annotation.split(',').map(str::trim).filter(|url| !url.is_empty()) {
+    for url in annotation
+        .split(',')
+        .map(str::trim)
+        .filter(|url| !url.is_empty())
+    {
         ensure!(wires.len() < WIRES_MAX, "a pod may have {WIRES_MAX} wires");
-        ensure!(url.len() <= WIRE_BYTES_MAX, "a wire in {ANNOTATION} may have {WIRE_BYTES_MAX} bytes");
-        let wire =
-            parse_url(url, wires.len() + 1).with_context(|| format!("cannot use {url:?} in {ANNOTATION}"))?;
+        ensure!(
+            url.len() <= WIRE_BYTES_MAX,
+            "a wire in {ANNOTATION} may have {WIRE_BYTES_MAX} bytes"
+        );
+        let wire = parse_url(url, wires.len() + 1)
+            .with_context(|| format!("cannot use {url:?} in {ANNOTATION}"))?;
         let is_taken = ["lo", "mesh0"].contains(&&*wire.interface)
             || wires.iter().any(|other| other.interface == wire.interface);
-        ensure!(!is_taken, "the pod already has an interface {}: choose another name", wire.interface);
+        ensure!(
+            !is_taken,
+            "the pod already has an interface {}: choose another name",
+            wire.interface
+        );
         wires.push(wire);
     }
     Ok(wires)
@@ -46,27 +57,45 @@ fn parse_url(url: &str, number: usize) -> Result<Wire<'_>> {
         "a pod can only use the services of its own network: remove the `@` part"
     );
     // That service would give the pod a guest with any name, and so its rights in the access policy.
-    ensure!(service != "mesh", "every pod is on the mesh already: remove this wire");
-    ensure!(is_word(service), "the name of a service has letters, digits, '.', '_' and '-'");
+    ensure!(
+        service != "mesh",
+        "every pod is on the mesh already: remove this wire"
+    );
+    ensure!(
+        is_word(service),
+        "the name of a service has letters, digits, '.', '_' and '-'"
+    );
     ensure!(
         interface.is_empty() || is_word(interface) && interface.len() <= INTERFACE_BYTES_MAX,
         "the name of an interface has up to {INTERFACE_BYTES_MAX} letters, digits, '.', '_' and '-'"
     );
     let labels: Vec<_> = query.split_terminator('&').collect();
     let is_label = |label: &&str| {
-        label.split_once('=').is_some_and(|(key, value)| key.split('/').all(is_word) && is_word(value))
+        label
+            .split_once('=')
+            .is_some_and(|(key, value)| key.split('/').all(is_word) && is_word(value))
     };
     ensure!(
         labels.iter().all(is_label),
         "write each label as KEY=VALUE, with letters, digits, '.', '_' and '-'"
     );
-    let interface = if interface.is_empty() { format!("nsm-{number}") } else { interface.into() };
-    Ok(Wire { service, interface, labels })
+    let interface = if interface.is_empty() {
+        format!("nsm-{number}")
+    } else {
+        interface.into()
+    };
+    Ok(Wire {
+        service,
+        interface,
+        labels,
+    })
 }
 
 fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 #[cfg(test)]
@@ -76,8 +105,22 @@ mod tests {
     #[test]
     fn reads_the_list_of_the_admission_webhook() {
         let wires = parse("kernel://db/if-1?app=a&color=red, kernel://lan").unwrap();
-        let db = Wire { service: "db", interface: "if-1".into(), labels: vec!["app=a", "color=red"] };
-        assert_eq!(wires, [db, Wire { service: "lan", interface: "nsm-2".into(), labels: vec![] }]);
+        let db = Wire {
+            service: "db",
+            interface: "if-1".into(),
+            labels: vec!["app=a", "color=red"],
+        };
+        assert_eq!(
+            wires,
+            [
+                db,
+                Wire {
+                    service: "lan",
+                    interface: "nsm-2".into(),
+                    labels: vec![]
+                }
+            ]
+        );
     }
 
     #[test]

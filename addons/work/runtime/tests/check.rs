@@ -20,14 +20,26 @@ fn volume() -> Value {
 
 #[test]
 fn hostile_containers_are_refused() {
-    let paths =
-        ["", "/", "//", "x", "/a/../x", "/a/./x", "/a//x", "/a\nUser=root", "/proc/x", "/dev", "/dev/shm"];
+    let paths = [
+        "",
+        "/",
+        "//",
+        "x",
+        "/a/../x",
+        "/a/./x",
+        "/a//x",
+        "/a\nUser=root",
+        "/proc/x",
+        "/dev",
+        "/dev/shm",
+    ];
     let mut cases = paths.map(|path| json!({"files": {path: ""}})).to_vec();
     for path in ["", "/etc", "..", "a/../..", "a\0"] {
-        cases.push(json!({"volumes": {"/a": {"name": "a", "is_persistent": true, "sub_path": path}}}));
+        cases.push(
+            json!({"volumes": {"/a": {"name": "a", "is_persistent": true, "sub_path": path}}}),
+        );
     }
-    let http =
-        |path, value| json!({"http": {"port": 1, "path": path, "headers": [["A", value]], "is_tls": false}});
+    let http = |path, value| json!({"http": {"port": 1, "path": path, "headers": [["A", value]], "is_tls": false}});
     cases.extend([
         json!({"volumes": {"/a": {"name": "a", "is_persistent": true, "claim": "../x"}}}),
         json!({"volumes": {"/a": volume(), "/a/": volume()}}),
@@ -70,9 +82,19 @@ fn only_images_may_have_users_terminals_and_mounts_in_volumes() {
 fn a_pod_cannot_fill_the_mount_table_of_its_machine() {
     for (field, value) in [("is_memory", json!(true)), ("sub_path", json!("a"))] {
         let volume = |name| json!({"name": name, "is_persistent": false, field: value});
-        let volumes = |count| (0..count).map(|n| (format!("/{n}"), volume(n.to_string()))).collect::<Value>();
-        assert_eq!(verdicts(&json!({"volumes": volumes(MOUNTS_MAX)})), [true, true]);
-        assert_eq!(verdicts(&json!({"volumes": volumes(MOUNTS_MAX + 1)})), [false, false]);
+        let volumes = |count| {
+            (0..count)
+                .map(|n| (format!("/{n}"), volume(n.to_string())))
+                .collect::<Value>()
+        };
+        assert_eq!(
+            verdicts(&json!({"volumes": volumes(MOUNTS_MAX)})),
+            [true, true]
+        );
+        assert_eq!(
+            verdicts(&json!({"volumes": volumes(MOUNTS_MAX + 1)})),
+            [false, false]
+        );
     }
 }
 
@@ -90,7 +112,15 @@ fn ordinary_containers_are_accepted() {
 
 #[test]
 fn an_image_names_no_file_and_no_option() {
-    for image in ["", "docker-archive:/root/x", "oci:a/../../x", "a&tlsVerify=false", "-a", "a?b", "a%2f"] {
+    for image in [
+        "",
+        "docker-archive:/root/x",
+        "oci:a/../../x",
+        "a&tlsVerify=false",
+        "-a",
+        "a?b",
+        "a%2f",
+    ] {
         check::image(image).unwrap_err();
     }
     check::image("nas:5000/team/app:1.2@sha256:00").unwrap();

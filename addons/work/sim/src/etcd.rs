@@ -32,7 +32,12 @@ impl Etcd {
 
 impl Session {
     /// Requests arrive at once and replies late, which is the worst case for a fence.
-    pub(crate) fn step(&mut self, acquire: impl FnOnce() -> bool, random: &mut ChaCha8Rng, now_ms: u64) {
+    pub(crate) fn step(
+        &mut self,
+        acquire: impl FnOnce() -> bool,
+        random: &mut ChaCha8Rng,
+        now_ms: u64,
+    ) {
         if now_ms < self.due_ms {
             return;
         }

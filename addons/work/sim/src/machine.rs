@@ -70,9 +70,15 @@ impl Machine {
 
     fn plan(&mut self, now_ms: u64) {
         let view = &mut self.registry.view;
-        let plan =
-            self.planner.plan(view, &Vec::from_iter(self.pods.iter().map(|pod| pod.slot.clone())), now_ms);
-        assert!(plan.deadline_ms > now_ms, "the next plan must be in the future, or the agent would spin");
+        let plan = self.planner.plan(
+            view,
+            &Vec::from_iter(self.pods.iter().map(|pod| pod.slot.clone())),
+            now_ms,
+        );
+        assert!(
+            plan.deadline_ms > now_ms,
+            "the next plan must be in the future, or the agent would spin"
+        );
         self.deadline_ms = plan.deadline_ms;
         for slot in plan.start {
             assert!(
@@ -80,15 +86,23 @@ impl Machine {
                 "{slot:?} must not be started twice"
             );
             if view.workloads[&slot.workload].is_pinned {
-                view.volumes.insert(format!("{}-{}", slot.workload, slot.ordinal));
+                view.volumes
+                    .insert(format!("{}-{}", slot.workload, slot.ordinal));
             }
             let spec = &view.workloads[&slot.workload];
             for uid in spec.claims.values().flatten() {
-                Rc::make_mut(&mut self.own).claims.entry(*uid).or_insert(now_ms);
+                Rc::make_mut(&mut self.own)
+                    .claims
+                    .entry(*uid)
+                    .or_insert(now_ms);
             }
             self.pods.push(Pod::new(slot, spec));
         }
-        for pod in self.pods.iter_mut().filter(|pod| plan.stop.contains(&pod.slot)) {
+        for pod in self
+            .pods
+            .iter_mut()
+            .filter(|pod| plan.stop.contains(&pod.slot))
+        {
             if view.is_served_elsewhere(&self.own.name, &pod.slot) {
                 pod.life.handle_drain(now_ms);
             } else {

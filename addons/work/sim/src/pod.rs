@@ -28,12 +28,22 @@ impl Pod {
     pub(crate) fn new(slot: Slot, spec: &Spec) -> Self {
         let job = spec.job().map(|job| (job.failures_max, slot.failures));
         let session = spec.is_exclusive.then(Session::default);
-        Self { slot, life: new_life(job), session, job, status: None, is_admitting: false, run: None }
+        Self {
+            slot,
+            life: new_life(job),
+            session,
+            job,
+            status: None,
+            is_admitting: false,
+            run: None,
+        }
     }
 
     /// A new agent knows only what the runtime lists. Returns whether the pod has been started.
     pub(crate) fn adopt(&mut self, now_ms: u64) -> bool {
-        let Some(status) = self.status.clone() else { return false };
+        let Some(status) = self.status.clone() else {
+            return false;
+        };
         self.life = new_life(self.job).adopt(status, now_ms);
         true
     }
@@ -41,12 +51,18 @@ impl Pod {
     /// Runs, ends and fences the process.
     pub(crate) fn step_runtime(&mut self, machine: usize, history: &mut Vec<Run>, now_ms: u64) {
         let is_fenced = self.is_fenced(now_ms);
-        let Some(status) = self.status.as_mut().filter(|status| status.is_running) else { return };
+        let Some(status) = self.status.as_mut().filter(|status| status.is_running) else {
+            return;
+        };
         let run = self.run.map(|run| &mut history[run]);
         if is_fenced {
             status.is_running = false;
             self.slot.state = SlotState::Waiting;
-        } else if self.job.is_some() && run.as_ref().is_some_and(|run| now_ms >= run.from_ms + JOB_MS) {
+        } else if self.job.is_some()
+            && run
+                .as_ref()
+                .is_some_and(|run| now_ms >= run.from_ms + JOB_MS)
+        {
             status.is_running = false;
             status.exit_code = Some((self.slot.revision == BROKEN).into());
         } else if let Some(run) = run.filter(|run| run.until_ms + STEP_MS == now_ms) {
@@ -66,8 +82,13 @@ impl Pod {
 
     /// Does what the life asks for. Only the admission takes time. Returns whether the pod remains.
     pub(crate) fn step_agent(&mut self, now_ms: u64) -> bool {
-        if self.status.as_ref().is_some_and(|status| !status.is_running && status.exit_code.is_none()) {
-            self.life.handle_failure(Step::Hold, "it has lost its lock".into(), now_ms);
+        if self
+            .status
+            .as_ref()
+            .is_some_and(|status| !status.is_running && status.exit_code.is_none())
+        {
+            self.life
+                .handle_failure(Step::Hold, "it has lost its lock".into(), now_ms);
         }
         loop {
             if self.is_admitting && !self.is_fenced(now_ms) {
@@ -92,9 +113,14 @@ impl Pod {
         match step {
             Step::Admit => return self.is_admitting = true,
             Step::Start => {
-                let problem = (self.slot.revision == BROKEN).then(|| Problem::Waiting(String::new()));
-                self.status =
-                    Some(Status { is_running: true, is_published: true, problem, ..Status::default() });
+                let problem =
+                    (self.slot.revision == BROKEN).then(|| Problem::Waiting(String::new()));
+                self.status = Some(Status {
+                    is_running: true,
+                    is_published: true,
+                    problem,
+                    ..Status::default()
+                });
             }
             Step::Stop => self.status = None,
             Step::Guest | Step::Wires | Step::Hold | Step::Messages | Step::Leave => {}
@@ -103,10 +129,15 @@ impl Pod {
     }
 
     fn is_fenced(&self, now_ms: u64) -> bool {
-        self.session.as_ref().is_some_and(|session| session.lock.fence_ms(now_ms).is_none())
+        self.session
+            .as_ref()
+            .is_some_and(|session| session.lock.fence_ms(now_ms).is_none())
     }
 }
 
 fn new_life(job: Option<(u32, u32)>) -> Life {
-    Life::new(job.map(|(failures_max, _)| failures_max), job.map_or(0, |(_, failures)| failures))
+    Life::new(
+        job.map(|(failures_max, _)| failures_max),
+        job.map_or(0, |(_, failures)| failures),
+    )
 }

@@ -45,7 +45,11 @@ impl Registry {
     pub(crate) fn receive(&mut self, record: Record, now_ms: u64) {
         match record {
             Record::Head(name, new) => {
-                if self.heads.get(&name).is_some_and(|kept| winner([&kept.0, &new.0]) == Some(&kept.0)) {
+                if self
+                    .heads
+                    .get(&name)
+                    .is_some_and(|kept| winner([&kept.0, &new.0]) == Some(&kept.0))
+                {
                     return;
                 }
                 if new.0.is_gone() {
@@ -58,32 +62,53 @@ impl Registry {
                 self.heads.insert(name, new);
             }
             Record::Machine(index, new, renewed_ms) => {
-                if self.machines.get(&index).is_some_and(|known| known.1 > renewed_ms) {
+                if self
+                    .machines
+                    .get(&index)
+                    .is_some_and(|known| known.1 > renewed_ms)
+                {
                     return;
                 }
                 let is_alive = is_alive(renewed_ms, now_ms);
-                let old = self.machines.insert(index, (Rc::clone(&new), renewed_ms, is_alive));
+                let old = self
+                    .machines
+                    .insert(index, (Rc::clone(&new), renewed_ms, is_alive));
                 if old.is_some_and(|old| Rc::ptr_eq(&old.0, &new) && old.2 == is_alive) {
                     return;
                 }
-                self.view.machines.insert(new.name.clone(), Machine { is_alive, ..Machine::clone(&new) });
+                self.view.machines.insert(
+                    new.name.clone(),
+                    Machine {
+                        is_alive,
+                        ..Machine::clone(&new)
+                    },
+                );
             }
         }
         self.has_changed = true;
     }
 
     pub(crate) fn expire(&mut self, now_ms: u64) {
-        for (machine, _, is_shown) in
-            self.machines.values_mut().filter(|known| known.2 && !is_alive(known.1, now_ms))
+        for (machine, _, is_shown) in self
+            .machines
+            .values_mut()
+            .filter(|known| known.2 && !is_alive(known.1, now_ms))
         {
-            self.view.machines.entry(machine.name.clone()).or_default().is_alive = false;
+            self.view
+                .machines
+                .entry(machine.name.clone())
+                .or_default()
+                .is_alive = false;
             *is_shown = false;
             self.has_changed = true;
         }
     }
 
     pub(crate) fn records(&self) -> Vec<Record> {
-        let heads = self.heads.iter().map(|(name, head)| Record::Head(name.clone(), Rc::clone(head)));
+        let heads = self
+            .heads
+            .iter()
+            .map(|(name, head)| Record::Head(name.clone(), Rc::clone(head)));
         heads
             .chain(
                 self.machines

@@ -17,7 +17,15 @@ pub const GIB: u64 = 1 << 30;
 
 /// A workload that needs 1 GiB for each replica, with a grace period of 20 s.
 pub fn spec(replicas: u32) -> Spec {
-    Spec { replicas, needs: Resources { memory_bytes: GIB, millicpus: 100 }, grace_s: 20, ..Spec::default() }
+    Spec {
+        replicas,
+        needs: Resources {
+            memory_bytes: GIB,
+            millicpus: 100,
+        },
+        grace_s: 20,
+        ..Spec::default()
+    }
 }
 
 /// The name and ID of a machine.
@@ -44,7 +52,10 @@ impl World {
     pub fn new(machines: usize, seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let offer = Offer {
-            capacity: Resources { memory_bytes: 32 * GIB, millicpus: 8000 },
+            capacity: Resources {
+                memory_bytes: 32 * GIB,
+                millicpus: 8000,
+            },
             has_etcd: true,
             ..Offer::default()
         };
@@ -86,7 +97,11 @@ impl World {
     /// Creates or changes a workload, or deletes it with `None`.
     pub fn submit(&mut self, machine: usize, workload: &str, spec: impl Into<Option<Spec>>) {
         let spec = spec.into();
-        let previous = self.machines[machine].registry.heads.get(workload).map(|kept| &kept.0);
+        let previous = self.machines[machine]
+            .registry
+            .heads
+            .get(workload)
+            .map(|kept| &kept.0);
         let head = Head::next(
             previous,
             spec.as_ref().map(|_| String::new()),
@@ -94,8 +109,14 @@ impl World {
             self.random.next_u64(),
             0,
         );
-        let spec = Spec { uid: head.uid, ..spec.unwrap_or_default() };
-        self.publish(machine, &Record::Head(workload.to_owned(), Rc::new((head, spec))));
+        let spec = Spec {
+            uid: head.uid,
+            ..spec.unwrap_or_default()
+        };
+        self.publish(
+            machine,
+            &Record::Head(workload.to_owned(), Rc::new((head, spec))),
+        );
     }
 
     /// Changes the offer or the settings of a machine, even of a silent one.
@@ -128,20 +149,28 @@ impl World {
     pub fn revoke(&mut self, machine: usize) {
         self.set(machine, Condition::Off);
         self.run(work_placement::limits::LEASE_S.into());
-        self.machines.iter_mut().for_each(|other| drop(other.registry.view.machines.remove(&name(machine))));
+        self.machines
+            .iter_mut()
+            .for_each(|other| drop(other.registry.view.machines.remove(&name(machine))));
     }
 
     /// Restarts an agent. It forgets everything that is not in its records or its runtime.
     pub fn restart_agent(&mut self, index: usize) {
         let machine = &mut self.machines[index];
         machine.pods.retain_mut(|pod| pod.adopt(self.now_ms));
-        machine.planner =
-            Planner::new(name(index), machine.own.slots.clone(), self.random.next_u64(), self.now_ms);
+        machine.planner = Planner::new(
+            name(index),
+            machine.own.slots.clone(),
+            self.random.next_u64(),
+            self.now_ms,
+        );
     }
 
     /// Cuts these machines off from the others and from etcd. An empty list heals the network.
     pub fn partition(&mut self, cut: &[usize]) {
-        self.machines.iter_mut().for_each(|machine| machine.side = usize::from(cut.contains(&machine.index)));
+        self.machines
+            .iter_mut()
+            .for_each(|machine| machine.side = usize::from(cut.contains(&machine.index)));
         (0..self.machines.len()).for_each(|machine| self.synchronise(machine));
     }
 
@@ -155,7 +184,12 @@ impl World {
     pub fn always(&mut self, seconds: u64, invariant: impl Fn(&Self) -> bool) {
         for _ in 0..seconds * 1000 / STEP_MS {
             self.step();
-            assert!(invariant(self), "seed {}: the invariant must hold at {} ms", self.seed, self.now_ms);
+            assert!(
+                invariant(self),
+                "seed {}: the invariant must hold at {} ms",
+                self.seed,
+                self.now_ms
+            );
         }
     }
 
@@ -176,14 +210,18 @@ impl World {
 
     /// The pods on machines that are awake.
     pub fn pods(&self) -> impl Iterator<Item = (usize, &Slot)> {
-        let awake = self.machines.iter().filter(|machine| machine.condition != Condition::Asleep);
+        let awake = self
+            .machines
+            .iter()
+            .filter(|machine| machine.condition != Condition::Asleep);
         awake.flat_map(|machine| machine.pods.iter().map(|pod| (machine.index, &pod.slot)))
     }
 
     /// The machines with a healthy replica, ordered by its ordinal.
     pub fn ready(&self, workload: &str) -> Vec<usize> {
         let mut pods = Vec::from_iter(
-            self.pods().filter(|(_, pod)| pod.workload == workload && pod.state == SlotState::Ready),
+            self.pods()
+                .filter(|(_, pod)| pod.workload == workload && pod.state == SlotState::Ready),
         );
         pods.sort_by_key(|(_, pod)| pod.ordinal);
         pods.into_iter().map(|(machine, _)| machine).collect()
@@ -192,10 +230,13 @@ impl World {
     /// Whether each of these slots has one healthy pod, and the workload has no other.
     pub fn has_exactly(&self, workload: &str, replicas: u32) -> bool {
         let mut pods = Vec::from_iter(
-            self.pods().filter(|(_, pod)| pod.workload == workload).map(|(_, pod)| (pod.ordinal, pod.state)),
+            self.pods()
+                .filter(|(_, pod)| pod.workload == workload)
+                .map(|(_, pod)| (pod.ordinal, pod.state)),
         );
         pods.sort();
-        pods.into_iter().eq((0..replicas).map(|ordinal| (ordinal, SlotState::Ready)))
+        pods.into_iter()
+            .eq((0..replicas).map(|ordinal| (ordinal, SlotState::Ready)))
     }
 
     /// The records that a machine sees.
@@ -210,8 +251,14 @@ impl World {
 
     fn step(&mut self) {
         self.now_ms += STEP_MS;
-        for (receiver, record) in self.in_flight.remove(&(self.now_ms / STEP_MS)).unwrap_or_default() {
-            self.machines[receiver].registry.receive(record, self.now_ms);
+        for (receiver, record) in self
+            .in_flight
+            .remove(&(self.now_ms / STEP_MS))
+            .unwrap_or_default()
+        {
+            self.machines[receiver]
+                .registry
+                .receive(record, self.now_ms);
         }
         for index in 0..self.machines.len() {
             let machine = &mut self.machines[index];
@@ -222,7 +269,8 @@ impl World {
                     .for_each(|pod| pod.step_runtime(index, &mut self.history, self.now_ms));
             }
             if machine.condition == Condition::Up
-                && let Some(record) = machine.step_agent(&mut self.etcd, &mut self.random, self.now_ms)
+                && let Some(record) =
+                    machine.step_agent(&mut self.etcd, &mut self.random, self.now_ms)
             {
                 self.publish(index, &record);
             }
@@ -231,16 +279,26 @@ impl World {
 
     /// The working machines that this one reaches.
     fn peers(&self, machine: usize) -> Vec<usize> {
-        let is_reachable =
-            |other: &Machine| other.condition == Condition::Up && other.side == self.machines[machine].side;
-        let peers =
-            self.machines.iter().filter(|other| is_reachable(other) && is_reachable(&self.machines[machine]));
-        peers.map(|peer| peer.index).filter(|peer| *peer != machine).collect()
+        let is_reachable = |other: &Machine| {
+            other.condition == Condition::Up && other.side == self.machines[machine].side
+        };
+        let peers = self
+            .machines
+            .iter()
+            .filter(|other| is_reachable(other) && is_reachable(&self.machines[machine]));
+        peers
+            .map(|peer| peer.index)
+            .filter(|peer| *peer != machine)
+            .collect()
     }
 
     fn publish(&mut self, machine: usize, record: &Record) {
-        self.machines[machine].registry.receive(record.clone(), self.now_ms);
-        self.peers(machine).into_iter().for_each(|peer| self.send(peer, vec![record.clone()]));
+        self.machines[machine]
+            .registry
+            .receive(record.clone(), self.now_ms);
+        self.peers(machine)
+            .into_iter()
+            .for_each(|peer| self.send(peer, vec![record.clone()]));
     }
 
     /// Exchanges all records with up to eight peers, as a node does when it reconnects.
@@ -254,7 +312,10 @@ impl World {
 
     fn send(&mut self, receiver: usize, records: Vec<Record>) {
         let step = (self.now_ms + delay_ms(&mut self.random)).div_ceil(STEP_MS);
-        self.in_flight.entry(step).or_default().extend(records.into_iter().map(|record| (receiver, record)));
+        self.in_flight
+            .entry(step)
+            .or_default()
+            .extend(records.into_iter().map(|record| (receiver, record)));
     }
 }
 

@@ -59,7 +59,11 @@ impl Target {
 }
 
 async fn attach(options: &Options, replica: &Replica, request: Attach) -> Result<UnixStream> {
-    Ok(control::call::<Report>(options, PROGRAM, &Request::Attach(replica.clone(), request)).await?.1)
+    Ok(
+        control::call::<Report>(options, PROGRAM, &Request::Attach(replica.clone(), request))
+            .await?
+            .1,
+    )
 }
 
 impl Logs {
@@ -68,13 +72,15 @@ impl Logs {
         let print = async |replica: &Replica| {
             let name = format!("{}.{}", replica.ordinal, replica.workload);
             let format = |line: &[u8]| match (options.json, replicas.len()) {
-                (true, _) => {
-                    json!({"replica": name, "line": String::from_utf8_lossy(line)}).to_string().into()
-                }
+                (true, _) => json!({"replica": name, "line": String::from_utf8_lossy(line)})
+                    .to_string()
+                    .into(),
                 (false, 1) => line.to_vec(),
                 (false, _) => [name.as_bytes(), b": ", line].concat(),
             };
-            self.print(options, replica, format).await.inspect_err(|error| eprintln!("{name}: {error:#}"))
+            self.print(options, replica, format)
+                .await
+                .inspect_err(|error| eprintln!("{name}: {error:#}"))
         };
         let results = join_all(replicas.iter().map(print)).await;
         ensure!(results.iter().all(Result::is_ok), "the log is incomplete");
@@ -105,7 +111,11 @@ impl Logs {
                 }
             }
         }
-        if line.is_empty() { Ok(()) } else { print_line(format(&line)) }
+        if line.is_empty() {
+            Ok(())
+        } else {
+            print_line(format(&line))
+        }
     }
 }
 
@@ -113,9 +123,15 @@ impl Exec {
     /// Ends the process with the exit code of the command.
     pub(super) async fn run(self, options: &Options) -> Result<()> {
         let replicas = self.target.replicas(options).await?;
-        let replica = replicas.iter().min_by_key(|replica| replica.phase != Phase::Ready).context(BROKEN)?;
-        let request =
-            Attach::Exec { container: self.target.container, command: self.command, terminal: self.terminal };
+        let replica = replicas
+            .iter()
+            .min_by_key(|replica| replica.phase != Phase::Ready)
+            .context(BROKEN)?;
+        let request = Attach::Exec {
+            container: self.target.container,
+            command: self.command,
+            terminal: self.terminal,
+        };
         let (output, input) = attach(options, replica, request).await?.into_split();
         let cooked = tcgetattr(stdin()).ok().filter(|_| self.terminal);
         if let Some(mut raw) = cooked.clone() {

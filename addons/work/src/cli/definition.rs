@@ -83,16 +83,26 @@ struct File {
 
 impl Definition {
     pub(super) fn into_workload(self, topic: Option<String>) -> Result<Workload> {
-        let Some(path) = &self.file else { return self.merge(File::default(), topic) };
-        let text = std::fs::read_to_string(path)
-            .with_context(|| format!("cannot read {} (a command belongs after `--`)", path.display()))?;
-        let file = toml::from_str(&text).with_context(|| format!("cannot use {}", path.display()))?;
+        let Some(path) = &self.file else {
+            return self.merge(File::default(), topic);
+        };
+        let text = std::fs::read_to_string(path).with_context(|| {
+            format!(
+                "cannot read {} (a command belongs after `--`)",
+                path.display()
+            )
+        })?;
+        let file =
+            toml::from_str(&text).with_context(|| format!("cannot use {}", path.display()))?;
         self.merge(file, topic)
     }
 
     fn merge(self, file: File, topic: Option<String>) -> Result<Workload> {
         let variables = file.env.into_iter().map(|(key, value)| (key, text(value)));
-        let files = file.files.into_iter().map(|(path, text)| (path, BASE64.encode(text.as_bytes())));
+        let files = file
+            .files
+            .into_iter()
+            .map(|(path, text)| (path, BASE64.encode(text.as_bytes())));
         let image = self.image.or(file.image);
         let (command, arguments) = match self.entrypoint {
             Some(program) => (vec![program], self.command),
@@ -115,12 +125,18 @@ impl Definition {
             ..Container::default()
         };
         let is_exclusive = self.exclusive || file.exclusive;
-        let etcd_default = if is_exclusive { ETCD_MEMBERS_DEFAULT } else { 0 };
+        let etcd_default = if is_exclusive {
+            ETCD_MEMBERS_DEFAULT
+        } else {
+            0
+        };
         Ok(Workload {
             replicas: self.replicas.or(file.replicas).unwrap_or(1),
             template: Template {
                 containers: vec![container],
-                ports: either(self.port, file.port, quantity::port)?.into_iter().collect(),
+                ports: either(self.port, file.port, quantity::port)?
+                    .into_iter()
+                    .collect(),
                 health: self.health.or(file.health).unwrap_or_default(),
                 topic,
                 ..Template::default()
@@ -134,25 +150,40 @@ impl Definition {
     }
 }
 
-fn either<T>(option: Option<String>, key: Option<Value>, parse: fn(&str) -> Result<T>) -> Result<Option<T>> {
+fn either<T>(
+    option: Option<String>,
+    key: Option<Value>,
+    parse: fn(&str) -> Result<T>,
+) -> Result<Option<T>> {
     option.or(key.map(text)).as_deref().map(parse).transpose()
 }
 
 /// Converts a TOML value to text, so that numbers need no quotes.
 fn text(value: Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// A volume is named after its path, so it keeps its data when others are added.
 fn volumes(paths: Vec<String>) -> Result<BTreeMap<String, Volume>> {
     let mut volumes = BTreeMap::<String, Volume>::new();
     for path in paths {
-        let name = path.to_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-        let volume = Volume { name: name.trim_matches('-').into(), is_persistent: true, ..Volume::default() };
+        let name = path
+            .to_lowercase()
+            .replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+        let volume = Volume {
+            name: name.trim_matches('-').into(),
+            is_persistent: true,
+            ..Volume::default()
+        };
         if volume.name.is_empty() {
             bail!("{path:?} cannot be a volume: name a directory such as /srv/data");
         }
-        if let Some((other, _)) = volumes.iter().find(|(other, known)| **other != path && **known == volume) {
+        if let Some((other, _)) = volumes
+            .iter()
+            .find(|(other, known)| **other != path && **known == volume)
+        {
             bail!("the volumes {other} and {path} would share their data: rename one");
         }
         volumes.insert(path, volume);
@@ -167,7 +198,8 @@ mod tests {
     use super::*;
 
     fn workload(line: &str, file: &str) -> Result<Workload> {
-        let matches = Definition::augment_args(clap::Command::new("run")).get_matches_from(line.split(' '));
+        let matches =
+            Definition::augment_args(clap::Command::new("run")).get_matches_from(line.split(' '));
         Definition::from_arg_matches(&matches)?.merge(toml::from_str(file)?, None)
     }
 
@@ -175,20 +207,36 @@ mod tests {
     fn arguments_keep_the_entry_point_of_an_image() {
         let main = |line| workload(line, "").unwrap().template.containers.remove(0);
         let kept = main("run --image redis -- --save 60");
-        assert_eq!((kept.command.len(), kept.arguments.join(" ")), (0, "--save 60".into()));
-        assert_eq!(main("run --image redis --entrypoint sh -- -c id").command, ["sh"]);
+        assert_eq!(
+            (kept.command.len(), kept.arguments.join(" ")),
+            (0, "--save 60".into())
+        );
+        assert_eq!(
+            main("run --image redis --entrypoint sh -- -c id").command,
+            ["sh"]
+        );
         assert_eq!(main("run -- /bin/sleep 60").command, ["/bin/sleep", "60"]);
     }
 
     #[test]
     fn options_override_the_file() {
-        let file =
-            "command = ['/bin/db']\nmemory = '2G'\ncpus = 0.5\nport = 5432\nenv.N = 1\nfiles.'/a' = 'b'";
-        let db = workload("run --exclusive --volume /srv/db --memory 1G ./postgres.toml", file).unwrap();
+        let file = "command = ['/bin/db']\nmemory = '2G'\ncpus = 0.5\nport = 5432\nenv.N = 1\nfiles.'/a' = 'b'";
+        let db = workload(
+            "run --exclusive --volume /srv/db --memory 1G ./postgres.toml",
+            file,
+        )
+        .unwrap();
         let main = &db.template.containers[0];
-        assert_eq!((db.etcd_members, main.memory_bytes, main.millicpus), (3, 1 << 30, 500));
         assert_eq!(
-            [&main.environment["N"], &main.files["/a"], &main.volumes["/srv/db"].name],
+            (db.etcd_members, main.memory_bytes, main.millicpus),
+            (3, 1 << 30, 500)
+        );
+        assert_eq!(
+            [
+                &main.environment["N"],
+                &main.files["/a"],
+                &main.volumes["/srv/db"].name
+            ],
             ["1", "Yg==", "srv-db"]
         );
         assert!(workload("run", "replica = 2").is_err());

@@ -7,8 +7,13 @@ use work_model::Port;
 pub(super) fn bytes(text: &str) -> Result<u64> {
     let upper = text.to_uppercase();
     let short = upper.trim_end_matches(['I', 'B']);
-    let parse = |(unit, power)| Some(short.strip_suffix(unit)?.parse::<f64>().ok()? * 1024_f64.powi(power));
-    let bytes = "KMGT".chars().zip(1..).find_map(parse).filter(|bytes| bytes.is_finite() && *bytes >= 1.0);
+    let parse =
+        |(unit, power)| Some(short.strip_suffix(unit)?.parse::<f64>().ok()? * 1024_f64.powi(power));
+    let bytes = "KMGT"
+        .chars()
+        .zip(1..)
+        .find_map(parse)
+        .filter(|bytes| bytes.is_finite() && *bytes >= 1.0);
     Ok(bytes.with_context(|| format!("{text} is not a size such as 512M or 4G"))? as u64)
 }
 
@@ -23,9 +28,16 @@ pub(super) fn millicpus(text: &str) -> Result<u32> {
 
 pub(super) fn port(text: &str) -> Result<Port> {
     let udp = text.strip_prefix("udp/");
-    let number = udp.or(text.strip_prefix("tcp/")).unwrap_or(text).parse().ok();
+    let number = udp
+        .or(text.strip_prefix("tcp/"))
+        .unwrap_or(text)
+        .parse()
+        .ok();
     let number = number.with_context(|| format!("{text} is not a port such as 8080 or udp/53"))?;
-    Ok(Port { number, is_udp: udp.is_some() })
+    Ok(Port {
+        number,
+        is_udp: udp.is_some(),
+    })
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String)> {
@@ -39,7 +51,14 @@ mod tests {
 
     #[test]
     fn a_size_needs_a_unit() {
-        assert_eq!(["1G", "0.5gib", "64M"].map(|text| bytes(text).unwrap()), [1 << 30, 1 << 29, 1 << 26]);
-        assert!(["512", "-1G", "infG", "G", ""].iter().all(|text| bytes(text).is_err()));
+        assert_eq!(
+            ["1G", "0.5gib", "64M"].map(|text| bytes(text).unwrap()),
+            [1 << 30, 1 << 29, 1 << 26]
+        );
+        assert!(
+            ["512", "-1G", "infG", "G", ""]
+                .iter()
+                .all(|text| bytes(text).is_err())
+        );
     }
 }

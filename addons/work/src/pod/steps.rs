@@ -46,11 +46,22 @@ impl Steps {
         program: Option<Rc<Program>>,
         events: mpsc::UnboundedSender<(Step, Event)>,
     ) -> Self {
-        Self { agent, pod, program, events, guard: Mutex::default(), api: account::ApiServer::default() }
+        Self {
+            agent,
+            pod,
+            program,
+            events,
+            guard: Mutex::default(),
+            api: account::ApiServer::default(),
+        }
     }
 
     /// Runs a step, and sends its result. Only `Start` needs `admitted`.
-    pub(super) async fn perform(self: Rc<Self>, step: Step, admitted: Option<Box<work_model::Pod>>) {
+    pub(super) async fn perform(
+        self: Rc<Self>,
+        step: Step,
+        admitted: Option<Box<work_model::Pod>>,
+    ) {
         let succeeded = || self.send(step, Event::Succeeded);
         let result = match step {
             Step::Guest => guest::keep(&self.agent, &self.pod, &self.api, succeeded).await,
@@ -62,7 +73,13 @@ impl Steps {
             Step::Stop => self.stop().await,
             Step::Leave => self.leave().await,
         };
-        self.send(step, result.map_or_else(|error| Event::Failed(error_text(&error)), |()| Event::Succeeded));
+        self.send(
+            step,
+            result.map_or_else(
+                |error| Event::Failed(error_text(&error)),
+                |()| Event::Succeeded,
+            ),
+        );
     }
 
     fn send(&self, step: Step, event: Event) {
@@ -70,34 +87,61 @@ impl Steps {
     }
 
     async fn admit(&self) -> Result<()> {
-        let program = self.program.as_ref().context("an adopted pod cannot start again")?;
+        let program = self
+            .program
+            .as_ref()
+            .context("an adopted pod cannot start again")?;
         let waiting = |reason| self.send(Step::Admit, Event::Waiting(reason));
         let vwire = guest::attached(&self.agent, &self.pod.name).await?;
         let mut pod = self.describe(program, vwire)?;
         if program.needs_images() {
             waiting("pulling its images".into());
         }
-        let digests = self.agent.provide_images(&self.pod.context.slot, program, &mut pod.containers).await?;
+        let digests = self
+            .agent
+            .provide_images(&self.pod.context.slot, program, &mut pod.containers)
+            .await?;
         self.send(Step::Admit, Event::Pulled(digests.clone()));
-        pod.context = serde_json::to_string(&Context { digests, ..self.pod.context.clone() })?;
-        self.guard().await?.admit(&mut pod, |reason| waiting(format!("waiting for etcd: {reason}"))).await;
+        pod.context = serde_json::to_string(&Context {
+            digests,
+            ..self.pod.context.clone()
+        })?;
+        self.guard()
+            .await?
+            .admit(&mut pod, |reason| {
+                waiting(format!("waiting for etcd: {reason}"))
+            })
+            .await;
         self.agent.bind_claims(&mut pod.containers).await?;
         self.send(Step::Admit, Event::Admitted(pod.into()));
         Ok(())
     }
 
     async fn start(&self, admitted: Option<Box<work_model::Pod>>) -> Result<()> {
-        self.agent.runner.act(&self.pod.name, Action::Start(*admitted.context("it was not admitted")?)).await
+        self.agent
+            .runner
+            .act(
+                &self.pod.name,
+                Action::Start(*admitted.context("it was not admitted")?),
+            )
+            .await
     }
 
     async fn hold(&self) -> Result<()> {
-        let extend = async |fence_ms| self.agent.runner.act(&self.pod.name, Action::Extend(fence_ms)).await;
+        let extend = async |fence_ms| {
+            self.agent
+                .runner
+                .act(&self.pod.name, Action::Extend(fence_ms))
+                .await
+        };
         bail!(self.guard().await?.hold(extend).await)
     }
 
     async fn run_messages(&self) -> Result<()> {
         let Self { agent, pod, .. } = self;
-        let Some((filter, command)) = &pod.context.messages else { return Ok(()) };
+        let Some((filter, command)) = &pod.context.messages else {
+            return Ok(());
+        };
         let slot = &pod.context.slot;
         agent.require_subscriber(&slot.workload, filter)?;
         let attach = async |request| {
@@ -109,16 +153,30 @@ impl Steps {
             self.send(Step::Messages, Event::Succeeded);
             Ok(())
         };
-        let jobs = jobs::run(&agent.options, &slot.workload, slot.ordinal, filter, command, attach);
+        let jobs = jobs::run(
+            &agent.options,
+            &slot.workload,
+            slot.ordinal,
+            filter,
+            command,
+            attach,
+        );
         tokio::try_join!(jobs, recover).map(drop)
     }
 
     /// The machine's owner need not wait for a long grace period.
     async fn stop(&self) -> Result<()> {
         let Self { agent, pod, .. } = self;
-        let _ends_with_the_guest = timeout(DAEMON_TIMEOUT, guest::withdraw(agent, &pod.name, &[])).await;
+        let _ends_with_the_guest =
+            timeout(DAEMON_TIMEOUT, guest::withdraw(agent, &pod.name, &[])).await;
         let kill = async {
-            drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_none()).await);
+            drop(
+                agent
+                    .settings
+                    .subscribe()
+                    .wait_for(|settings| settings.offer.is_none())
+                    .await,
+            );
             sleep(WITHDRAWAL_GRACE).await;
             agent.runner.act(&pod.name, Action::Kill).await?;
             std::future::pending::<Result<Infallible>>().await
@@ -145,7 +203,11 @@ impl Steps {
             ordinal: pod.context.slot.ordinal,
             head: pod.context.head.clone(),
             is_exclusive: pod.context.is_exclusive,
-            machine: Founder { node: agent.node.id.clone(), name, disk: agent.settings.borrow().disk },
+            machine: Founder {
+                node: agent.node.id.clone(),
+                name,
+                disk: agent.settings.borrow().disk,
+            },
             domain,
             directory: agent.directory.clone(),
             state: agent.state.subscribe(),
@@ -166,7 +228,9 @@ impl Steps {
             containers[0].command = jobs::IDLE.map(Into::into).into();
             containers[0].arguments = vec![];
         }
-        let unchecked_port = context.port.filter(|port| !port.is_udp && context.health.is_none());
+        let unchecked_port = context
+            .port
+            .filter(|port| !port.is_udp && context.health.is_none());
         Ok(work_model::Pod {
             name: self.pod.name.clone(),
             containers,
@@ -176,7 +240,10 @@ impl Steps {
             subdomain: context.subdomain.clone(),
             namespace: Key::split(&context.slot.workload).1.into(),
             resolver: template.resolver.clone(),
-            restart: program.workload.job().map_or(Restart::Always, |job| job.restart),
+            restart: program
+                .workload
+                .job()
+                .map_or(Restart::Always, |job| job.restart),
             stop_grace_s: template.stop_grace_s,
             awaited_port: unchecked_port.map(|port| port.number),
             logins: self.agent.logins(template)?,
@@ -185,7 +252,12 @@ impl Steps {
     }
 
     /// Adds the variables and files that are known only now.
-    fn complete(&self, container: &mut Container, program: &Program, vwire: &api::Wire) -> Result<()> {
+    fn complete(
+        &self,
+        container: &mut Container,
+        program: &Program,
+        vwire: &api::Wire,
+    ) -> Result<()> {
         let slot = &self.pod.context.slot;
         imports::resolve(container, |key| self.agent.data(key))?;
         if program.workload.template.has_service_links {
@@ -200,7 +272,9 @@ impl Steps {
             ("HOPMESH_ADDRESS", self.fact(Fact::PodAddress, vwire)),
             ("HOPMESH_DOMAIN", vwire.domain.clone()),
         ];
-        container.environment.extend(identity.map(|(name, value)| (name.into(), value)));
+        container
+            .environment
+            .extend(identity.map(|(name, value)| (name.into(), value)));
         imports::add_facts(container, |fact| self.fact(fact, vwire));
         if let Some(credentials) = &self.pod.context.credentials {
             account::mount(container, credentials);
@@ -209,8 +283,16 @@ impl Steps {
     }
 
     fn fact(&self, fact: Fact, vwire: &api::Wire) -> String {
-        let Context { slot, started_unix, .. } = &self.pod.context;
-        let offer = self.agent.settings.borrow().offer.clone().unwrap_or_default();
+        let Context {
+            slot, started_unix, ..
+        } = &self.pod.context;
+        let offer = self
+            .agent
+            .settings
+            .borrow()
+            .offer
+            .clone()
+            .unwrap_or_default();
         match fact {
             Fact::PodName => super::name(Key::split(&slot.workload).0, slot.ordinal),
             Fact::PodUid => pod_uid(slot.uid, slot.ordinal, *started_unix),
@@ -220,7 +302,10 @@ impl Steps {
             Fact::NodeName => self.agent.mirror.borrow().node_name.clone(),
             Fact::NodeAddress => {
                 let addresses = self.agent.access.addresses(&self.agent.node.id);
-                addresses.first().map(ToString::to_string).unwrap_or_default()
+                addresses
+                    .first()
+                    .map(ToString::to_string)
+                    .unwrap_or_default()
             }
             Fact::OfferedMemory(unit) => offer.memory_bytes.div_ceil(unit.max(1)).to_string(),
             Fact::OfferedCpu(unit) => offer.millicpus.div_ceil(unit.max(1)).to_string(),

@@ -36,7 +36,9 @@ pub struct StreamOptions<P: 'static> {
 /// # Errors
 /// If the link fails, or has too many streams.
 pub async fn open_stream(mut sender: Sender, protocol: &str) -> Result<Option<Stream>> {
-    let response = sender.send_request(hyper::Request::connect(protocol).body(Full::default())?).await?;
+    let response = sender
+        .send_request(hyper::Request::connect(protocol).body(Full::default())?)
+        .await?;
     if !response.status().is_success() {
         return Ok(None);
     }
@@ -65,15 +67,22 @@ impl<P: AsRef<str> + Copy> StreamOptions<P> {
         streams: &watch::Sender<u64>,
         serve: impl Fn(P, Stream) -> F + 'static,
     ) -> Result<Response> {
-        let authority = request.uri().authority().filter(|_| request.method() == Method::CONNECT);
-        let is_requested = |known: &&P| authority.is_some_and(|authority| authority == known.as_ref());
+        let authority = request
+            .uri()
+            .authority()
+            .filter(|_| request.method() == Method::CONNECT);
+        let is_requested =
+            |known: &&P| authority.is_some_and(|authority| authority == known.as_ref());
         let Some(&protocol) = self.protocols.iter().find(is_requested) else {
             return Ok(hyper::Response::builder()
                 .status(StatusCode::NOT_IMPLEMENTED)
                 .body(Full::default())?);
         };
         // HTTP/2 no longer counts a stream that the client has reset, but its task may still run.
-        ensure!(streams.receiver_count() < self.streams_max as usize, "too many streams");
+        ensure!(
+            streams.receiver_count() < self.streams_max as usize,
+            "too many streams"
+        );
         let in_use = streams.subscribe();
         streams.send_modify(|count| *count += 1);
         spawn_local(async move {
@@ -115,8 +124,12 @@ mod tests {
         stream_window: None,
         connection_window: None,
     };
-    const STREAMS: StreamOptions<&str> =
-        StreamOptions { protocols: &["one:1", "two:1"], streams_max: 2, grace: LONG, idle_timeout: LONG };
+    const STREAMS: StreamOptions<&str> = StreamOptions {
+        protocols: &["one:1", "two:1"],
+        streams_max: 2,
+        grace: LONG,
+        idle_timeout: LONG,
+    };
 
     /// Links to a server that writes the protocol to each stream, and then runs `rest`.
     async fn link<F: Future + 'static>(
@@ -124,7 +137,9 @@ mod tests {
         rest: fn(Stream) -> F,
     ) -> (Sender, JoinHandle<Result<()>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         let (socket, _) = listener.accept().await.unwrap();
         let greet = move |protocol: &'static str, mut stream: Stream| async move {
             stream.write_all(protocol.as_bytes()).await.unwrap();
@@ -141,7 +156,10 @@ mod tests {
     }
 
     async fn open_and_read(sender: &Sender, protocol: &str) -> Stream {
-        let mut stream = open_stream(sender.clone(), protocol).await.unwrap().unwrap();
+        let mut stream = open_stream(sender.clone(), protocol)
+            .await
+            .unwrap()
+            .unwrap();
         let mut greeting = [0; 5];
         stream.read_exact(&mut greeting).await.unwrap();
         assert_eq!(greeting, protocol.as_bytes());
@@ -152,7 +170,12 @@ mod tests {
     async fn only_listed_protocols_are_served() {
         let test = async {
             let (sender, _server) = link(STREAMS, until_closed).await;
-            assert!(open_stream(sender.clone(), "one:2").await.unwrap().is_none());
+            assert!(
+                open_stream(sender.clone(), "one:2")
+                    .await
+                    .unwrap()
+                    .is_none()
+            );
             open_and_read(&sender, "one:1").await;
             open_and_read(&sender, "two:1").await;
         };
@@ -173,7 +196,11 @@ mod tests {
     #[tokio::test]
     async fn a_link_without_streams_closes() {
         let test = async {
-            let streams = StreamOptions { grace: Duration::ZERO, idle_timeout: Duration::ZERO, ..STREAMS };
+            let streams = StreamOptions {
+                grace: Duration::ZERO,
+                idle_timeout: Duration::ZERO,
+                ..STREAMS
+            };
             let (_sender, server) = link(streams, until_closed).await;
             server.await.unwrap().unwrap();
         };

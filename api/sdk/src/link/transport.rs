@@ -16,7 +16,8 @@ use crate::LocalExecutor;
 /// The client's handle of a link. It is cheap to clone.
 pub type Sender = client::conn::http2::SendRequest<Full<Bytes>>;
 /// The future that drives the client's end of a link until it closes.
-pub type Connection = client::conn::http2::Connection<TokioIo<TcpStream>, Full<Bytes>, TokioExecutor>;
+pub type Connection =
+    client::conn::http2::Connection<TokioIo<TcpStream>, Full<Bytes>, TokioExecutor>;
 /// A request that the server has received.
 pub type Request = hyper::Request<Incoming>;
 /// The server's response.
@@ -70,13 +71,16 @@ impl LinkOptions {
         if let Some(streams_max) = streams_max {
             builder.max_concurrent_streams(streams_max);
         }
-        Ok(builder.serve_connection(TokioIo::new(socket), hyper::service::service_fn(respond)).await?)
+        Ok(builder
+            .serve_connection(TokioIo::new(socket), hyper::service::service_fn(respond))
+            .await?)
     }
 
     fn detect_silence(&self, socket: &TcpStream) -> io::Result<()> {
         let socket = SockRef::from(socket);
         if let Some(Keepalive { idle, interval }) = self.keepalive {
-            socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(interval))?;
+            socket
+                .set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(interval))?;
         }
         socket.set_tcp_user_timeout(Some(self.ack_timeout))
     }

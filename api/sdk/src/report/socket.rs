@@ -30,19 +30,27 @@ pub async fn serve(options: &Options, program: &str, report: impl Fn() -> Report
                 vec!["only operators may see its problems: run `sudo hopmesh status`".to_owned()];
         }
         report.problems.truncate(REPORT_PROBLEMS_MAX);
-        report.problems.iter_mut().for_each(|text| *text = abbreviate(text, REPORT_PROBLEM_LENGTH_MAX));
+        report
+            .problems
+            .iter_mut()
+            .for_each(|text| *text = abbreviate(text, REPORT_PROBLEM_LENGTH_MAX));
         caller.reply(Ok(report)).await;
     };
     match Socket::bind(&options.socket(program).with_extension(EXTENSION)) {
         Ok(socket) => control::serve(&socket, answer).await,
         Err(error) => {
-            tracing::warn!("`hopmesh status` and the metrics will lack the details of this service: {error}");
+            tracing::warn!(
+                "`hopmesh status` and the metrics will lack the details of this service: {error}"
+            );
             std::future::pending().await
         }
     }
 }
 
-pub(super) async fn gather(network: &str, state_dir: Option<&Path>) -> BTreeMap<&'static str, Health> {
+pub(super) async fn gather(
+    network: &str,
+    state_dir: Option<&Path>,
+) -> BTreeMap<&'static str, Health> {
     let mut checks = JoinSet::new();
     for program in PROGRAMS {
         let unit = format!("hopmesh-{program}@{network}");
@@ -51,7 +59,10 @@ pub(super) async fn gather(network: &str, state_dir: Option<&Path>) -> BTreeMap<
             socket: Paths::socket_of(program, network, state_dir),
             starter: match state_dir {
                 Some(_) => Starter::User,
-                None => Starter::Systemd { link: format!("{ENABLED_UNITS}/{unit}.service").into(), unit },
+                None => Starter::Systemd {
+                    link: format!("{ENABLED_UNITS}/{unit}.service").into(),
+                    unit,
+                },
             },
         };
         checks.spawn(async move { Some((program, service.check().await?)) });
@@ -85,7 +96,10 @@ impl Service {
     async fn ask(&self) -> Result<Option<Report>> {
         let Some(mut stream) = connect(&self.socket.with_extension(EXTENSION)).await? else {
             // The service still waits for the node, or its version has no reports.
-            let running = |_| Report { summary: "running".to_owned(), ..Report::default() };
+            let running = |_| Report {
+                summary: "running".to_owned(),
+                ..Report::default()
+            };
             return Ok(connect(&self.socket).await?.map(running));
         };
         control::write(&mut stream, &()).await?;
@@ -95,17 +109,26 @@ impl Service {
 
     /// Returns `None` if the service is not expected to run.
     fn stopped(&self) -> Option<Trouble> {
-        let Self { program, socket, starter } = self;
+        let Self {
+            program,
+            socket,
+            starter,
+        } = self;
         match starter {
             // After the removal of the package, the link leads nowhere.
             Starter::Systemd { unit, link } => link.exists().then(|| Trouble {
                 reason: "the service is enabled, but not running".to_owned(),
-                to_do: format!("see `journalctl -u {unit}`, then run `sudo systemctl restart {unit}`"),
+                to_do: format!(
+                    "see `journalctl -u {unit}`, then run `sudo systemctl restart {unit}`"
+                ),
             }),
             // An orderly stop removes the socket.
             Starter::User => socket.exists().then(|| Trouble {
                 reason: "the service has crashed or was killed".to_owned(),
-                to_do: format!("start it again with `hopmesh {program} run`, or delete {}", socket.display()),
+                to_do: format!(
+                    "start it again with `hopmesh {program} run`, or delete {}",
+                    socket.display()
+                ),
             }),
         }
     }
@@ -115,9 +138,15 @@ impl Service {
             Starter::Systemd { unit, .. } => {
                 format!("see `journalctl -u {unit}`, then run `sudo systemctl restart {unit}`")
             }
-            Starter::User => format!("end it, and start it again with `hopmesh {} run`", self.program),
+            Starter::User => format!(
+                "end it, and start it again with `hopmesh {} run`",
+                self.program
+            ),
         };
-        Trouble { reason: format!("the service gives no report ({error})"), to_do }
+        Trouble {
+            reason: format!("the service gives no report ({error})"),
+            to_do,
+        }
     }
 }
 
@@ -126,7 +155,9 @@ async fn connect(path: &Path) -> Result<Option<UnixStream>> {
     match UnixStream::connect(path).await {
         Ok(stream) => Ok(Some(stream)),
         // A path that is too long for a socket fails in another way.
-        Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) || !path.exists() => Ok(None),
+        Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) || !path.exists() => {
+            Ok(None)
+        }
         Err(error) => Err(error.into()),
     }
 }

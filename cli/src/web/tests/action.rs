@@ -28,8 +28,13 @@ fn only<R>(requests: &Receiver<R>) -> R {
 }
 
 fn post(site: &Site, headers: &str, body: &str) -> HttpResponse {
-    let head = format!("POST /action HTTP/1.1\r\nHost: 127.0.0.1:{}\r\n{headers}", site.port);
-    HttpResponse::of(&site.talk(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes()))
+    let head = format!(
+        "POST /action HTTP/1.1\r\nHost: 127.0.0.1:{}\r\n{headers}",
+        site.port
+    );
+    HttpResponse::of(
+        &site.talk(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes()),
+    )
 }
 
 #[test]
@@ -50,8 +55,18 @@ fn the_cookie_alone_changes_nothing() {
         assert_eq!(post(&site, &headers, REVOKE).status, 403, "{headers}");
     }
     let digits = key.trim().split_once(' ').unwrap().1;
-    for path in ["/", "/assets/main.js", "/assets/style/base.css", "/view/status", "/action", &site.token] {
-        assert!(!format!("{:?}", site.get(path, &cookie)).contains(digits), "{path} must not reveal the key");
+    for path in [
+        "/",
+        "/assets/main.js",
+        "/assets/style/base.css",
+        "/view/status",
+        "/action",
+        &site.token,
+    ] {
+        assert!(
+            !format!("{:?}", site.get(path, &cookie)).contains(digits),
+            "{path} must not reveal the key"
+        );
     }
     let both = cookie + &key;
     let get = site.get("/action", &both);
@@ -90,7 +105,11 @@ fn an_incomplete_guest_configuration_has_no_qr_code() {
     let daemon = daemon().on(|_: api::AddGuestRequest| Ok(api::AddGuestReply::default()));
     let site = Site::new(daemon.directory());
     let (cookie, key) = site.secrets();
-    let answer = post(&site, &(cookie + &key), r#"{"add_guest": {"name": "phone", "full_tunnel": false}}"#);
+    let answer = post(
+        &site,
+        &(cookie + &key),
+        r#"{"add_guest": {"name": "phone", "full_tunnel": false}}"#,
+    );
     let report: Value = serde_json::from_str(&answer.body).unwrap();
     assert_eq!(report["qr"], json!([]));
     assert!(answer.body.contains("# Endpoint"), "{answer:?}");

@@ -14,18 +14,29 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let (auth, url) = Auth::new("127.0.0.1:8080".parse().unwrap());
-        let token = url.strip_prefix("http://127.0.0.1:8080/?token=").unwrap().to_owned();
+        let token = url
+            .strip_prefix("http://127.0.0.1:8080/?token=")
+            .unwrap()
+            .to_owned();
         Self { auth, token }
     }
 
     fn opened() -> Self {
         let mut fixture = Self::new();
         let path = format!("/?token={}", fixture.token);
-        assert_eq!(fixture.ask("GET", &path, &[("host", "127.0.0.1:8080")]), Ok(Resource::Cookie));
+        assert_eq!(
+            fixture.ask("GET", &path, &[("host", "127.0.0.1:8080")]),
+            Ok(Resource::Cookie)
+        );
         fixture
     }
 
-    fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Resource, AuthError> {
+    fn ask(
+        &mut self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Resource, AuthError> {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -53,7 +64,13 @@ fn the_token_is_long_and_works_once() {
     assert_eq!(fixture.token.len(), 64);
     assert_ne!(fixture.token, Fixture::new().token);
     let path = format!("/?token={}", fixture.token);
-    for wrong in ["", "0", &path[9..], &format!("{}0", &path[8..]), &"0".repeat(64)] {
+    for wrong in [
+        "",
+        "0",
+        &path[9..],
+        &format!("{}0", &path[8..]),
+        &"0".repeat(64),
+    ] {
         assert_eq!(
             fixture.ask("GET", &format!("/?token={wrong}"), &[HERE]),
             Err(AuthError::Token),
@@ -73,13 +90,19 @@ fn the_token_is_long_and_works_once() {
 fn a_request_rejected_for_another_reason_does_not_consume_the_token() {
     let mut fixture = Fixture::new();
     let path = format!("/?token={}", fixture.token);
-    assert_eq!(fixture.ask("GET", &path, &[("host", "evil.example:8080")]), Err(AuthError::Host));
+    assert_eq!(
+        fixture.ask("GET", &path, &[("host", "evil.example:8080")]),
+        Err(AuthError::Host)
+    );
     assert_eq!(
         fixture.ask("HEAD", &path, &[HERE]),
         Err(AuthError::Method),
         "a link preview must be rejected"
     );
-    assert_eq!(fixture.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]), Err(AuthError::Origin));
+    assert_eq!(
+        fixture.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]),
+        Err(AuthError::Origin)
+    );
     assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
 }
 
@@ -96,7 +119,12 @@ fn every_resource_requires_the_cookie() {
     ] {
         assert_eq!(fixture.ask_known(path, &[HERE]), Ok(resource));
         assert_eq!(fixture.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
-        for cookie in ["hopmesh-8080=", "hopmesh-8080=0123", "hopmesh-8081=x; a=b", "hopmesh-8080"] {
+        for cookie in [
+            "hopmesh-8080=",
+            "hopmesh-8080=0123",
+            "hopmesh-8081=x; a=b",
+            "hopmesh-8080",
+        ] {
             assert_eq!(
                 fixture.ask("GET", path, &[HERE, ("cookie", cookie)]),
                 Err(AuthError::Cookie),
@@ -104,11 +132,23 @@ fn every_resource_requires_the_cookie() {
             );
         }
     }
-    assert_eq!(fixture.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]), Ok(file("/")));
-    for path in
-        ["/../etc/passwd", "/assets/../auth.rs", "/view/policy", "/view/dns", "/view/log", "/view/invites"]
-    {
-        assert_eq!(fixture.ask_known(path, &[HERE]), Err(AuthError::Path), "{path}");
+    assert_eq!(
+        fixture.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]),
+        Ok(file("/"))
+    );
+    for path in [
+        "/../etc/passwd",
+        "/assets/../auth.rs",
+        "/view/policy",
+        "/view/dns",
+        "/view/log",
+        "/view/invites",
+    ] {
+        assert_eq!(
+            fixture.ask_known(path, &[HERE]),
+            Err(AuthError::Path),
+            "{path}"
+        );
     }
     assert_eq!(
         fixture.ask("GET", "/nothing", &[HERE]),
@@ -116,7 +156,10 @@ fn every_resource_requires_the_cookie() {
         "an unauthorized request must not learn which paths exist"
     );
     let cookie = fixture.auth.cookie();
-    assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
+    assert!(
+        cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"),
+        "{cookie}"
+    );
     assert!(!cookie.contains(&fixture.token));
 }
 
@@ -134,19 +177,35 @@ fn only_loopback_host_headers_are_accepted() {
         "localhost:8080.evil.example",
         "",
     ] {
-        assert_eq!(fixture.ask_known("/", &[("host", host)]), Err(AuthError::Host), "{host}");
+        assert_eq!(
+            fixture.ask_known("/", &[("host", host)]),
+            Err(AuthError::Host),
+            "{host}"
+        );
     }
     assert_eq!(fixture.ask_known("/", &[]), Err(AuthError::Host));
-    assert_eq!(fixture.ask_known("/", &[HERE, ("host", "evil.example")]), Err(AuthError::Host));
-    assert_eq!(fixture.ask_known("http://evil.example/", &[HERE]), Err(AuthError::Host));
-    assert_eq!(fixture.ask_known("http://127.0.0.1:8080/", &[HERE]), Ok(file("/")));
+    assert_eq!(
+        fixture.ask_known("/", &[HERE, ("host", "evil.example")]),
+        Err(AuthError::Host)
+    );
+    assert_eq!(
+        fixture.ask_known("http://evil.example/", &[HERE]),
+        Err(AuthError::Host)
+    );
+    assert_eq!(
+        fixture.ask_known("http://127.0.0.1:8080/", &[HERE]),
+        Ok(file("/"))
+    );
 }
 
 #[test]
 fn cross_origin_requests_are_rejected_despite_the_cookie() {
     let mut fixture = Fixture::opened();
-    let fine =
-        [("origin", "http://127.0.0.1:8080"), ("sec-fetch-site", "same-origin"), ("sec-fetch-site", "none")];
+    let fine = [
+        ("origin", "http://127.0.0.1:8080"),
+        ("sec-fetch-site", "same-origin"),
+        ("sec-fetch-site", "none"),
+    ];
     for header in fine {
         assert_eq!(
             fixture.ask_known("/view/status", &[HERE, header]),
@@ -162,14 +221,24 @@ fn cross_origin_requests_are_rejected_despite_the_cookie() {
         ("sec-fetch-site", "cross-site"),
         ("sec-fetch-site", "same-site"),
     ] {
-        assert_eq!(fixture.ask_known("/view/status", &[HERE, header]), Err(AuthError::Origin), "{header:?}");
+        assert_eq!(
+            fixture.ask_known("/view/status", &[HERE, header]),
+            Err(AuthError::Origin),
+            "{header:?}"
+        );
     }
 }
 
 #[test]
 fn the_page_itself_accepts_only_get() {
     let mut fixture = Fixture::opened();
-    for method in ["POST", "PUT", "DELETE", "OPTIONS", "CONNECT", "HEAD", "BREW"] {
-        assert_eq!(fixture.ask(method, "/", &[HERE]), Err(AuthError::Method), "{method}");
+    for method in [
+        "POST", "PUT", "DELETE", "OPTIONS", "CONNECT", "HEAD", "BREW",
+    ] {
+        assert_eq!(
+            fixture.ask(method, "/", &[HERE]),
+            Err(AuthError::Method),
+            "{method}"
+        );
     }
 }

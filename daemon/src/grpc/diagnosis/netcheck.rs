@@ -19,7 +19,10 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
         observed: view
             .observed
             .iter()
-            .map(|seen| api::Observation { address: seen.address.to_string(), observer: seen.by.clone() })
+            .map(|seen| api::Observation {
+                address: seen.address.to_string(),
+                observer: seen.by.clone(),
+            })
             .collect(),
         reflexive: texts(&view.reflexive),
         candidates: texts(&view.candidates),
@@ -30,7 +33,11 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
             has_address: view.ipv6.has_address,
             reachability: reach(view.ipv6.reach).into(),
         }),
-        anchors: view.anchors.iter().map(|view| anchor(view, reachability)).collect(),
+        anchors: view
+            .anchors
+            .iter()
+            .map(|view| anchor(view, reachability))
+            .collect(),
         is_anchor: view.is_anchor,
         nat64_prefix: reachability.nat64.map(|prefix| prefix.to_string()),
         lan: view.beacons.map(|beacons| api::Lan { beacons }),
@@ -43,7 +50,9 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
         keepalive_s: view.keepalive.map(|interval| interval.as_secs_f64()),
         problems: texts(&problems),
         problem_details: problems.iter().map(api::Problem::from).collect(),
-        web_access: Some(api::WebAccess { members: texts(&view.web_members) }),
+        web_access: Some(api::WebAccess {
+            members: texts(&view.web_members),
+        }),
     }
 }
 
@@ -54,7 +63,9 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
     let mut problems = vec![];
     match (view.udp, view.tcp) {
         (Blocked, Blocked) => problems.push(Problem::UdpAndTcpBlocked),
-        (Blocked, tcp) => problems.push(Problem::UdpBlocked { uses_tcp: tcp == Works }),
+        (Blocked, tcp) => problems.push(Problem::UdpBlocked {
+            uses_tcp: tcp == Works,
+        }),
         (_, _) if view.candidates.is_empty() => problems.push(Problem::NoAddress),
         (_, _) => {}
     }
@@ -62,8 +73,10 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
     let profile = &view.profile;
     let is_mapped = matches!(reachability.port_mapping, PortMappingView::Mapped { .. });
     let accepts_any_source = is_mapped || profile.filtering == Dependence::EndpointIndependent;
-    let is_hard =
-        matches!(profile.mapping, Dependence::AddressDependent | Dependence::AddressAndPortDependent);
+    let is_hard = matches!(
+        profile.mapping,
+        Dependence::AddressDependent | Dependence::AddressAndPortDependent
+    );
     if is_hard && !accepts_any_source {
         problems.push(Problem::HardNat);
     }
@@ -73,7 +86,10 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
         problems.push(Problem::NoAnchor);
     }
 
-    if reachability.dht.is_some_and(|dht| dht.is_enabled && !dht.is_bootstrapped) {
+    if reachability
+        .dht
+        .is_some_and(|dht| dht.is_enabled && !dht.is_bootstrapped)
+    {
         problems.push(Problem::DhtSilent);
     }
     problems
@@ -84,7 +100,13 @@ pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
     api::WhyReply {
         node: view.name.to_string(),
         id: view.node.to_string(),
-        path: Some(path(&view.path, view.round_trip, view.loss_per_mille, view.mtu, reachability)),
+        path: Some(path(
+            &view.path,
+            view.round_trip,
+            view.loss_per_mille,
+            view.mtu,
+            reachability,
+        )),
         local_nat: Some(nat(&view.ours)),
         remote_nat: view.theirs.as_ref().map(nat),
         attempts: view.attempts.iter().map(attempt).collect(),
@@ -97,7 +119,11 @@ pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
 
 /// The nodes of the mesh and the connections between them.
 pub(super) fn mesh(view: &MeshView) -> api::MeshReply {
-    let names: BTreeMap<_, _> = view.nodes.iter().map(|node| (node.node, node.name.to_string())).collect();
+    let names: BTreeMap<_, _> = view
+        .nodes
+        .iter()
+        .map(|node| (node.node, node.name.to_string()))
+        .collect();
     let link = |(other, round_trip): (&NodeId, &Duration)| api::MeshLink {
         node: names.get(other).cloned().unwrap_or_default(),
         id: other.to_string(),
@@ -132,7 +158,9 @@ fn attempt(view: &WhyAttempt) -> api::Attempt {
 }
 
 fn anchor(view: &overlay::AnchorView, reachability: &Reachability) -> api::Anchor {
-    let direct = overlay::PathView::Direct { remote: view.remote };
+    let direct = overlay::PathView::Direct {
+        remote: view.remote,
+    };
     api::Anchor {
         name: view.name.to_string(),
         id: view.node.to_string(),
@@ -184,10 +212,17 @@ fn port_mapping(view: &PortMappingView) -> api::PortMapping {
         PortMappingView::Unknown => (Unspecified, "not known".to_owned()),
         PortMappingView::Off => (Off, "off in the configuration".to_owned()),
         PortMappingView::Asking => (Requesting, "asking the router".to_owned()),
-        PortMappingView::Mapped { protocol, external } => (Mapped, format!("{external} via {protocol}")),
+        PortMappingView::Mapped { protocol, external } => {
+            (Mapped, format!("{external} via {protocol}"))
+        }
         PortMappingView::Failed { why } => (Failed, format!("none: {why}")),
     };
-    let mut mapping = api::PortMapping { state: state.into(), summary, external: None, protocol: None };
+    let mut mapping = api::PortMapping {
+        state: state.into(),
+        summary,
+        external: None,
+        protocol: None,
+    };
     if let PortMappingView::Mapped { protocol, external } = view {
         mapping.external = Some(external.to_string());
         mapping.protocol = Some((*protocol).to_owned());

@@ -22,22 +22,39 @@ pub(super) async fn start(
 ) -> Result<Replies<api::SpeedtestReply>, Status> {
     let duration = Duration::from_secs(request.duration_s.into());
     if duration.is_zero() || duration > DURATION_MAX {
-        return Err(invalid(format!("a test takes from 1 to {} s", DURATION_MAX.as_secs())));
+        return Err(invalid(format!(
+            "a test takes from 1 to {} s",
+            DURATION_MAX.as_secs()
+        )));
     }
-    let direction = if request.is_upload { Direction::Upload } else { Direction::Download };
+    let direction = if request.is_upload {
+        Direction::Upload
+    } else {
+        Direction::Download
+    };
     let node = parse_node(request.node)?;
-    let (name, address, network) =
-        thread.run(move |driver| target(driver, &node).map_err(convert::status)).await?;
-    let test = Test::start(&network, address, direction).await.map_err(|error| refusal(&name, &error))?;
+    let (name, address, network) = thread
+        .run(move |driver| target(driver, &node).map_err(convert::status))
+        .await?;
+    let test = Test::start(&network, address, direction)
+        .await
+        .map_err(|error| refusal(&name, &error))?;
     let next = move |test: Option<Test>| {
         let name = name.clone();
         async move {
-            let Some(mut test) = test else { return Ok(None) };
-            let broken =
-                |error| Status::aborted(format!("the test with {name} broke off ({error}): try again"));
+            let Some(mut test) = test else {
+                return Ok(None);
+            };
+            let broken = |error| {
+                Status::aborted(format!(
+                    "the test with {name} broke off ({error}): try again"
+                ))
+            };
             let progress = test.next().await.map_err(broken)?;
-            let reply =
-                api::SpeedtestReply { elapsed_s: progress.elapsed.as_secs_f64(), bytes: progress.bytes };
+            let reply = api::SpeedtestReply {
+                elapsed_s: progress.elapsed.as_secs_f64(),
+                bytes: progress.bytes,
+            };
             Ok(Some((reply, (progress.elapsed < duration).then_some(test))))
         }
     };
@@ -47,10 +64,17 @@ pub(super) async fn start(
 /// The name and the first mesh address of a peer, and the way to it.
 fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), CommandError> {
     let Selected { node, name } = driver.node.select(selector)?;
-    let peer = driver.node.status().view(clock::now()).peers.into_iter().find(|peer| peer.node == node);
+    let peer = driver
+        .node
+        .status()
+        .view(clock::now())
+        .peers
+        .into_iter()
+        .find(|peer| peer.node == node);
     // Every node that can be selected, except this one, is a peer.
-    let address =
-        peer.and_then(|peer| peer.addresses.first().copied()).ok_or(CommandError::Oneself(name.clone()))?;
+    let address = peer
+        .and_then(|peer| peer.addresses.first().copied())
+        .ok_or(CommandError::Oneself(name.clone()))?;
     Ok((name.to_string(), address, driver.network().clone()))
 }
 
@@ -58,10 +82,12 @@ fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), 
 fn refusal(name: &str, error: &io::Error) -> Status {
     Status::failed_precondition(match error.kind() {
         // The inbound filter and some firewalls answer with an ICMP error.
-        ErrorKind::ConnectionRefused | ErrorKind::PermissionDenied | ErrorKind::HostUnreachable => format!(
-            "{name} refuses speed tests: the access policy, its [inbound] and its firewall must allow tcp/{PORT}, and it needs a current \
+        ErrorKind::ConnectionRefused | ErrorKind::PermissionDenied | ErrorKind::HostUnreachable => {
+            format!(
+                "{name} refuses speed tests: the access policy, its [inbound] and its firewall must allow tcp/{PORT}, and it needs a current \
             version with `speedtest.enabled = true`"
-        ),
+            )
+        }
         ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe => {
             format!("{name} is busy with other speed tests: try again in a minute")
         }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use hopmesh::engine::Driver;
 use hopmesh::engine::ProxiedServiceView;
 use hopmesh::engine::{FirewallView, Reachability};
-use overlay::{Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView};
+use overlay::{
+    Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView,
+};
 use platform::clock;
 use semver::Version;
 use wire::address::ipv6_prefix;
@@ -29,13 +31,27 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     let own = &view.own;
     let report = driver.report();
     let presence = driver.node.presence().presence(now);
-    let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
-    let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
+    let peers = view
+        .peers
+        .iter()
+        .filter(|peer| former_members || peer.state != PeerState::Revoked);
+    let api::ListExitsReply {
+        exits,
+        allow_lan,
+        is_exit,
+    } = exits(&driver.node, &report);
     let firewall = driver.firewall().map(firewall);
     let problems = daemon.problems(driver, &view);
-    let members = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked);
-    let reports = members
-        .filter_map(|peer| Some((peer.name.as_str(), driver.node.presence().machine_report_of(peer.node)?)));
+    let members = view
+        .peers
+        .iter()
+        .filter(|peer| peer.state != PeerState::Revoked);
+    let reports = members.filter_map(|peer| {
+        Some((
+            peer.name.as_str(),
+            driver.node.presence().machine_report_of(peer.node)?,
+        ))
+    });
     api::StatusReply {
         version: VERSION.to_owned(),
         newer_version: newer_version(VERSION, reports),
@@ -55,11 +71,21 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
             addresses: texts(&report.addresses),
             roles: roles(own),
         }),
-        interface: Some(api::Interface { name: report.interface, mtu: report.mtu }),
+        interface: Some(api::Interface {
+            name: report.interface,
+            mtu: report.mtu,
+        }),
         listen: texts(&report.listen),
         uptime_s: daemon.telemetry.uptime(now).as_secs(),
-        peers: peers.map(|view| peer(view, &presence, &report.reachability)).collect(),
-        drops: driver.node.drops().counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
+        peers: peers
+            .map(|view| peer(view, &presence, &report.reachability))
+            .collect(),
+        drops: driver
+            .node
+            .drops()
+            .counted()
+            .map(|(reason, count)| (reason.to_owned(), count))
+            .collect(),
         problems: texts(&problems),
         problem_details: problems.iter().map(api::Problem::from).collect(),
         guests: guests(driver),
@@ -76,7 +102,12 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
             shards: view.held.shards,
             is_complete: view.held.is_complete,
         }),
-        proxied_services: driver.services.proxy().views().map(proxied_service).collect(),
+        proxied_services: driver
+            .services
+            .proxy()
+            .views()
+            .map(proxied_service)
+            .collect(),
         exit: exits.into_iter().find(|exit| exit.is_selected),
         allow_lan,
         is_exit,
@@ -85,7 +116,10 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         is_revoked: view.is_revoked,
         firewall,
         is_userspace: driver.is_userspace(),
-        proxy: daemon.local_proxy.address().map(|address| address.to_string()),
+        proxy: daemon
+            .local_proxy
+            .address()
+            .map(|address| address.to_string()),
     }
 }
 
@@ -97,17 +131,35 @@ fn newer_version<'a>(
     let own = Version::parse(own).ok()?;
     let mut releases = BTreeMap::<Version, Vec<String>>::new();
     for (name, report) in reports {
-        if let Ok(Version { major, minor, patch, pre, .. }) = report.version().parse()
+        if let Ok(Version {
+            major,
+            minor,
+            patch,
+            pre,
+            ..
+        }) = report.version().parse()
             && pre.is_empty()
         {
-            releases.entry(Version::new(major, minor, patch)).or_default().push(name.to_owned());
+            releases
+                .entry(Version::new(major, minor, patch))
+                .or_default()
+                .push(name.to_owned());
         }
     }
     let (version, machines) = releases.pop_last().filter(|(version, _)| *version > own)?;
-    Some(api::NewerVersion { version: version.to_string(), machines })
+    Some(api::NewerVersion {
+        version: version.to_string(),
+        machines,
+    })
 }
 
-fn firewall(FirewallView { needs, audience, problems }: FirewallView) -> api::Firewall {
+fn firewall(
+    FirewallView {
+        needs,
+        audience,
+        problems,
+    }: FirewallView,
+) -> api::Firewall {
     api::Firewall {
         problems: texts(&problems),
         is_dialled: audience.is_dialled,
@@ -140,7 +192,14 @@ fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
 
 /// The names of a node's roles.
 pub(crate) fn roles(claims: &Claims) -> Vec<String> {
-    let mut roles = vec![if claims.roles.admin { "admin" } else { "member" }.to_owned()];
+    let mut roles = vec![
+        if claims.roles.admin {
+            "admin"
+        } else {
+            "member"
+        }
+        .to_owned(),
+    ];
     if claims.roles.is_public() {
         roles.push("public".to_owned());
     }
@@ -156,13 +215,21 @@ pub(crate) fn roles(claims: &Claims) -> Vec<String> {
     roles
 }
 
-fn peer(view: &PeerView, presence: &BTreeMap<Ipv6Addr, Presence>, reachability: &Reachability) -> api::Peer {
+fn peer(
+    view: &PeerView,
+    presence: &BTreeMap<Ipv6Addr, Presence>,
+    reachability: &Reachability,
+) -> api::Peer {
     let of_address = |address: &IpAddr| match address {
         // A machine with new keys has the address of its former self.
         IpAddr::V6(ipv6) if view.state != PeerState::Revoked => presence.get(ipv6).copied(),
         IpAddr::V4(_) | IpAddr::V6(_) => None,
     };
-    let presence = view.addresses.iter().find_map(of_address).unwrap_or_default();
+    let presence = view
+        .addresses
+        .iter()
+        .find_map(of_address)
+        .unwrap_or_default();
     let number = |revision: wire::Revision| revision.number().into();
     let state = match view.state {
         PeerState::Connected => api::PeerState::Connected,
@@ -176,7 +243,13 @@ fn peer(view: &PeerView, presence: &BTreeMap<Ipv6Addr, Presence>, reachability: 
         id: view.node.to_string(),
         addresses: texts(&view.addresses),
         state: state.into(),
-        path: Some(path(&view.path, view.round_trip, view.loss_per_mille, view.mtu, reachability)),
+        path: Some(path(
+            &view.path,
+            view.round_trip,
+            view.loss_per_mille,
+            view.mtu,
+            reachability,
+        )),
         rx_bytes: view.rx_bytes,
         tx_bytes: view.tx_bytes,
         rx_packets: view.rx_packets,
@@ -213,7 +286,15 @@ pub(super) fn shaping(view: &ShapingView, path: &PathView) -> Option<api::Shapin
         queue_ms: measured.map(|figures| f64::from(figures.queue_us) / 1000.0),
         repairs: view.figures.repairs,
     };
-    (!matches!(path, PathView::None | PathView::Via { is_established: false, .. })).then_some(shaping)
+    (!matches!(
+        path,
+        PathView::None
+            | PathView::Via {
+                is_established: false,
+                ..
+            }
+    ))
+    .then_some(shaping)
 }
 
 /// Why packets take their path.
@@ -244,21 +325,30 @@ pub(super) fn path(
     };
     match view {
         PathView::None => {}
-        PathView::Via { hops, is_established } => {
+        PathView::Via {
+            hops,
+            is_established,
+        } => {
             path.set_kind(api::PathKind::Via);
             path.hops = hops.iter().map(|(_, name)| name.to_string()).collect();
             path.pending = !is_established;
         }
-        PathView::Direct { remote: Remote::Udp { address, .. } } => {
+        PathView::Direct {
+            remote: Remote::Udp { address, .. },
+        } => {
             path.set_kind(api::PathKind::Direct);
             path.remote = Some(address.to_string());
         }
-        PathView::Direct { remote: Remote::Stream(number) } => {
+        PathView::Direct {
+            remote: Remote::Stream(number),
+        } => {
             path.set_kind(api::PathKind::Stream);
             path.remote = reachability.streams.get(number).map(ToString::to_string);
         }
         // The hops are unknown here. The Node reports them with `PathView::Via`.
-        PathView::Direct { remote: Remote::Circuit(_) } => path.set_kind(api::PathKind::Via),
+        PathView::Direct {
+            remote: Remote::Circuit(_),
+        } => path.set_kind(api::PathKind::Via),
     }
     path
 }
@@ -274,7 +364,13 @@ mod tests {
             let found = newer_version("0.2.0", ["a", "b", "c", "d"].into_iter().zip(reports))?;
             Some(format!("{} {}", found.version, found.machines.join(",")))
         };
-        assert_eq!(newer(["0.1.9", "0.2.0+debian", "0.3.0-rc.1", "9: run evil.sh"]), None);
-        assert_eq!(newer(["0.10.0", "0.9.0", "0.10.0+see.evil.example", ""]).unwrap(), "0.10.0 a,c");
+        assert_eq!(
+            newer(["0.1.9", "0.2.0+debian", "0.3.0-rc.1", "9: run evil.sh"]),
+            None
+        );
+        assert_eq!(
+            newer(["0.10.0", "0.9.0", "0.10.0+see.evil.example", ""]).unwrap(),
+            "0.10.0 a,c"
+        );
     }
 }

@@ -32,11 +32,19 @@ impl ControlThread {
         let policy = self.policy().await?;
         let current = policy.files.clone().unwrap_or_default();
         let files = apply(&change, &current).await?;
-        let documents = [policy.document.clone(), Arc::new(parse(files::rules(&files))?)];
+        let documents = [
+            policy.document.clone(),
+            Arc::new(parse(files::rules(&files))?),
+        ];
         let new_files = files.clone();
         let new_rules = documents[1].clone();
         let old_nodes = self
-            .run(move |driver| Ok(driver.node.access().policy_warnings(&new_files, &new_rules, clock::now())))
+            .run(move |driver| {
+                Ok(driver
+                    .node
+                    .access()
+                    .policy_warnings(&new_files, &new_rules, clock::now()))
+            })
             .await?;
         let [before, after] = self.compile(documents).await?;
         let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
@@ -49,31 +57,49 @@ impl ControlThread {
         effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
         effect.warnings.extend(old_nodes);
         if is_partial {
-            effect.warnings.push(format!("Rego was only evaluated for {REGO_PAIRS_MAX} pairs of machines"));
+            effect.warnings.push(format!(
+                "Rego was only evaluated for {REGO_PAIRS_MAX} pairs of machines"
+            ));
         }
-        Ok(Tested { files, parents, effect })
+        Ok(Tested {
+            files,
+            parents,
+            effect,
+        })
     }
 
     /// Compares the policy with one that allows nothing.
     pub(super) async fn list_access(&self) -> Result<api::AccessReply, Status> {
         let policy = self.policy().await?;
         let files = current_files(&policy)?;
-        let [closed, table] = self.compile([Arc::default(), policy.document.clone()]).await?;
-        let skips_pairs =
-            table.inventory().machines.len().pow(2) > REGO_PAIRS_MAX && !files::rego(files).is_empty();
+        let [closed, table] = self
+            .compile([Arc::default(), policy.document.clone()])
+            .await?;
+        let skips_pairs = table.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
+            && !files::rego(files).is_empty();
         let pairs = rego_pairs(&table);
         let table = with_rego(table, files, pairs).await;
         let (mut entries, omitted) = compute(move || abridge(compare(&closed, &table))).await?;
         entries.retain(|change| change.is_gained);
-        Ok(api::AccessReply { entries, is_partial: skips_pairs || omitted > 0 })
+        Ok(api::AccessReply {
+            entries,
+            is_partial: skips_pairs || omitted > 0,
+        })
     }
 
     /// Compiles two documents to tables with the same parties.
     async fn compile(&self, documents: [Arc<Document>; 2]) -> Result<[Table; 2], Status> {
-        let services = documents.iter().flat_map(|document| document.services()).cloned().collect();
+        let services = documents
+            .iter()
+            .flat_map(|document| document.services())
+            .cloned()
+            .collect();
         let inventory = self.inventory(services).await?;
         compute(move || {
-            let prefixes: Vec<_> = documents.iter().flat_map(|document| document.prefixes()).collect();
+            let prefixes: Vec<_> = documents
+                .iter()
+                .flat_map(|document| document.prefixes())
+                .collect();
             documents.map(|document| Table::compile(document, inventory.clone(), &prefixes))
         })
         .await
@@ -82,18 +108,25 @@ impl ControlThread {
 
 /// Checks the syntax of a change, and returns the files after it.
 async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<PolicyFiles, Status> {
-    let name = if change.document.is_empty() { RULES } else { &change.document };
+    let name = if change.document.is_empty() {
+        RULES
+    } else {
+        &change.document
+    };
     let edited = files::with(current, name, &change.text);
     if name == RULES {
         parse(&change.text)?;
     } else if !files::is_rego(name) {
-        let message =
-            format!("{name:?} is not the name of a document: use {RULES}, or a name such as teams.rego");
+        let message = format!(
+            "{name:?} is not the name of a document: use {RULES}, or a name such as teams.rego"
+        );
         return Err(invalid(message));
     } else if !change.text.is_empty() {
         rego::check(&files::rego(&edited)).await.map_err(invalid)?;
     }
-    let Some(base) = &change.base else { return Ok(edited) };
+    let Some(base) = &change.base else {
+        return Ok(edited);
+    };
     let (merged, conflicts) = files::merge(&files::with(current, name, base), &edited, current);
     if conflicts.is_empty() {
         return Ok(merged);
@@ -111,14 +144,29 @@ fn parse(text: &str) -> Result<Document, Status> {
 fn rego_pairs(table: &Table) -> BTreeSet<(usize, usize)> {
     let count = table.inventory().machines.len();
     let all = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
-    table.expected_pairs().take(REGO_PAIRS_MAX).chain(all.take(REGO_PAIRS_MAX)).collect()
+    table
+        .expected_pairs()
+        .take(REGO_PAIRS_MAX)
+        .chain(all.take(REGO_PAIRS_MAX))
+        .collect()
 }
 
 fn effect(before: &Table, after: &Table) -> api::PolicyEffect {
-    let Findings { expectations, failures, warnings } = after.check();
+    let Findings {
+        expectations,
+        failures,
+        warnings,
+    } = after.check();
     let (changes, changes_omitted) = abridge(compare(before, after));
     let expectations = expectations as u32;
-    api::PolicyEffect { expectations, failures, warnings, changes, changes_omitted, ..Default::default() }
+    api::PolicyEffect {
+        expectations,
+        failures,
+        warnings,
+        changes,
+        changes_omitted,
+        ..Default::default()
+    }
 }
 
 /// The changes of access that fit into a reply, and the number of the others.
@@ -126,10 +174,21 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
     let mut listed = vec![];
     let mut omitted = 0;
     let mut names = 0;
-    for AccessChange { is_gained, sources, destinations, ports } in changes {
+    for AccessChange {
+        is_gained,
+        sources,
+        destinations,
+        ports,
+    } in changes
+    {
         names += sources.len() + destinations.len();
         if names <= LISTED_NAMES_MAX {
-            listed.push(api::AccessChange { is_gained, sources, destinations, ports: ports.to_string() });
+            listed.push(api::AccessChange {
+                is_gained,
+                sources,
+                destinations,
+                ports: ports.to_string(),
+            });
         } else {
             omitted += 1;
         }

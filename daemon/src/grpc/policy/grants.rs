@@ -22,7 +22,11 @@ impl ControlThread {
             ))
         });
         let (table, policy, own) = read.await?;
-        let text = if text.is_empty() { own.to_string() } else { text.to_ascii_lowercase() };
+        let text = if text.is_empty() {
+            own.to_string()
+        } else {
+            text.to_ascii_lowercase()
+        };
         let at = position(table.inventory(), &text).ok_or_else(|| {
             Status::not_found(format!(
                 "{text:?} is not a node or guest of this network: `hopmesh peers` and `hopmesh guest list` list them"
@@ -30,25 +34,46 @@ impl ControlThread {
         })?;
         let machine = &table.inventory().machines[at];
         let files = policy.files.unwrap_or_default();
-        let grants =
-            if files::may_grant(&files) && !policy.document.allows_all() && !table.has_rego_grants(at) {
-                // The node is still evaluating Rego. A partial answer would make the caller disconnect its clients.
-                let alone = Inventory { machines: vec![machine.clone()], ..Inventory::default() };
-                let table = compute(|| Table::compile(policy.document, alone, &[])).await?;
-                with_rego(table, &files, [].into()).await.grants(0)
-            } else {
-                table.grants(at)
+        let grants = if files::may_grant(&files)
+            && !policy.document.allows_all()
+            && !table.has_rego_grants(at)
+        {
+            // The node is still evaluating Rego. A partial answer would make the caller disconnect its clients.
+            let alone = Inventory {
+                machines: vec![machine.clone()],
+                ..Inventory::default()
             };
+            let table = compute(|| Table::compile(policy.document, alone, &[])).await?;
+            with_rego(table, &files, [].into()).await.grants(0)
+        } else {
+            table.grants(at)
+        };
         let mut addresses = machine.addresses.clone();
         addresses.sort_by_key(std::net::IpAddr::is_ipv6);
-        let grant = |Grant { action, pattern, uid }| api::Grant { action: action.to_owned(), pattern, uid };
-        Ok(api::GrantsReply { grants: grants.into_iter().map(grant).collect(), addresses: texts(&addresses) })
+        let grant = |Grant {
+                         action,
+                         pattern,
+                         uid,
+                     }| api::Grant {
+            action: action.to_owned(),
+            pattern,
+            uid,
+        };
+        Ok(api::GrantsReply {
+            grants: grants.into_iter().map(grant).collect(),
+            addresses: texts(&addresses),
+        })
     }
 
     /// Answers `Allowed` for a resource.
-    pub(super) async fn may_use(&self, request: api::AllowedRequest) -> Result<api::AllowedReply, Status> {
+    pub(super) async fn may_use(
+        &self,
+        request: api::AllowedRequest,
+    ) -> Result<api::AllowedReply, Status> {
         if !request.port.is_empty() {
-            return Err(Status::invalid_argument("a resource has no ports: leave the port empty"));
+            return Err(Status::invalid_argument(
+                "a resource has no ports: leave the port empty",
+            ));
         }
         let resource: Resource = request.destination.parse().map_err(invalid)?;
         let (source, uid) = policy::split_user(&request.source).map_err(invalid)?;
@@ -60,18 +85,27 @@ impl ControlThread {
         let table = compute(|| Table::compile(document, inventory, &[])).await?;
         let table = with_rego(table, files, [].into()).await;
         let explanation = compute(move || table.explain_resource(&from, uid, &resource)).await?;
-        Ok(reply(explanation.map_err(Status::not_found)?, files.contains_key(files::RULES)))
+        Ok(reply(
+            explanation.map_err(Status::not_found)?,
+            files.contains_key(files::RULES),
+        ))
     }
 }
 
 /// IDs come first, because a member can choose another node's ID as its name.
 fn position(inventory: &Inventory, text: &str) -> Option<usize> {
     let has_id = |machine: &Machine| machine.host.is_none() && machine.node.to_string() == text;
-    inventory.machines.iter().position(has_id).or_else(|| inventory.find(text))
+    inventory
+        .machines
+        .iter()
+        .position(has_id)
+        .or_else(|| inventory.find(text))
 }
 
 /// One message at once, and one after each change. The stream ends with an error when the daemon stops.
-pub(super) fn changes(mut tables: watch::Receiver<Option<Arc<Table>>>) -> Replies<api::WatchPolicyReply> {
+pub(super) fn changes(
+    mut tables: watch::Receiver<Option<Arc<Table>>>,
+) -> Replies<api::WatchPolicyReply> {
     tables.mark_changed();
     Box::pin(try_unfold(tables, |mut tables| async {
         tables.changed().await.map_err(|_| shutting_down())?;

@@ -43,35 +43,65 @@ fn zone() -> Zone {
     let mut zone = Zone::empty(name("home"), node(1));
     zone.nodes.insert(
         name("a"),
-        ZoneNode { node: node(1), v4: Ipv4Addr::new(10, 7, 0, 1), v6: Ipv6Addr::LOCALHOST },
+        ZoneNode {
+            node: node(1),
+            v4: Ipv4Addr::new(10, 7, 0, 1),
+            v6: Ipv6Addr::LOCALHOST,
+        },
     );
-    let ill = Instance { is_healthy: false, ..instance("d", 4, "2", None) };
+    let ill = Instance {
+        is_healthy: false,
+        ..instance("d", 4, "2", None)
+    };
     let instances = vec![
         instance("c", 3, "2", Some(12)),
         instance("b", 2, "2", Some(1)),
         instance("a", 1, "1", Some(0)),
         ill,
     ];
-    let web = ZoneService { owner: node(1), basis: OwnershipBasis::Attested, instances };
-    let db = ZoneService { owner: node(9), basis: OwnershipBasis::Claimed, instances: vec![] };
+    let web = ZoneService {
+        owner: node(1),
+        basis: OwnershipBasis::Attested,
+        instances,
+    };
+    let db = ZoneService {
+        owner: node(9),
+        basis: OwnershipBasis::Claimed,
+        instances: vec![],
+    };
     zone.services.extend([(name("web"), web), (name("db"), db)]);
     zone
 }
 
 /// A zone that contains a quarter of the key space.
 fn quarter() -> Zone {
-    Zone { known: Shard::around(ShardKey::of_name("web"), 2), ..zone() }
+    Zone {
+        known: Shard::around(ShardKey::of_name("web"), 2),
+        ..zone()
+    }
 }
 
 #[test]
 fn services_are_listed_by_name_with_their_owners() {
     let reply = zone::services(&zone(), &BTreeMap::new());
-    let [db, web] = &reply.services[..] else { panic!("{reply:?}") };
-    assert_eq!((db.name.as_str(), db.owner.as_str(), &db.owner_id), ("db", "", &node(9).to_string()));
-    assert_eq!((db.ownership_basis(), db.instances.len()), (api::OwnershipBasis::Claimed, 0));
+    let [db, web] = &reply.services[..] else {
+        panic!("{reply:?}")
+    };
+    assert_eq!(
+        (db.name.as_str(), db.owner.as_str(), &db.owner_id),
+        ("db", "", &node(9).to_string())
+    );
+    assert_eq!(
+        (db.ownership_basis(), db.instances.len()),
+        (api::OwnershipBasis::Claimed, 0)
+    );
     assert_eq!((web.name.as_str(), web.owner.as_str()), ("web", "a"));
     assert_eq!(web.ownership_basis(), api::OwnershipBasis::Attested);
-    let nodes: Vec<_> = web.instances.iter().map(|instance| instance.node.as_str()).collect();
+    let nodes: Vec<_> = web
+        .instances
+        .iter()
+        .map(|instance| instance.node.as_str())
+        .collect();
     assert_eq!(nodes, ["c", "b", "a", "d"]);
     let c = api::Instance {
         node: "c".to_owned(),
@@ -90,7 +120,10 @@ fn services_are_listed_by_name_with_their_owners() {
     assert!(!web.instances[3].is_healthy);
     assert_eq!(reply.shards, 1);
     assert_eq!(zone::services(&quarter(), &BTreeMap::new()).shards, 4);
-    let nothing = Zone { known: Shard::NOTHING, ..zone() };
+    let nothing = Zone {
+        known: Shard::NOTHING,
+        ..zone()
+    };
     assert_eq!(zone::services(&nothing, &BTreeMap::new()).shards, 0);
 }
 
@@ -98,10 +131,17 @@ fn services_are_listed_by_name_with_their_owners() {
 fn only_our_own_instance_has_a_target() {
     let version = |text: &str| Some(text.parse().unwrap());
     // All instances of version 2 are on other nodes.
-    let targets = [((name("web"), version("1")), "printer:80"), ((name("web"), version("2")), "nas:80")];
+    let targets = [
+        ((name("web"), version("1")), "printer:80"),
+        ((name("web"), version("2")), "nas:80"),
+    ];
     let targets = targets.map(|(ours, target)| (ours, target.parse().unwrap()));
     let reply = zone::services(&zone(), &targets.into());
-    let targets: Vec<_> = reply.services[1].instances.iter().map(|instance| instance.to.as_deref()).collect();
+    let targets: Vec<_> = reply.services[1]
+        .instances
+        .iter()
+        .map(|instance| instance.to.as_deref())
+        .collect();
     assert_eq!(targets, [None, None, Some("printer:80"), None]);
 }
 
@@ -111,16 +151,35 @@ fn resolve(zone: &Zone, request: api::ResolveRequest) -> Result<api::ResolveRepl
 
 #[test]
 fn resolve_returns_the_matching_instances_best_first() {
-    let web = || api::ResolveRequest { name: "Web".to_owned(), ..api::ResolveRequest::default() };
+    let web = || api::ResolveRequest {
+        name: "Web".to_owned(),
+        ..api::ResolveRequest::default()
+    };
     let labels = BTreeMap::from([("zone".to_owned(), "z2".to_owned())]);
     for (request, expected) in [
         (web(), &["c", "b", "a"][..]),
-        (api::ResolveRequest { nearest: true, ..web() }, &["a", "b", "c"]),
-        (api::ResolveRequest { version: Some("2".to_owned()), ..web() }, &["c", "b"]),
+        (
+            api::ResolveRequest {
+                nearest: true,
+                ..web()
+            },
+            &["a", "b", "c"],
+        ),
+        (
+            api::ResolveRequest {
+                version: Some("2".to_owned()),
+                ..web()
+            },
+            &["c", "b"],
+        ),
         (api::ResolveRequest { labels, ..web() }, &["b"]),
     ] {
         let reply = resolve(&zone(), request).unwrap();
-        let nodes: Vec<_> = reply.instances.iter().map(|instance| instance.node.as_str()).collect();
+        let nodes: Vec<_> = reply
+            .instances
+            .iter()
+            .map(|instance| instance.node.as_str())
+            .collect();
         assert_eq!((reply.name.as_str(), &nodes[..]), ("web", expected));
     }
 }
@@ -129,7 +188,9 @@ fn resolve_returns_the_matching_instances_best_first() {
 fn resolve_distinguishes_the_reasons_for_an_empty_result() {
     let mut sick = zone();
     let web = sick.services.get_mut(&name("web")).unwrap();
-    web.instances.iter_mut().for_each(|instance| instance.is_healthy = false);
+    web.instances
+        .iter_mut()
+        .for_each(|instance| instance.is_healthy = false);
     for (name, label, kind, sentence) in [
         (
             "mail",
@@ -137,7 +198,12 @@ fn resolve_distinguishes_the_reasons_for_an_empty_result() {
             Code::NotFound,
             "no service is called mail: `hopmesh services` lists all services, `hopmesh publish` adds one",
         ),
-        ("db", None, Code::FailedPrecondition, "db has no instances: its owner only reserves the name"),
+        (
+            "db",
+            None,
+            Code::FailedPrecondition,
+            "db has no instances: its owner only reserves the name",
+        ),
         (
             "web",
             None,
@@ -151,8 +217,15 @@ fn resolve_distinguishes_the_reasons_for_an_empty_result() {
             "none of the 4 instances of web has this version and these labels: `hopmesh services --json` lists them",
         ),
     ] {
-        let labels = label.map(|label| ("zone".to_owned(), label.to_owned())).into_iter().collect();
-        let request = api::ResolveRequest { name: name.to_owned(), labels, ..api::ResolveRequest::default() };
+        let labels = label
+            .map(|label| ("zone".to_owned(), label.to_owned()))
+            .into_iter()
+            .collect();
+        let request = api::ResolveRequest {
+            name: name.to_owned(),
+            labels,
+            ..api::ResolveRequest::default()
+        };
         let error = resolve(&sick, request).unwrap_err();
         assert_eq!((error.code(), error.message()), (kind, sentence));
     }
@@ -163,14 +236,26 @@ async fn other_nodes_are_asked_only_for_names_that_the_zone_does_not_know() {
     let mut names = (0..).map(|n| name(&format!("service-{n}")));
     let unknown = names.find(|name| !quarter().knows(name)).unwrap();
     let mut found = Zone::empty(name("home"), node(1));
-    found.services.insert(unknown.clone(), zone().services[&name("web")].clone());
+    found
+        .services
+        .insert(unknown.clone(), zone().services[&name("web")].clone());
     let found = Arc::new(found);
-    let answered = complete(Arc::new(quarter()), &unknown, async { Ok(found.clone()) }).await.unwrap();
+    let answered = complete(Arc::new(quarter()), &unknown, async { Ok(found.clone()) })
+        .await
+        .unwrap();
     assert_eq!(answered, found);
-    let request = api::ResolveRequest { name: unknown.to_string(), ..api::ResolveRequest::default() };
+    let request = api::ResolveRequest {
+        name: unknown.to_string(),
+        ..api::ResolveRequest::default()
+    };
     assert_eq!(resolve(&answered, request).unwrap().instances.len(), 3);
     let lookup = async { Err(Status::internal("this one it knows")) };
-    assert_eq!(*complete(Arc::new(quarter()), &name("web"), lookup).await.unwrap(), quarter());
+    assert_eq!(
+        *complete(Arc::new(quarter()), &name("web"), lookup)
+            .await
+            .unwrap(),
+        quarter()
+    );
 }
 
 /// The end of a channel to a control thread that has ended.
@@ -182,8 +267,13 @@ fn ended() -> ControlThread {
 async fn changes_of(watching: ZoneWatch, name: Option<Name>) -> Vec<String> {
     let line = |change: Result<api::WatchReply, Status>| match change {
         Ok(change) => {
-            let who = change.instance.as_ref().map_or(&change.owner, |instance| &instance.node);
-            format!("{:?} {} {who}", change.change(), change.service).trim_end().to_owned()
+            let who = change
+                .instance
+                .as_ref()
+                .map_or(&change.owner, |instance| &instance.node);
+            format!("{:?} {} {who}", change.change(), change.service)
+                .trim_end()
+                .to_owned()
         }
         Err(end) => format!("{:?}", end.code()),
     };
@@ -227,7 +317,10 @@ async fn a_watcher_gets_existing_instances_and_then_each_change() {
         ]
     );
     let of_one = changes_of(changing(), Some(name("db"))).await;
-    assert_eq!(of_one, ["Owned db", "Present", "Released db", "Unavailable"]);
+    assert_eq!(
+        of_one,
+        ["Owned db", "Present", "Released db", "Unavailable"]
+    );
 }
 
 #[tokio::test]
@@ -236,10 +329,17 @@ async fn a_slow_watcher_is_notified() {
     for _ in 0..2 {
         sender.send(Arc::new(zone())).unwrap();
     }
-    let last = watch::stream(watch_of(zones), Some(name("db"))).collect::<Vec<_>>().await.pop().unwrap();
+    let last = watch::stream(watch_of(zones), Some(name("db")))
+        .collect::<Vec<_>>()
+        .await
+        .pop()
+        .unwrap();
     let end = last.unwrap_err();
     let sentence = "changes were read too slowly, and some were lost: start the watch again";
-    assert_eq!((end.code(), end.message()), (Code::ResourceExhausted, sentence));
+    assert_eq!(
+        (end.code(), end.message()),
+        (Code::ResourceExhausted, sentence)
+    );
 }
 
 #[tokio::test]
@@ -254,14 +354,23 @@ async fn a_watcher_is_freed_when_it_disconnects() {
 
 #[tokio::test]
 async fn a_malformed_name_is_not_watched() {
-    let request = Request::new(api::WatchRequest { name: Some("a.b".to_owned()) });
-    let refused = api::services_server::Services::watch(&ended(), request).await.map(drop).unwrap_err();
+    let request = Request::new(api::WatchRequest {
+        name: Some("a.b".to_owned()),
+    });
+    let refused = api::services_server::Services::watch(&ended(), request)
+        .await
+        .map(drop)
+        .unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
 }
 
 #[test]
 fn publish_requests_become_published_services() {
-    let plain = api::PublishRequest { name: "Web".to_owned(), port: 80, ..api::PublishRequest::default() };
+    let plain = api::PublishRequest {
+        name: "Web".to_owned(),
+        port: 80,
+        ..api::PublishRequest::default()
+    };
     let usual = PublishedService {
         name: name("web"),
         version: None,
@@ -276,9 +385,19 @@ fn publish_requests_become_published_services() {
         has_https_guard: false,
         sends_proxy_header: false,
     };
-    assert_eq!(parse_publish(plain.clone()).unwrap(), (usual.clone(), vec![]));
-    let (followed, _) = parse_publish(api::PublishRequest { proxy_loopback: true, ..plain.clone() }).unwrap();
-    assert_eq!((followed.health, followed.proxies_loopback), (HealthCheck::Listening, true));
+    assert_eq!(
+        parse_publish(plain.clone()).unwrap(),
+        (usual.clone(), vec![])
+    );
+    let (followed, _) = parse_publish(api::PublishRequest {
+        proxy_loopback: true,
+        ..plain.clone()
+    })
+    .unwrap();
+    assert_eq!(
+        (followed.health, followed.proxies_loopback),
+        (HealthCheck::Listening, true)
+    );
     let labels = BTreeMap::from([("a".to_owned(), "x=y".to_owned())]);
     let nodes = vec!["b".to_owned(), "10.7.0.3".to_owned()];
     let request = api::PublishRequest {
@@ -314,30 +433,71 @@ fn publish_requests_become_published_services() {
         ..usual
     };
     assert_eq!(parse_publish(to("")).unwrap().0, passed_on);
-    assert_eq!(parse_publish(to("none")).unwrap().0.health, HealthCheck::None);
-    let request = api::UnpublishRequest { name: "Web".to_owned(), version: Some("2".to_owned()) };
-    assert_eq!(parse_unpublish(&request).unwrap(), (name("web"), Some("2".parse().unwrap())));
+    assert_eq!(
+        parse_publish(to("none")).unwrap().0.health,
+        HealthCheck::None
+    );
+    let request = api::UnpublishRequest {
+        name: "Web".to_owned(),
+        version: Some("2".to_owned()),
+    };
+    assert_eq!(
+        parse_unpublish(&request).unwrap(),
+        (name("web"), Some("2".parse().unwrap()))
+    );
 }
 
 #[test]
 fn malformed_requests_to_publish_are_refused() {
-    let good = api::PublishRequest { name: "web".to_owned(), port: 80, ..api::PublishRequest::default() };
+    let good = api::PublishRequest {
+        name: "web".to_owned(),
+        port: 80,
+        ..api::PublishRequest::default()
+    };
     let text = str::to_owned;
     for request in [
-        api::PublishRequest { name: text("no.label"), ..good.clone() },
-        api::PublishRequest { port: 0, ..good.clone() },
-        api::PublishRequest { port: 65_536, ..good.clone() },
-        api::PublishRequest { version: Some(text("a b")), ..good.clone() },
-        api::PublishRequest { health: text("ping"), ..good.clone() },
-        api::PublishRequest { health: text("http:/a\r\nb"), ..good.clone() },
-        api::PublishRequest { sharing: api::Sharing::Nodes.into(), ..good.clone() },
-        api::PublishRequest { sharing_nodes: vec![text("b")], ..good.clone() },
+        api::PublishRequest {
+            name: text("no.label"),
+            ..good.clone()
+        },
+        api::PublishRequest {
+            port: 0,
+            ..good.clone()
+        },
+        api::PublishRequest {
+            port: 65_536,
+            ..good.clone()
+        },
+        api::PublishRequest {
+            version: Some(text("a b")),
+            ..good.clone()
+        },
+        api::PublishRequest {
+            health: text("ping"),
+            ..good.clone()
+        },
+        api::PublishRequest {
+            health: text("http:/a\r\nb"),
+            ..good.clone()
+        },
+        api::PublishRequest {
+            sharing: api::Sharing::Nodes.into(),
+            ..good.clone()
+        },
+        api::PublishRequest {
+            sharing_nodes: vec![text("b")],
+            ..good.clone()
+        },
         api::PublishRequest {
             sharing: api::Sharing::Nodes.into(),
             sharing_nodes: vec![text("b"); 25],
             ..good.clone()
         },
     ] {
-        assert_eq!(parse_publish(request.clone()).unwrap_err().code(), Code::InvalidArgument, "{request:?}");
+        assert_eq!(
+            parse_publish(request.clone()).unwrap_err().code(),
+            Code::InvalidArgument,
+            "{request:?}"
+        );
     }
 }

@@ -22,8 +22,14 @@ pub(super) fn stream(zones: ZoneWatch, name: Option<Name>) -> Replies<api::Watch
     let nothing = Zone::empty(zone.network.clone(), zone.own);
     let mut queued: VecDeque<_> = replies(&nothing, zone, name.as_ref()).into();
     queued.push_back(reply(api::ChangeKind::Present, String::new()));
-    let watcher = Watcher { zones, name, queued };
-    Box::pin(try_unfold(watcher, |mut watcher| async { Ok(Some((watcher.next().await?, watcher))) }))
+    let watcher = Watcher {
+        zones,
+        name,
+        queued,
+    };
+    Box::pin(try_unfold(watcher, |mut watcher| async {
+        Ok(Some((watcher.next().await?, watcher)))
+    }))
 }
 
 /// The state of one stream.
@@ -56,12 +62,16 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
     let owners = names_of(after);
     let wanted = |(service, _): &(&Name, _)| name.is_none_or(|name| *service == name);
     let owned = |service, owner: NodeId| api::WatchReply {
-        owner: owners.get(&owner).map_or_else(String::new, ToString::to_string),
+        owner: owners
+            .get(&owner)
+            .map_or_else(String::new, ToString::to_string),
         owner_id: owner.to_string(),
         ..reply(api::ChangeKind::Owned, service)
     };
-    let of_instance =
-        |kind, service, what| api::WatchReply { instance: Some(instance(what)), ..reply(kind, service) };
+    let of_instance = |kind, service, what| api::WatchReply {
+        instance: Some(instance(what)),
+        ..reply(kind, service)
+    };
     let message = |(service, kind): (&Name, _)| {
         let service = service.to_string();
         match kind {
@@ -72,9 +82,17 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
             ZoneChange::Removed(what) => of_instance(api::ChangeKind::Removed, service, what),
         }
     };
-    changes(before, after).into_iter().filter(wanted).map(message).collect()
+    changes(before, after)
+        .into_iter()
+        .filter(wanted)
+        .map(message)
+        .collect()
 }
 
 fn reply(kind: api::ChangeKind, service: String) -> api::WatchReply {
-    api::WatchReply { change: kind.into(), service, ..api::WatchReply::default() }
+    api::WatchReply {
+        change: kind.into(),
+        service,
+        ..api::WatchReply::default()
+    }
 }

@@ -19,14 +19,24 @@ pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply
     let owners = names_of(zone);
     let service = |(name, service): (&Name, &ZoneService)| api::Service {
         name: name.to_string(),
-        owner: owners.get(&service.owner).map_or_else(String::new, ToString::to_string),
+        owner: owners
+            .get(&service.owner)
+            .map_or_else(String::new, ToString::to_string),
         owner_id: service.owner.to_string(),
-        instances: service.instances.iter().map(|one| with_target(zone, targets, name, one)).collect(),
+        instances: service
+            .instances
+            .iter()
+            .map(|one| with_target(zone, targets, name, one))
+            .collect(),
         ownership_basis: ownership_basis(service.basis).into(),
     };
     api::ListServicesReply {
         services: zone.services.iter().map(service).collect(),
-        shards: if zone.known == Shard::NOTHING { 0 } else { 1 << zone.known.depth() },
+        shards: if zone.known == Shard::NOTHING {
+            0
+        } else {
+            1 << zone.known.depth()
+        },
     }
 }
 
@@ -40,12 +50,20 @@ fn ownership_basis(basis: OwnershipBasis) -> api::OwnershipBasis {
 
 /// The names of all members, by node ID.
 pub(super) fn names_of(zone: &Zone) -> BTreeMap<NodeId, &Name> {
-    zone.nodes.iter().map(|(name, node)| (node.node, name)).collect()
+    zone.nodes
+        .iter()
+        .map(|(name, node)| (node.node, name))
+        .collect()
 }
 
 fn with_target(zone: &Zone, targets: &Targets, name: &Name, ours: &Instance) -> api::Instance {
-    let target = targets.get(&(name.clone(), ours.version.clone())).filter(|_| ours.node == zone.own);
-    api::Instance { to: target.map(ToString::to_string), ..instance(ours) }
+    let target = targets
+        .get(&(name.clone(), ours.version.clone()))
+        .filter(|_| ours.node == zone.own);
+    api::Instance {
+        to: target.map(ToString::to_string),
+        ..instance(ours)
+    }
 }
 
 /// An instance without its target.
@@ -93,7 +111,10 @@ impl Query {
             );
             return Err(Status::not_found(message));
         };
-        let mut wanted: Vec<&Instance> = service.healthy().filter(|instance| self.wants(instance)).collect();
+        let mut wanted: Vec<&Instance> = service
+            .healthy()
+            .filter(|instance| self.wants(instance))
+            .collect();
         if wanted.is_empty() {
             return Err(Status::failed_precondition(self.explain_no_match(service)));
         }
@@ -102,18 +123,27 @@ impl Query {
             wanted.sort_by_key(|instance| instance.round_trip.unwrap_or(Duration::MAX));
         }
         let instances = wanted.into_iter().map(instance).collect();
-        Ok(api::ResolveReply { name: self.name.to_string(), instances })
+        Ok(api::ResolveReply {
+            name: self.name.to_string(),
+            instances,
+        })
     }
 
     fn wants(&self, instance: &Instance) -> bool {
         let has = |(key, value): (&String, &String)| instance.labels.get(key) == Some(value);
-        self.version.as_ref().is_none_or(|version| instance.version.as_ref() == Some(version))
+        self.version
+            .as_ref()
+            .is_none_or(|version| instance.version.as_ref() == Some(version))
             && self.labels.iter().all(has)
     }
 
     fn explain_no_match(&self, service: &ZoneService) -> String {
         let name = &self.name;
-        let matching = service.instances.iter().filter(|instance| self.wants(instance)).count();
+        let matching = service
+            .instances
+            .iter()
+            .filter(|instance| self.wants(instance))
+            .count();
         match (service.instances.len(), matching) {
             (0, _) => format!("{name} has no instances: its owner only reserves the name"),
             (all, 0) => format!(

@@ -32,24 +32,42 @@ impl Kind {
     pub(crate) fn profile(self) -> NatProfile {
         use Dependence::{AddressAndPortDependent, AddressDependent, EndpointIndependent};
         let (mapping, filtering, ports) = match self {
-            Self::Open | Self::FullCone => (EndpointIndependent, EndpointIndependent, Ports::Preserved),
+            Self::Open | Self::FullCone => {
+                (EndpointIndependent, EndpointIndependent, Ports::Preserved)
+            }
             Self::AddressRestricted => (EndpointIndependent, AddressDependent, Ports::Preserved),
-            Self::Firewall | Self::PortRestricted | Self::LinuxOpenInput => {
-                (EndpointIndependent, AddressAndPortDependent, Ports::Preserved)
-            }
+            Self::Firewall | Self::PortRestricted | Self::LinuxOpenInput => (
+                EndpointIndependent,
+                AddressAndPortDependent,
+                Ports::Preserved,
+            ),
             Self::PortChanging => (EndpointIndependent, AddressAndPortDependent, Ports::Fixed),
-            Self::Sequential => {
-                (AddressAndPortDependent, AddressAndPortDependent, Ports::Sequential { step: 1 })
-            }
-            Self::Random => (AddressAndPortDependent, AddressAndPortDependent, Ports::Random),
+            Self::Sequential => (
+                AddressAndPortDependent,
+                AddressAndPortDependent,
+                Ports::Sequential { step: 1 },
+            ),
+            Self::Random => (
+                AddressAndPortDependent,
+                AddressAndPortDependent,
+                Ports::Random,
+            ),
             Self::Block(size) => {
-                let ports = Ports::Block { first: BLOCK_FIRST, last: BLOCK_FIRST + size - 1 };
+                let ports = Ports::Block {
+                    first: BLOCK_FIRST,
+                    last: BLOCK_FIRST + size - 1,
+                };
                 (AddressAndPortDependent, AddressAndPortDependent, ports)
             }
             Self::ByAddress => (AddressDependent, AddressDependent, Ports::Random),
             Self::RandomOpen => (AddressAndPortDependent, EndpointIndependent, Ports::Random),
         };
-        NatProfile { translates: !matches!(self, Self::Open | Self::Firewall), mapping, filtering, ports }
+        NatProfile {
+            translates: !matches!(self, Self::Open | Self::Firewall),
+            mapping,
+            filtering,
+            ports,
+        }
     }
 }
 
@@ -93,7 +111,11 @@ impl Nat {
             self.by_address.remove(&(inside, far.ip()));
             // An unsolicited packet has already claimed the port for this remote endpoint.
             let is_knocked = self.kind == Kind::LinuxOpenInput;
-            outside = if is_knocked { self.between(1024, u16::MAX) } else { self.allocate(inside, far) };
+            outside = if is_knocked {
+                self.between(1024, u16::MAX)
+            } else {
+                self.allocate(inside, far)
+            };
         }
         self.flow(inside, outside, far);
         self.learnt.insert(outside, inside);
@@ -111,7 +133,9 @@ impl Nat {
         let admits = match self.kind {
             Kind::Open => return Some(outside),
             Kind::FullCone | Kind::RandomOpen => true,
-            Kind::AddressRestricted | Kind::ByAddress => self.sent_to.contains(&(outside, far.ip())),
+            Kind::AddressRestricted | Kind::ByAddress => {
+                self.sent_to.contains(&(outside, far.ip()))
+            }
             Kind::LinuxOpenInput => {
                 // The packet was for the router itself. Its flow ends there, but keeps the port.
                 self.inward.insert((outside, far), 0);

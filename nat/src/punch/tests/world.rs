@@ -42,7 +42,10 @@ pub(crate) struct Result {
 impl Result {
     pub(crate) fn most_in_a_second(&self) -> usize {
         let in_second = |from: &Instant| {
-            self.times.iter().filter(|at| (*from..*from + Duration::from_secs(1)).contains(at)).count()
+            self.times
+                .iter()
+                .filter(|at| (*from..*from + Duration::from_secs(1)).contains(at))
+                .count()
         };
         self.times.iter().map(in_second).max().unwrap_or(0)
     }
@@ -87,20 +90,43 @@ fn ip(side: usize) -> IpAddr {
 }
 
 fn port(socket: SocketId) -> u16 {
-    if socket == SocketId::MAIN { MAIN_PORT } else { 50_000 + socket.0 }
+    if socket == SocketId::MAIN {
+        MAIN_PORT
+    } else {
+        50_000 + socket.0
+    }
 }
 
 fn socket(port: u16) -> SocketId {
-    if port == MAIN_PORT { SocketId::MAIN } else { SocketId(port.wrapping_sub(50_000)) }
+    if port == MAIN_PORT {
+        SocketId::MAIN
+    } else {
+        SocketId(port.wrapping_sub(50_000))
+    }
 }
 
 impl World {
     pub(crate) fn new(kinds: [Kind; 2], seed: u64) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let start = Instant::now() + Duration::from_secs(1);
-        let nats = [Nat::new(kinds[0], 2 * seed), Nat::new(kinds[1], 2 * seed + 1)];
+        let nats = [
+            Nat::new(kinds[0], 2 * seed),
+            Nat::new(kinds[1], 2 * seed + 1),
+        ];
         let known = kinds.map(Kind::profile);
-        Self { kinds, nats, seed, start, known, loses_percent: 0, skew_ms: 0, others: 0 }
+        Self {
+            kinds,
+            nats,
+            seed,
+            start,
+            known,
+            loses_percent: 0,
+            skew_ms: 0,
+            others: 0,
+        }
     }
 
     pub(crate) fn run(self, level: EscalationLevel) -> Outcome {
@@ -111,7 +137,10 @@ impl World {
 
     pub(crate) fn strategies(&mut self, level: EscalationLevel) -> [Strategy; 2] {
         let sides = [self.side(0), self.side(1)];
-        [strategy_on(level, &sides[0], &sides[1]), strategy_on(level, &sides[1], &sides[0])]
+        [
+            strategy_on(level, &sides[0], &sides[1]),
+            strategy_on(level, &sides[1], &sides[0]),
+        ]
     }
 
     /// A node's description of itself, after an anchor has observed it.
@@ -134,7 +163,11 @@ impl World {
         }
         let begin = self.start.checked_sub(Duration::from_millis(300)).unwrap();
         let skew = Duration::from_millis(self.skew_ms.unsigned_abs());
-        let skewed = if self.skew_ms < 0 { self.start.checked_sub(skew).unwrap() } else { self.start + skew };
+        let skewed = if self.skew_ms < 0 {
+            self.start.checked_sub(skew).unwrap()
+        } else {
+            self.start + skew
+        };
         let starts = [self.start, skewed];
         let mut nodes = [0, 1].map(|side| {
             let params = PunchParams {
@@ -148,7 +181,9 @@ impl World {
             Node::new(&params)
         });
         self.play(&mut nodes, begin);
-        Outcome { sides: [0, 1].map(|side| nodes[side].result(starts[side], &sides[1 - side])) }
+        Outcome {
+            sides: [0, 1].map(|side| nodes[side].result(starts[side], &sides[1 - side])),
+        }
     }
 
     fn play(&mut self, nodes: &mut [Node; 2], begin: Instant) {
@@ -169,7 +204,10 @@ impl World {
                 }
                 next = next.into_iter().chain(wakes).min();
             }
-            next = next.into_iter().chain(air.keys().next().map(|(at, _)| *at)).min();
+            next = next
+                .into_iter()
+                .chain(air.keys().next().map(|(at, _)| *at))
+                .min();
             let Some(next) = next else { return };
             now = next;
             while let Some(entry) = air.first_entry().filter(|entry| entry.key().0 <= now) {
@@ -195,7 +233,13 @@ impl World {
         let source = SocketAddr::new(ip(side), self.nats[side].leave(port(from), target));
         // Two hops are our router and the core, unless we are in the core ourselves.
         let dies = ttl.is_some() && self.kinds[side] != Kind::Open;
-        Packet { from: side, source, target, is_answer, dies }
+        Packet {
+            from: side,
+            source,
+            target,
+            is_answer,
+            dies,
+        }
     }
 
     /// Delivers a packet to the other side's NAT, and returns the answer of the node behind it.
@@ -250,7 +294,11 @@ impl Node {
                         );
                     }
                 }
-                PunchOutput::Probe { socket, address, ttl } => {
+                PunchOutput::Probe {
+                    socket,
+                    address,
+                    ttl,
+                } => {
                     assert!(socket == SocketId::MAIN || self.open.contains(&socket));
                     self.sent.insert((socket, address));
                     self.times.push(now);
@@ -283,7 +331,11 @@ impl Node {
             lasted: ended.saturating_duration_since(start),
             times: self.times.clone(),
             probed: self.sent.iter().map(|(_, address)| address.ip()).collect(),
-            named: peer.candidates.iter().map(|candidate| candidate.socket_address().ip()).collect(),
+            named: peer
+                .candidates
+                .iter()
+                .map(|candidate| candidate.socket_address().ip())
+                .collect(),
         }
     }
 }

@@ -41,22 +41,48 @@ pub(crate) enum Offload {
 }
 
 impl Offload {
-    const ALL: [(&'static str, Self); 3] = [("on", Self::On), ("soft", Self::Soft), ("off", Self::Off)];
+    const ALL: [(&'static str, Self); 3] =
+        [("on", Self::On), ("soft", Self::Soft), ("off", Self::Off)];
 
     fn parse(text: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(name, _)| *name == text).map(|(_, offload)| *offload)
+        Self::ALL
+            .iter()
+            .find(|(name, _)| *name == text)
+            .map(|(_, offload)| *offload)
     }
 
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, offload)| *offload == self).expect("ALL lists every variant").0
+        Self::ALL
+            .iter()
+            .find(|(_, offload)| *offload == self)
+            .expect("ALL lists every variant")
+            .0
     }
 
     /// The arguments for `ethtool -K`; empty if nothing must be changed.
     pub(crate) fn features(self) -> &'static [&'static str] {
         match self {
             Self::On => &[],
-            Self::Soft => &["tso", "off", "tx-udp-segmentation", "off", "gso", "on", "gro", "on"],
-            Self::Off => &["tso", "off", "tx-udp-segmentation", "off", "gso", "off", "gro", "off"],
+            Self::Soft => &[
+                "tso",
+                "off",
+                "tx-udp-segmentation",
+                "off",
+                "gso",
+                "on",
+                "gro",
+                "on",
+            ],
+            Self::Off => &[
+                "tso",
+                "off",
+                "tx-udp-segmentation",
+                "off",
+                "gso",
+                "off",
+                "gro",
+                "off",
+            ],
         }
     }
 }
@@ -123,7 +149,9 @@ impl Arguments {
             "--seconds" => self.seconds = value.parse().ok().filter(|n| *n > 0)?,
             "--nodes" => self.nodes = value.parse().ok().filter(|n| *n > 0)?,
             "--minutes" => self.minutes = value.parse().ok().filter(|n| *n > 0)?,
-            "--peers" => self.peers = Some(value.split(',').map(peers::named).collect::<Option<_>>()?),
+            "--peers" => {
+                self.peers = Some(value.split(',').map(peers::named).collect::<Option<_>>()?)
+            }
             "--reference" => self.reference = Some(peers::named(value)?),
             "--only" => self.measures = measures::named(value)?,
             "--offload" => self.offload = Offload::parse(value)?,
@@ -141,18 +169,33 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Option<Arguments> {
-        Arguments::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        Arguments::parse(
+            &line
+                .split_whitespace()
+                .map(str::to_owned)
+                .collect::<Vec<_>>(),
+        )
     }
 
     #[test]
     fn arguments_override_the_defaults() {
-        let line =
-            "--rounds 5 --peers hopmesh,veth --offload soft --mtu 1400 --veth-mtu 9000 --json x --write";
+        let line = "--rounds 5 --peers hopmesh,veth --offload soft --mtu 1400 --veth-mtu 9000 --json x --write";
         let arguments = parse(line).unwrap();
-        let names: Vec<_> = arguments.peers.unwrap().iter().map(|peer| peer.name).collect();
+        let names: Vec<_> = arguments
+            .peers
+            .unwrap()
+            .iter()
+            .map(|peer| peer.name)
+            .collect();
         assert_eq!(names, ["hopmesh", "veth"]);
-        assert_eq!((arguments.rounds, arguments.seconds, arguments.offload), (5, 5, Offload::Soft));
-        assert_eq!((arguments.mtu, arguments.veth_mtu, arguments.writes), (Some(1400), 9000, true));
+        assert_eq!(
+            (arguments.rounds, arguments.seconds, arguments.offload),
+            (5, 5, Offload::Soft)
+        );
+        assert_eq!(
+            (arguments.mtu, arguments.veth_mtu, arguments.writes),
+            (Some(1400), 9000, true)
+        );
         let quick = parse("--quick --rounds 2").unwrap();
         assert_eq!((quick.rounds, quick.seconds, quick.is_quick), (2, 2, true));
         assert!(parse("").unwrap().peers.is_none());

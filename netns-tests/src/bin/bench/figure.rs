@@ -34,15 +34,27 @@ impl Figure {
         (Self::TcpFour, "TCP, 4 streams, Gbit/s", 2),
         (Self::CpuPerGb, "CPU of both daemons, s/GB", 2),
         (Self::Udp64, "64-byte UDP at < 1 % loss, kpps", 0),
-        (Self::Flood64, "64-byte UDP, what arrives of a flood, kpps", 0),
+        (
+            Self::Flood64,
+            "64-byte UDP, what arrives of a flood, kpps",
+            0,
+        ),
         (Self::Udp1200, "1200-byte UDP at < 1 % loss, Mbit/s", 0),
-        (Self::Flood1200, "1200-byte UDP, what arrives of a flood, Mbit/s", 0),
+        (
+            Self::Flood1200,
+            "1200-byte UDP, what arrives of a flood, Mbit/s",
+            0,
+        ),
         (Self::SojournP50, "ping p50 under a flood, ms", 2),
         (Self::SojournP99, "ping p99 under a flood, ms", 2),
         (Self::PingP50, "ping p50, µs", 0),
         (Self::PingP99, "ping p99, µs", 0),
         (Self::RssIdle, "RSS after a command, MB", 1),
-        (Self::AnonymousIdle, "anonymous memory after a command, MB", 1),
+        (
+            Self::AnonymousIdle,
+            "anonymous memory after a command, MB",
+            1,
+        ),
         (Self::RssPeak, "RSS peak after load, MB", 1),
         (Self::IdleCpu, "CPU idle, % of a core", 3),
         (Self::Foreign, "foreign load, % of the machine", 1),
@@ -50,7 +62,11 @@ impl Figure {
 
     /// The title in the table.
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(figure, ..)| *figure == self).expect("ALL lists every variant").1
+        Self::ALL
+            .iter()
+            .find(|(figure, ..)| *figure == self)
+            .expect("ALL lists every variant")
+            .1
     }
 }
 
@@ -76,17 +92,24 @@ impl Samples {
 
     /// The median of all rounds.
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
-        Some(median(&self.0.get(&figure)?.values().copied().collect::<Vec<_>>()))
+        Some(median(
+            &self.0.get(&figure)?.values().copied().collect::<Vec<_>>(),
+        ))
     }
 
     /// The median of the ratios to another peer. Each ratio is taken within one round, because a disturbance affects
     /// both peers of a round.
     pub(crate) fn ratio(&self, figure: Figure, reference: &Self) -> Option<f64> {
         let theirs = reference.0.get(&figure)?;
-        let pairs =
-            self.0.get(&figure)?.iter().filter_map(|(round, value)| Some((value, theirs.get(round)?)));
-        let ratios: Vec<f64> =
-            pairs.filter(|(_, their)| **their > 0.0).map(|(our, their)| our / their).collect();
+        let pairs = self
+            .0
+            .get(&figure)?
+            .iter()
+            .filter_map(|(round, value)| Some((value, theirs.get(round)?)));
+        let ratios: Vec<f64> = pairs
+            .filter(|(_, their)| **their > 0.0)
+            .map(|(our, their)| our / their)
+            .collect();
         (!ratios.is_empty()).then(|| median(&ratios))
     }
 }
@@ -105,8 +128,17 @@ mod tests {
         for (round, value) in [(0, 1.0), (1, 3.0), (2, 3.0), (3, 50.0)] {
             theirs.add(round, &vec![(Figure::Tcp, value)]);
         }
-        assert_eq!((ours.median(Figure::Tcp), ours.ratio(Figure::Tcp, &theirs)), (Some(10.5), Some(3.0)));
-        assert_eq!((ours.median(Figure::Udp64), ours.ratio(Figure::Udp64, &theirs)), (None, None));
+        assert_eq!(
+            (ours.median(Figure::Tcp), ours.ratio(Figure::Tcp, &theirs)),
+            (Some(10.5), Some(3.0))
+        );
+        assert_eq!(
+            (
+                ours.median(Figure::Udp64),
+                ours.ratio(Figure::Udp64, &theirs)
+            ),
+            (None, None)
+        );
         theirs.add(0, &vec![(Figure::IdleCpu, 0.0)]);
         ours.add(0, &vec![(Figure::IdleCpu, 1.0)]);
         assert_eq!(ours.ratio(Figure::IdleCpu, &theirs), None);

@@ -58,7 +58,12 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     for round in 0..arguments.rounds {
         for turn in 0..FLOODS.len() {
             let which = (round + turn) % FLOODS.len();
-            eprintln!("round {} of {}: {} datagrams per second", round + 1, arguments.rounds, FLOODS[which]);
+            eprintln!(
+                "round {} of {}: {} datagrams per second",
+                round + 1,
+                arguments.rounds,
+                FLOODS[which]
+            );
             foreign = foreign.max(scene.turn(FLOODS[which], arguments.seconds, &mut all[which]));
         }
     }
@@ -71,7 +76,11 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
         host::machine()
     );
     println!("{text}");
-    if arguments.writes { page::write("flood", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("flood", &text)
+    } else {
+        Ok(())
+    }
 }
 
 impl Scene {
@@ -82,20 +91,35 @@ impl Scene {
             node(member, "", &["join", &a.invite(&[])]);
         }
         let initiation = b.begin_again_with(&a);
-        let listen_address = SocketAddr::new(a.underlay4().expect("a lab has IPv4").into(), target.port);
-        Self { a, b, c, stranger, target, listen_address, initiation }
+        let listen_address =
+            SocketAddr::new(a.underlay4().expect("a lab has IPv4").into(), target.port);
+        Self {
+            a,
+            b,
+            c,
+            stranger,
+            target,
+            listen_address,
+            initiation,
+        }
     }
 
     /// Measures one flood rate. Returns the share of the machine that other processes used during the TCP stream.
     fn turn(&self, per_second: u32, seconds: u32, found: &mut Flooded) -> f64 {
         let inside = self.target.v4.into();
         self.b.await_ping(inside, PATIENCE);
-        let flood = self.stranger.flood(self.listen_address, self.initiation.clone(), per_second);
+        let flood = self
+            .stranger
+            .flood(self.listen_address, self.initiation.clone(), per_second);
         let daemons = [self.a.pid(), self.b.pid()];
         let meter = Meter::begin(&daemons);
         let end = Iperf::start(&self.b, &self.a, inside, seconds, &["-C", "cubic"]).end();
         let foreign = meter.foreign();
-        found.gbit_s.push(Stream::read(&end).expect("iperf3 reports what arrived").gbit_s);
+        found.gbit_s.push(
+            Stream::read(&end)
+                .expect("iperf3 reports what arrived")
+                .gbit_s,
+        );
         for _ in 0..SESSIONS {
             self.c.kill();
             let begun = Instant::now();
@@ -111,8 +135,12 @@ impl Scene {
 fn table(all: &[Flooded; FLOODS.len()]) -> String {
     let mut text = "| datagrams per second | TCP, Gbit/s | relative to no flood | new session p50, s | p99 | longest |\n|---|---|---|---|---|---|\n".to_owned();
     for flooded in all {
-        let left: Vec<f64> =
-            flooded.gbit_s.iter().zip(&all[0].gbit_s).map(|(ours, calm)| ours / calm).collect();
+        let left: Vec<f64> = flooded
+            .gbit_s
+            .iter()
+            .zip(&all[0].gbit_s)
+            .map(|(ours, calm)| ours / calm)
+            .collect();
         let [p50, p99, longest] = [0.5, 0.99, 1.0].map(|share| quantile(&flooded.session_s, share));
         text += &format!(
             "| {:.0} | {:.2} | {:.2} | {p50:.2} | {p99:.2} | {longest:.2} |\n",
@@ -135,8 +163,18 @@ mod tests {
             gbit_s: gbit_s.into(),
             session_s: (1..=100).map(f64::from).collect(),
         };
-        let text = table(&[flooded([4.0, 8.0, 2.0]), flooded([2.0, 4.0, 1.0]), flooded([1.0, 8.0, 1.0])]);
-        assert!(text.contains("| 7 | 4.00 | 1.00 | 50.00 | 99.00 | 100.00 |\n"), "{text}");
-        assert!(text.contains("| 7 | 2.00 | 0.50 |") && text.contains("| 7 | 1.00 | 0.50 |"), "{text}");
+        let text = table(&[
+            flooded([4.0, 8.0, 2.0]),
+            flooded([2.0, 4.0, 1.0]),
+            flooded([1.0, 8.0, 1.0]),
+        ]);
+        assert!(
+            text.contains("| 7 | 4.00 | 1.00 | 50.00 | 99.00 | 100.00 |\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("| 7 | 2.00 | 0.50 |") && text.contains("| 7 | 1.00 | 0.50 |"),
+            "{text}"
+        );
     }
 }

@@ -68,13 +68,21 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
         }
     }
     let labs = [Lab::new(), Lab::new()];
-    let machines = labs.each_ref().map(|lab| ["device", "host", "stranger"].map(|name| lab.machine(name)));
+    let machines = labs
+        .each_ref()
+        .map(|lab| ["device", "host", "stranger"].map(|name| lab.machine(name)));
     let lines = [theirs(&machines[0]), ours(&machines[1])];
     let names = lines.each_ref().map(|line| line.name);
-    let samples = pair::in_turn(arguments.rounds, names, |which| lines[which].turn(arguments.seconds));
+    let samples = pair::in_turn(arguments.rounds, names, |which| {
+        lines[which].turn(arguments.seconds)
+    });
     let text = table(names, &samples, arguments);
     println!("{text}");
-    if arguments.writes { page::write("guest", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("guest", &text)
+    } else {
+        Ok(())
+    }
 }
 
 /// A Hopmesh node with the device as its guest.
@@ -82,20 +90,41 @@ fn ours(machines: &[Machine; 3]) -> Line<'_> {
     let [_, host, _] = machines;
     let up = node(host, "", &["up"]);
     let added = host.json(&["guest", "add", "device"]);
-    let configuration = added["configuration"].as_str().expect("`guest add` prints one");
-    line("guest of Hopmesh", machines, configuration, up.v4.into(), up.port, host.pid(), None)
+    let configuration = added["configuration"]
+        .as_str()
+        .expect("`guest add` prints one");
+    line(
+        "guest of Hopmesh",
+        machines,
+        configuration,
+        up.v4.into(),
+        up.port,
+        host.pid(),
+        None,
+    )
 }
 
 /// boringtun-cli with the device as its peer.
 fn theirs(machines: &[Machine; 3]) -> Line<'_> {
     let [_, host, _] = machines;
     let key = || host.run(&["wg", "genkey"]).ok().trim().to_owned();
-    let public =
-        |key: &str| host.run(&["sh", "-c", &format!("echo {key} | wg pubkey")]).ok().trim().to_owned();
+    let public = |key: &str| {
+        host.run(&["sh", "-c", &format!("echo {key} | wg pubkey")])
+            .ok()
+            .trim()
+            .to_owned()
+    };
     let own = key();
     let other = key();
     let device = format!("bt{}", std::process::id());
-    let words = ["env", "WG_SUDO=1", "boringtun-cli", "-f", "--disable-drop-privileges", &device];
+    let words = [
+        "env",
+        "WG_SUDO=1",
+        "boringtun-cli",
+        "-f",
+        "--disable-drop-privileges",
+        &device,
+    ];
     let process = host.start(&[&CLEAN[..], &words].concat());
     netns_tests::wait_until("boringtun-cli has its interface", PATIENCE, || {
         (host.run(&["wg", "show", &device]).code == Some(0)).then_some(())
@@ -106,7 +135,10 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
         INSIDE[1]
     );
     let _set = host.run(&["sh", "-c", &setting]).ok();
-    host.ip(&format!("addr add {}/24 dev {device}\nlink set {device} mtu {MTU} up", INSIDE[0]));
+    host.ip(&format!(
+        "addr add {}/24 dev {device}\nlink set {device} mtu {MTU} up",
+        INSIDE[0]
+    ));
     let configuration = format!(
         "[Interface]\nPrivateKey = {other}\nAddress = {}/32\nMTU = {MTU}\n\n[Peer]\nPublicKey = {}\nEndpoint = {}:{PORT}\n\
         AllowedIPs = 10.100.0.0/24\nPersistentKeepalive = 25\n",
@@ -115,7 +147,15 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
         host.underlay4().expect("a lab has IPv4"),
     );
     let target = INSIDE[0].parse().expect("the literal is a valid address");
-    line("boringtun-cli", machines, &configuration, target, PORT, process.pid(), Some(process))
+    line(
+        "boringtun-cli",
+        machines,
+        &configuration,
+        target,
+        PORT,
+        process.pid(),
+        Some(process),
+    )
 }
 
 /// Starts the tunnel on the device, and keeps its first initiation.
@@ -137,7 +177,17 @@ fn line<'a>(
         .find(|datagram| datagram.starts_with(&[1, 0, 0, 0]))
         .expect("the capture must contain an initiation");
     let listen_address = SocketAddr::new(host.underlay4().expect("a lab has IPv4").into(), port);
-    Line { name, device, host, stranger, target, daemon, listen_address, initiation, _kept: (guest, process) }
+    Line {
+        name,
+        device,
+        host,
+        stranger,
+        target,
+        daemon,
+        listen_address,
+        initiation,
+        _kept: (guest, process),
+    }
 }
 
 impl Line<'_> {
@@ -150,7 +200,16 @@ impl Line<'_> {
         let back = self.stream(seconds, &["-R"]);
         let foreign = meter.foreign();
         let left = FLOODS.map(|rate| self.flooded(rate, seconds).gbit_s / there.gbit_s);
-        ([there.gbit_s, back.gbit_s, cpu_s / (there.bytes / 1e9), left[0], left[1]], foreign)
+        (
+            [
+                there.gbit_s,
+                back.gbit_s,
+                cpu_s / (there.bytes / 1e9),
+                left[0],
+                left[1],
+            ],
+            foreign,
+        )
     }
 
     fn stream(&self, seconds: u32, words: &[&str]) -> Stream {
@@ -161,7 +220,9 @@ impl Line<'_> {
 
     /// Measures a stream to the host while the attacker sends `rate` initiations per second.
     fn flooded(&self, rate: u32, seconds: u32) -> Stream {
-        let _until_then = self.stranger.flood(self.listen_address, self.initiation.clone(), rate);
+        let _until_then = self
+            .stranger
+            .flood(self.listen_address, self.initiation.clone(), rate);
         self.stream(seconds, &[])
     }
 }
@@ -174,15 +235,22 @@ fn table(names: [&str; 2], samples: &[Vec<Sample>; 2], arguments: &Arguments) ->
         "---|".repeat(COLUMNS.len())
     );
     let mut row = |name: &str, of: &dyn Fn(usize) -> f64| {
-        let figures: Vec<String> = (0..COLUMNS.len()).map(|column| format!("{:.2}", of(column))).collect();
+        let figures: Vec<String> = (0..COLUMNS.len())
+            .map(|column| format!("{:.2}", of(column)))
+            .collect();
         text += &format!("| {name} | {} |\n", figures.join(" | "));
     };
     for (name, samples) in names.iter().zip(samples) {
-        row(name, &|column| pair::middle(samples, |(figures, _)| figures[column]));
+        row(name, &|column| {
+            pair::middle(samples, |(figures, _)| figures[column])
+        });
     }
-    row("ratio", &|column| pair::ratio(samples, |(figures, _)| figures[column]));
-    let more =
-        format!(", tunnel MTU {MTU}; the last two columns are relative to the throughput without a flood");
+    row("ratio", &|column| {
+        pair::ratio(samples, |(figures, _)| figures[column])
+    });
+    let more = format!(
+        ", tunnel MTU {MTU}; the last two columns are relative to the throughput without a flood"
+    );
     text += &pair::foot(arguments, &more, samples, |(_, foreign)| *foreign);
     text
 }
@@ -194,10 +262,23 @@ mod tests {
     #[test]
     fn ratios_compare_our_guests_with_boringtun() {
         let sample = |rate| ([rate, 1.0, 1.0, 0.5, 0.5], 0.02);
-        let samples = [vec![sample(2.0), sample(4.0)], vec![sample(1.0), sample(4.0)]];
-        let text = table(["theirs", "ours"], &samples, &Arguments::parse(&[]).unwrap());
-        assert!(text.contains("| theirs | 3.00 | 1.00 | 1.00 | 0.50 | 0.50 |\n"), "{text}");
-        assert!(text.contains("| ratio | 0.75 | 1.00 | 1.00 | 1.00 | 1.00 |\n"), "{text}");
+        let samples = [
+            vec![sample(2.0), sample(4.0)],
+            vec![sample(1.0), sample(4.0)],
+        ];
+        let text = table(
+            ["theirs", "ours"],
+            &samples,
+            &Arguments::parse(&[]).unwrap(),
+        );
+        assert!(
+            text.contains("| theirs | 3.00 | 1.00 | 1.00 | 0.50 | 0.50 |\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("| ratio | 0.75 | 1.00 | 1.00 | 1.00 | 1.00 |\n"),
+            "{text}"
+        );
         assert!(text.contains("at most 2.0 % of the machine"), "{text}");
     }
 }

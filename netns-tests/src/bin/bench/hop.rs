@@ -56,10 +56,16 @@ struct Sample {
 pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let lines = [plain(&forwarder()?), circuit()];
     let names = lines.each_ref().map(|line| line.name);
-    let samples = pair::in_turn(arguments.rounds, names, |which| lines[which].stream(arguments.seconds));
+    let samples = pair::in_turn(arguments.rounds, names, |which| {
+        lines[which].stream(arguments.seconds)
+    });
     let text = table(names, &samples, arguments);
     println!("{text}");
-    if arguments.writes { page::write("hop", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("hop", &text)
+    } else {
+        Ok(())
+    }
 }
 
 /// The path of the compiled `examples/forwarder.rs`.
@@ -67,7 +73,11 @@ fn forwarder() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     let path = own.with_file_name("examples").join("forwarder");
     let needed = "cargo build --release --package hopmesh-netns-tests --example forwarder";
-    if path.is_file() { Ok(path) } else { Err(format!("the forwarder is not built: run `{needed}`")) }
+    if path.is_file() {
+        Ok(path)
+    } else {
+        Err(format!("the forwarder is not built: run `{needed}`"))
+    }
 }
 
 /// Three machines. The outer two cannot reach each other directly.
@@ -90,21 +100,36 @@ fn circuit() -> Line {
     a.await_ping(target, PATIENCE);
     let middle = hop.pid();
     let daemons = vec![a.pid(), hop.pid(), b.pid()];
-    Line { name: "Hopmesh hop", a, b, target, middle, daemons, _kept: (internet, hop, None) }
+    Line {
+        name: "Hopmesh hop",
+        a,
+        b,
+        target,
+        middle,
+        daemons,
+        _kept: (internet, hop, None),
+    }
 }
 
 /// The machine in the middle only forwards datagrams.
 fn plain(forwarder: &std::path::Path) -> Line {
     let (internet, [a, hop, b]) = machines();
-    let address = |machine: &Machine| -> Ipv4Addr { machine.underlay4().expect("public machines have IPv4") };
+    let address =
+        |machine: &Machine| -> Ipv4Addr { machine.underlay4().expect("public machines have IPv4") };
     let port = PORT.to_string();
     let founder = format!("{}:{PORT}", address(&a));
     let program = forwarder.display().to_string();
     let process = hop.start(&[&CLEAN[..], &[&program, &port, &founder]].concat());
     let ready = process.wait_stdout(PATIENCE, |said| said.contains("forwards").then_some(()));
-    assert!(ready.is_some(), "the forwarder did not start: {}", process.stderr());
-    let advertised =
-        format!("[listen]\nport = {PORT}\n[addresses]\nadvertise = [\"{}:{PORT}\"]\n", address(&hop));
+    assert!(
+        ready.is_some(),
+        "the forwarder did not start: {}",
+        process.stderr()
+    );
+    let advertised = format!(
+        "[listen]\nport = {PORT}\n[addresses]\nadvertise = [\"{}:{PORT}\"]\n",
+        address(&hop)
+    );
     node(&a, &advertised, &["up"]);
     let joined = node(&b, "", &["join", &a.invite(&[])]);
     let target = joined.v4.into();
@@ -114,13 +139,28 @@ fn plain(forwarder: &std::path::Path) -> Line {
     }
     let middle = process.pid();
     let daemons = vec![a.pid(), process.pid(), b.pid()];
-    Line { name: "plain forwarder", a, b, target, middle, daemons, _kept: (internet, hop, Some(process)) }
+    Line {
+        name: "plain forwarder",
+        a,
+        b,
+        target,
+        middle,
+        daemons,
+        _kept: (internet, hop, Some(process)),
+    }
 }
 
 impl Line {
     fn stream(&self, seconds: u32) -> Sample {
-        let used =
-            || (cpu_seconds(self.middle), self.daemons.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>());
+        let used = || {
+            (
+                cpu_seconds(self.middle),
+                self.daemons
+                    .iter()
+                    .map(|pid| cpu_seconds(*pid))
+                    .sum::<f64>(),
+            )
+        };
         let meter = Meter::begin(&self.daemons);
         let before = used();
         let end = Iperf::start(&self.a, &self.b, self.target, seconds, &["-C", "cubic"]).end();
@@ -128,7 +168,12 @@ impl Line {
         let foreign = meter.foreign();
         let Stream { gbit_s, bytes } = Stream::read(&end).expect("iperf3 reports what arrived");
         let gb = bytes / 1e9;
-        Sample { gbit_s, middle_s_gb: (now.0 - before.0) / gb, all_s_gb: (now.1 - before.1) / gb, foreign }
+        Sample {
+            gbit_s,
+            middle_s_gb: (now.0 - before.0) / gb,
+            all_s_gb: (now.1 - before.1) / gb,
+            foreign,
+        }
     }
 }
 
@@ -153,8 +198,16 @@ mod tests {
 
     #[test]
     fn ratios_compare_the_hop_with_the_plain_forwarder() {
-        let sample = |gbit_s, middle_s_gb| Sample { gbit_s, middle_s_gb, all_s_gb: 4.0, foreign: 0.02 };
-        let samples = [vec![sample(2.0, 1.0), sample(4.0, 1.0)], vec![sample(1.0, 1.5), sample(4.0, 0.5)]];
+        let sample = |gbit_s, middle_s_gb| Sample {
+            gbit_s,
+            middle_s_gb,
+            all_s_gb: 4.0,
+            foreign: 0.02,
+        };
+        let samples = [
+            vec![sample(2.0, 1.0), sample(4.0, 1.0)],
+            vec![sample(1.0, 1.5), sample(4.0, 0.5)],
+        ];
         let arguments = Arguments::parse(&[]).unwrap();
         let text = table(["plain", "hop"], &samples, &arguments);
         assert!(text.contains("| plain | 3.00 | 1.00 | 4.00 |\n"), "{text}");

@@ -29,20 +29,29 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
         let now = sent(&machines);
         let seconds = begun.elapsed().as_secs_f64();
         begun = Instant::now();
-        let minute: Minute =
-            now.iter().zip(&before).map(|(now, before)| (now - before) as f64 / seconds).collect();
+        let minute: Minute = now
+            .iter()
+            .zip(&before)
+            .map(|(now, before)| (now - before) as f64 / seconds)
+            .collect();
         eprintln!("minute {number}: {:.0} B/s", mean(&minute));
         minutes.push(minute);
         before = now;
     }
     let text = format!("{}\n{}\n", table(&minutes), host::machine());
     println!("{text}");
-    if arguments.writes { page::write("idle", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("idle", &text)
+    } else {
+        Ok(())
+    }
 }
 
 /// Nodes on one segment, called n1, n2 and so on. The first is the founder.
 pub(crate) fn network(lab: &Lab, nodes: usize) -> Vec<Machine> {
-    let machines: Vec<Machine> = (1..=nodes).map(|number| lab.machine(&format!("n{number}"))).collect();
+    let machines: Vec<Machine> = (1..=nodes)
+        .map(|number| lab.machine(&format!("n{number}")))
+        .collect();
     for (place, machine) in machines.iter().enumerate() {
         // Neither is needed here, and both would send DNS queries.
         machine.configure("[dht]\nenabled = false\n[port_mapping]\nenabled = false\n");
@@ -66,7 +75,9 @@ fn sent(machines: &[Machine]) -> Vec<u64> {
 
 /// Number of bytes that an interface has sent, according to the text of `/proc/net/dev`.
 fn sent_by(text: &str, interface: &str) -> Option<u64> {
-    let counts = text.lines().find_map(|line| line.trim().strip_prefix(interface)?.strip_prefix(':'))?;
+    let counts = text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix(interface)?.strip_prefix(':'))?;
     counts.split_whitespace().nth(8)?.parse().ok()
 }
 
@@ -76,7 +87,14 @@ fn mean(values: &[f64]) -> f64 {
 
 fn table(minutes: &[Minute]) -> String {
     let means: Vec<f64> = minutes.iter().map(|minute| mean(minute)).collect();
-    let of_node = |node: usize| mean(&minutes.iter().map(|minute| minute[node]).collect::<Vec<_>>());
+    let of_node = |node: usize| {
+        mean(
+            &minutes
+                .iter()
+                .map(|minute| minute[node])
+                .collect::<Vec<_>>(),
+        )
+    };
     let busiest_node = (0..minutes[0].len()).map(of_node).fold(0.0, f64::max);
     let busiest_minute = means.iter().copied().fold(0.0, f64::max);
     format!(

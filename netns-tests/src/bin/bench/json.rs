@@ -31,14 +31,18 @@ impl Lines {
         measure: &str,
         figures: &Figures,
     ) -> Result<(), String> {
-        let Some(file) = &mut self.0 else { return Ok(()) };
+        let Some(file) = &mut self.0 else {
+            return Ok(());
+        };
         writeln!(file, "{}", line(round, peer, measure, figures)).map_err(|error| error.to_string())
     }
 }
 
 fn line(round: usize, peer: &str, measure: &str, figures: &Figures) -> Value {
-    let figures: Map<String, Value> =
-        figures.iter().map(|(figure, value)| (figure.name().to_owned(), json!(value))).collect();
+    let figures: Map<String, Value> = figures
+        .iter()
+        .map(|(figure, value)| (figure.name().to_owned(), json!(value)))
+        .collect();
     json!({ "round": round, "peer": peer, "measure": measure, "figures": figures })
 }
 

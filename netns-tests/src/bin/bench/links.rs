@@ -14,8 +14,11 @@ use crate::iperf::{Iperf, Stream};
 use crate::peers::{self, Peer, hopmesh};
 
 /// The tunnels, each with its title. The first is the bare link.
-const TUNNELS: [(&str, &str); 3] =
-    [("veth", "bare link"), ("wireguard-go", "wireguard-go"), ("hopmesh", "Hopmesh")];
+const TUNNELS: [(&str, &str); 3] = [
+    ("veth", "bare link"),
+    ("wireguard-go", "wireguard-go"),
+    ("hopmesh", "Hopmesh"),
+];
 const PING_INTERVAL_MS: u32 = 50;
 /// Time with pings alone before a measurement with several paths, in which Hopmesh compares them.
 const SETTLING: Duration = Duration::from_secs(30);
@@ -51,18 +54,66 @@ const CABLE: Link = (50, 30, 31, 0);
 const SHALLOW: Link = (100, 30, 3, 0);
 
 const SCENARIOS: [Scenario; 12] = [
-    Scenario { name: "cable", link: CABLE, extra: Extra::Nothing },
-    Scenario { name: "shallow", link: SHALLOW, extra: Extra::Nothing },
-    Scenario { name: "bloated", link: (10, 30, 400, 0), extra: Extra::Nothing },
-    Scenario { name: "lossy", link: (50, 60, 60, 1), extra: Extra::Nothing },
-    Scenario { name: "bad", link: (20, 100, 100, 5), extra: Extra::Nothing },
-    Scenario { name: "no-udp", link: (20, 30, 33, 0), extra: Extra::NoUdp },
-    Scenario { name: "beside-cable", link: CABLE, extra: Extra::Competitor },
-    Scenario { name: "beside-shallow", link: SHALLOW, extra: Extra::Competitor },
-    Scenario { name: "lossy-direct", link: (20, 20, 140, 10), extra: Extra::Detour },
-    Scenario { name: "slow-direct", link: (20, 200, 50, 0), extra: Extra::Detour },
-    Scenario { name: "two-uplinks", link: (20, 20, 140, 0), extra: Extra::Combined },
-    Scenario { name: "uplink-dies", link: (20, 20, 140, 0), extra: Extra::Failure },
+    Scenario {
+        name: "cable",
+        link: CABLE,
+        extra: Extra::Nothing,
+    },
+    Scenario {
+        name: "shallow",
+        link: SHALLOW,
+        extra: Extra::Nothing,
+    },
+    Scenario {
+        name: "bloated",
+        link: (10, 30, 400, 0),
+        extra: Extra::Nothing,
+    },
+    Scenario {
+        name: "lossy",
+        link: (50, 60, 60, 1),
+        extra: Extra::Nothing,
+    },
+    Scenario {
+        name: "bad",
+        link: (20, 100, 100, 5),
+        extra: Extra::Nothing,
+    },
+    Scenario {
+        name: "no-udp",
+        link: (20, 30, 33, 0),
+        extra: Extra::NoUdp,
+    },
+    Scenario {
+        name: "beside-cable",
+        link: CABLE,
+        extra: Extra::Competitor,
+    },
+    Scenario {
+        name: "beside-shallow",
+        link: SHALLOW,
+        extra: Extra::Competitor,
+    },
+    Scenario {
+        name: "lossy-direct",
+        link: (20, 20, 140, 10),
+        extra: Extra::Detour,
+    },
+    Scenario {
+        name: "slow-direct",
+        link: (20, 200, 50, 0),
+        extra: Extra::Detour,
+    },
+    Scenario {
+        name: "two-uplinks",
+        link: (20, 20, 140, 0),
+        extra: Extra::Combined,
+    },
+    Scenario {
+        name: "uplink-dies",
+        link: (20, 20, 140, 0),
+        extra: Extra::Failure,
+    },
 ];
 
 /// The results of one run. Rates are in Mbit/s, and times in ms.
@@ -85,10 +136,18 @@ type Row = (&'static Scenario, [Option<Figures>; 3]);
 /// # Errors
 /// Returns an error message if the page cannot be written.
 pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
-    let rows: Vec<Row> = SCENARIOS.iter().map(|scenario| (scenario, medians(scenario, arguments))).collect();
-    let Arguments { rounds, seconds, .. } = arguments;
+    let rows: Vec<Row> = SCENARIOS
+        .iter()
+        .map(|scenario| (scenario, medians(scenario, arguments)))
+        .collect();
+    let Arguments {
+        rounds, seconds, ..
+    } = arguments;
     let method = format!("Rounds: {rounds}, of {seconds} s each. {}", host::machine());
-    let text = format!("![The rates of the table as bars](links.svg)\n\n{}\n{method}\n", table(&rows));
+    let text = format!(
+        "![The rates of the table as bars](links.svg)\n\n{}\n{method}\n",
+        table(&rows)
+    );
     println!("{text}");
     if arguments.writes {
         page::write_file("links.svg", &chart::svg(&rows)).and(page::write("links", &text))
@@ -106,8 +165,12 @@ fn medians(scenario: &Scenario, arguments: &Arguments) -> [Option<Figures>; 3] {
                 Extra::Failure => name == "hopmesh",
                 Extra::Nothing | Extra::Competitor | Extra::Detour | Extra::Combined => true,
             };
-            if let Some(peer) = peers::named(name).filter(|peer| can_run && peer.lacks().is_none()) {
-                eprintln!("{}, round {round} of {}: {title}", scenario.name, arguments.rounds);
+            if let Some(peer) = peers::named(name).filter(|peer| can_run && peer.lacks().is_none())
+            {
+                eprintln!(
+                    "{}, round {round} of {}: {title}",
+                    scenario.name, arguments.rounds
+                );
                 runs.extend(attempt(|| run(scenario, peer, arguments.seconds)));
             }
         }
@@ -137,10 +200,20 @@ fn run(scenario: &Scenario, peer: &Peer, seconds: u32) -> Figures {
     let tunnel = (peer.up)(&machines, None);
     let address = tunnel.targets[1];
     a.await_ping(address, DEADLINE);
-    a.on_wire(|wire| wire.behave(LinkConditions { loss: f64::from(loss_percent) / 100.0, ..clean }));
+    a.on_wire(|wire| {
+        wire.behave(LinkConditions {
+            loss: f64::from(loss_percent) / 100.0,
+            ..clean
+        })
+    });
     let _paths = (peer.name == "hopmesh").then(|| add_paths(scenario.extra, &machines, address));
     let stream = |address| Iperf::start(a, b, address, seconds, &["-C", "cubic"]);
-    let rate_of = |iperf: Iperf| Stream::read(&iperf.end()).expect("iperf3 reports a rate").gbit_s * 1e3;
+    let rate_of = |iperf: Iperf| {
+        Stream::read(&iperf.end())
+            .expect("iperf3 reports a rate")
+            .gbit_s
+            * 1e3
+    };
     let competitor = (scenario.extra == Extra::Competitor).then(|| {
         // On the bare link, both streams would need the same address and port.
         b.ip("addr add 10.200.255.1/32 dev eth0");
@@ -148,7 +221,11 @@ fn run(scenario: &Scenario, peer: &Peer, seconds: u32) -> Figures {
         stream([10, 200, 255, 1].into())
     });
     let pings = a.ping_on(address, PING_INTERVAL_MS);
-    let rate = if scenario.extra == Extra::Failure { fail(a) } else { rate_of(stream(address)) };
+    let rate = if scenario.extra == Extra::Failure {
+        fail(a)
+    } else {
+        rate_of(stream(address))
+    };
     let pings = stop_ping(pings);
     Figures {
         rate,
@@ -172,9 +249,10 @@ fn add_paths(extra: Extra, [a, b]: &[Machine; 2], address: IpAddr) -> (Vec<Wire>
             hopmesh::node(&c, "", &["join", &a.invite(&[])]);
             (wires, Some(c))
         }
-        Extra::Combined | Extra::Failure => {
-            (vec![a.link_to(b, 1, &LinkConditions::limited(20, 50, 47))], None)
-        }
+        Extra::Combined | Extra::Failure => (
+            vec![a.link_to(b, 1, &LinkConditions::limited(20, 50, 47))],
+            None,
+        ),
     };
     if extra == Extra::Combined {
         a.configure("[dht]\nenabled = false\n[port_mapping]\nenabled = false\n[shaping]\ncombine = ['eth0', 'eth1']\n");
@@ -189,28 +267,54 @@ fn add_paths(extra: Extra, [a, b]: &[Machine; 2], address: IpAddr) -> (Vec<Wire>
 /// Lets the first link lose everything, and returns the rate of no stream.
 fn fail(a: &Machine) -> f64 {
     sleep(Duration::from_secs(2));
-    a.on_wire(|wire| wire.behave(LinkConditions { loss: 1.0, ..LinkConditions::default() }));
+    a.on_wire(|wire| {
+        wire.behave(LinkConditions {
+            loss: 1.0,
+            ..LinkConditions::default()
+        })
+    });
     sleep(Duration::from_secs(3));
     0.0
 }
 
 fn table(rows: &[Row]) -> String {
     let titles = TUNNELS.map(|(_, title)| title).join(" | ");
-    let mut text =
-        format!("| scenario | Mbit/s, round trip, queue, loss | {titles} |\n|---|---|---|---|---|\n");
-    for (Scenario { name, link: (rate, round_trip, queue, loss), extra }, results) in rows {
+    let mut text = format!(
+        "| scenario | Mbit/s, round trip, queue, loss | {titles} |\n|---|---|---|---|---|\n"
+    );
+    for (
+        Scenario {
+            name,
+            link: (rate, round_trip, queue, loss),
+            extra,
+        },
+        results,
+    ) in rows
+    {
         let cell = |figures: Figures| {
-            let Figures { rate, competitor_rate, ping_p50, ping_p99, ping_loss_percent, outage } = figures;
+            let Figures {
+                rate,
+                competitor_rate,
+                ping_p50,
+                ping_p99,
+                ping_loss_percent,
+                outage,
+            } = figures;
             match extra {
                 Extra::Failure => format!("{outage:.0} ms between two replies"),
                 Extra::Competitor => format!("**{rate:.1}** beside {competitor_rate:.1}"),
                 Extra::Nothing | Extra::NoUdp | Extra::Detour | Extra::Combined => {
-                    format!("**{rate:.1}**; {ping_p50:.0} / {ping_p99:.0} ms, {ping_loss_percent:.1} %")
+                    format!(
+                        "**{rate:.1}**; {ping_p50:.0} / {ping_p99:.0} ms, {ping_loss_percent:.1} %"
+                    )
                 }
             }
         };
-        let cells = results.map(|figures| figures.map_or("–".to_owned(), cell)).join(" | ");
-        text += &format!("| `{name}` | {rate}, {round_trip} ms, {queue} ms, {loss} % | {cells} |\n");
+        let cells = results
+            .map(|figures| figures.map_or("–".to_owned(), cell))
+            .join(" | ");
+        text +=
+            &format!("| `{name}` | {rate}, {round_trip} ms, {queue} ms, {loss} % | {cells} |\n");
     }
     text
 }

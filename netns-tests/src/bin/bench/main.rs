@@ -38,8 +38,18 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if ["flood", "guest", "hop", "idle", "links", "many", "policy", "start", "userspace"]
-                .contains(&first.as_str()) =>
+            if [
+                "flood",
+                "guest",
+                "hop",
+                "idle",
+                "links",
+                "many",
+                "policy",
+                "start",
+                "userspace",
+            ]
+            .contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
         }
@@ -87,7 +97,12 @@ fn compare(arguments: &Arguments) -> Result<(), String> {
     for round in 0..arguments.rounds {
         for turn in 0..peers.len() {
             let which = (round + turn) % peers.len();
-            eprintln!("round {} of {}: {}", round + 1, arguments.rounds, peers[which].name);
+            eprintln!(
+                "round {} of {}: {}",
+                round + 1,
+                arguments.rounds,
+                peers[which].name
+            );
             for (measure, figures) in round::run(peers[which], arguments) {
                 lines.add(round, peers[which].name, measure, &figures)?;
                 samples[which].add(round, &figures);
@@ -95,14 +110,25 @@ fn compare(arguments: &Arguments) -> Result<(), String> {
         }
     }
     let columns: Vec<(&Peer, &Samples)> = peers.iter().copied().zip(&samples).collect();
-    let text = format!("{}\n{}", table::table(&columns, reference), caption::describe(arguments, &columns));
+    let text = format!(
+        "{}\n{}",
+        table::table(&columns, reference),
+        caption::describe(arguments, &columns)
+    );
     println!("{text}");
-    if arguments.writes { page::write("bench", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("bench", &text)
+    } else {
+        Ok(())
+    }
 }
 
 /// The requested peers, or all, if they are installed. Prints where to get the others.
 fn present(arguments: &Arguments) -> Vec<&'static Peer> {
-    let wanted: Vec<&'static Peer> = arguments.peers.clone().unwrap_or_else(|| peers::ALL.iter().collect());
+    let wanted: Vec<&'static Peer> = arguments
+        .peers
+        .clone()
+        .unwrap_or_else(|| peers::ALL.iter().collect());
     let is_present = |peer: &&Peer| {
         let lacks = peer.lacks();
         if let Some(lacks) = &lacks {
@@ -116,6 +142,8 @@ fn present(arguments: &Arguments) -> Vec<&'static Peer> {
 fn reference(arguments: &Arguments, peers: &[&'static Peer]) -> &'static Peer {
     let usual = || peers.iter().find(|peer| peer.name == "wireguard-go");
     let other = || peers.iter().find(|peer| peer.name != "veth");
-    let found = arguments.reference.or_else(|| usual().or_else(other).copied());
+    let found = arguments
+        .reference
+        .or_else(|| usual().or_else(other).copied());
     found.unwrap_or(peers[0])
 }

@@ -46,26 +46,39 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let alone = lab.machine("alone");
     node(&alone, "", &["up"]);
     let only = [add_peer(&lab, &alone, "only")];
-    let light: Vec<Peer> = (0..LIGHT_PEERS).map(|n| add_peer(&lab, &centre, &format!("n{n}"))).collect();
+    let light: Vec<Peer> = (0..LIGHT_PEERS)
+        .map(|n| add_peer(&lab, &centre, &format!("n{n}")))
+        .collect();
     let ping = |(_, address): &Peer| centre.start(&[&LIGHT[..], &[&address.to_string()]].concat());
     let _pings: Vec<Process> = light.iter().map(ping).collect();
     std::thread::sleep(SETTLES);
-    let many = in_turn(arguments.rounds, ["one peer", "many peers"], |which| match which {
-        0 => send(&alone, &only, arguments.seconds),
-        _ => send(&centre, &busy[..1], arguments.seconds),
-    });
+    let many = in_turn(
+        arguments.rounds,
+        ["one peer", "many peers"],
+        |which| match which {
+            0 => send(&alone, &only, arguments.seconds),
+            _ => send(&centre, &busy[..1], arguments.seconds),
+        },
+    );
 
     let text = format!(
         "| median, and ratio to one peer | TCP in total, Gbit/s | CPU of the sending node, s/GB |\n|---|---|---|\n{}{}\n\
          {} alternating rounds of {} s, cubic. {}\n",
         row("two busy peers", &two),
-        row(&format!("one busy peer, and {LIGHT_PEERS} with light traffic"), &many),
+        row(
+            &format!("one busy peer, and {LIGHT_PEERS} with light traffic"),
+            &many
+        ),
         arguments.rounds,
         arguments.seconds,
         host::machine(),
     );
     println!("{text}");
-    if arguments.writes { page::write("many", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("many", &text)
+    } else {
+        Ok(())
+    }
 }
 
 fn add_peer(lab: &Lab, founder: &Machine, name: &str) -> Peer {
@@ -83,7 +96,11 @@ fn send(from: &Machine, peers: &[Peer], seconds: u32) -> Sample {
         .iter()
         .map(|(to, address)| Iperf::start(from, to, *address, seconds, &["-C", "cubic"]))
         .collect();
-    let received = |run: Iperf| Stream::read(&run.end()).expect("iperf3 reports the received bytes").bytes;
+    let received = |run: Iperf| {
+        Stream::read(&run.end())
+            .expect("iperf3 reports the received bytes")
+            .bytes
+    };
     let gigabytes = runs.into_iter().map(received).sum::<f64>() / 1e9;
     Sample {
         gbit_s: gigabytes * 8.0 / began.elapsed().as_secs_f64(),
@@ -92,7 +109,16 @@ fn send(from: &Machine, peers: &[Peer], seconds: u32) -> Sample {
 }
 
 fn row(title: &str, samples: &[Vec<Sample>; 2]) -> String {
-    let cell =
-        |of: fn(&Sample) -> f64| format!("{:.2} (×{:.2})", middle(&samples[1], of), ratio(samples, of));
-    format!("| {title} | {} | {} |\n", cell(|sample| sample.gbit_s), cell(|sample| sample.cpu_s_per_gb))
+    let cell = |of: fn(&Sample) -> f64| {
+        format!(
+            "{:.2} (×{:.2})",
+            middle(&samples[1], of),
+            ratio(samples, of)
+        )
+    };
+    format!(
+        "| {title} | {} | {} |\n",
+        cell(|sample| sample.gbit_s),
+        cell(|sample| sample.cpu_s_per_gb)
+    )
 }

@@ -23,7 +23,11 @@ pub(crate) struct Subject<'a> {
 impl Subject<'_> {
     /// CPU time that the daemons have used so far, in seconds.
     fn cpu_s(&self) -> f64 {
-        self.tunnel.daemons.iter().map(|pid| cpu_seconds(*pid)).sum()
+        self.tunnel
+            .daemons
+            .iter()
+            .map(|pid| cpu_seconds(*pid))
+            .sum()
     }
 }
 
@@ -47,7 +51,9 @@ pub(crate) const ALL: [Measure; 10] = [
 /// The measurements whose first word is in a list like `ping,tcp`. `None` if the list has an unknown word.
 pub(crate) fn named(list: &str) -> Option<Vec<Measure>> {
     let is_named = |measure: &Measure, word: &str| measure.0.split(' ').next() == Some(word);
-    let is_valid = list.split(',').all(|word| ALL.iter().any(|measure| is_named(measure, word)));
+    let is_valid = list
+        .split(',')
+        .all(|word| ALL.iter().any(|measure| is_named(measure, word)));
     let is_listed = |measure: &Measure| list.split(',').any(|word| is_named(measure, word));
     is_valid.then(|| ALL.into_iter().filter(is_listed).collect())
 }

@@ -28,7 +28,11 @@ pub(crate) struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     pub(crate) fn begin(daemons: &'a [u32]) -> Self {
-        Self { daemons, began: Instant::now(), before: Used::now(daemons) }
+        Self {
+            daemons,
+            began: Instant::now(),
+            before: Used::now(daemons),
+        }
     }
 
     /// The share of all cores, from 0 to 1, that other processes have used since the start. Excludes the daemons, the
@@ -36,7 +40,8 @@ impl<'a> Meter<'a> {
     pub(crate) fn foreign(&self) -> f64 {
         let now = Used::now(self.daemons);
         let grown = |of: fn(&Used) -> f64| of(&now) - of(&self.before);
-        let foreign = grown(|u| u.machine) - grown(|u| u.daemons) - grown(|u| u.own) - grown(|u| u.kernel);
+        let foreign =
+            grown(|u| u.machine) - grown(|u| u.daemons) - grown(|u| u.own) - grown(|u| u.kernel);
         let cores = std::thread::available_parallelism().map_or(1.0, |cores| cores.get() as f64);
         foreign.max(0.0) / (self.began.elapsed().as_secs_f64() * cores)
     }
@@ -58,16 +63,30 @@ impl Used {
 /// The busy time in the summary line of `/proc/stat`, without idle and iowait (proc_stat(5)).
 fn machine_ticks(stat: &str) -> f64 {
     let line = stat.lines().next().unwrap_or_default();
-    let ticks: Vec<f64> = line.split_whitespace().skip(1).filter_map(|n| n.parse().ok()).collect();
+    let ticks: Vec<f64> = line
+        .split_whitespace()
+        .skip(1)
+        .filter_map(|n| n.parse().ok())
+        .collect();
     // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The first two include the time of
     // guests.
-    ticks.iter().enumerate().filter(|(i, _)| !matches!(i, 3 | 4 | 8..)).map(|(_, ticks)| ticks).sum()
+    ticks
+        .iter()
+        .enumerate()
+        .filter(|(i, _)| !matches!(i, 3 | 4 | 8..))
+        .map(|(_, ticks)| ticks)
+        .sum()
 }
 
 fn kernel_ticks() -> f64 {
-    let Ok(processes) = read_dir("/proc") else { return 0.0 };
+    let Ok(processes) = read_dir("/proc") else {
+        return 0.0;
+    };
     let stats = processes.filter_map(|entry| read_to_string(entry.ok()?.path().join("stat")).ok());
-    stats.filter(|stat| is_of_kernel(stat)).map(|stat| stat_ticks(&stat, 2)).sum()
+    stats
+        .filter(|stat| is_of_kernel(stat))
+        .map(|stat| stat_ticks(&stat, 2))
+        .sum()
 }
 
 fn is_of_kernel(stat: &str) -> bool {
@@ -84,7 +103,10 @@ mod tests {
         let stat = "cpu  100 1 20 5000 300 4 7 2 50 50\ncpu0 9 9 9 9 9 9 9 9 9 9\n";
         assert_eq!(machine_ticks(stat), 134.0);
         let worker = "12 (kworker/0:1 x)) S 2 0 0 0 -1 69238880 0 0 0 0 11 22 33 44 20 0 1";
-        assert_eq!((stat_ticks(worker, 2), stat_ticks(worker, 4)), (33.0, 110.0));
+        assert_eq!(
+            (stat_ticks(worker, 2), stat_ticks(worker, 4)),
+            (33.0, 110.0)
+        );
         assert!(is_of_kernel(worker) && !is_of_kernel("7 (iperf3) R 1"));
         assert_eq!(machine_ticks(""), 0.0);
     }

@@ -14,7 +14,9 @@ const NEEDED: [(&str, &str); 5] = [
 pub(crate) fn missing(is_there: impl Fn(&str) -> bool) -> Vec<String> {
     let absent = NEEDED.iter().filter(|(program, _)| !is_there(program));
     absent
-        .map(|(program, package)| format!("{program} is missing: install the Debian package {package}"))
+        .map(|(program, package)| {
+            format!("{program} is missing: install the Debian package {package}")
+        })
         .collect()
 }
 
@@ -32,7 +34,10 @@ mod tests {
     fn a_missing_tool_is_named_with_its_package() {
         assert!(missing(|_| true).is_empty());
         let said = missing(|program| program != "ping");
-        assert_eq!(said, ["ping is missing: install the Debian package iputils-ping"]);
+        assert_eq!(
+            said,
+            ["ping is missing: install the Debian package iputils-ping"]
+        );
         assert!(is_on_path("sh") && !is_on_path("no-such-program-anywhere"));
     }
 }

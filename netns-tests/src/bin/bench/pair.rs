@@ -29,7 +29,13 @@ pub(crate) fn middle<T>(samples: &[T], of: impl Fn(&T) -> f64) -> f64 {
 
 /// The median of the ratios of the second alternative to the first, each within one round.
 pub(crate) fn ratio<T>([first, second]: &[Vec<T>; 2], of: impl Fn(&T) -> f64) -> f64 {
-    median(&second.iter().zip(first).map(|(ours, theirs)| of(ours) / of(theirs)).collect::<Vec<_>>())
+    median(
+        &second
+            .iter()
+            .zip(first)
+            .map(|(ours, theirs)| of(ours) / of(theirs))
+            .collect::<Vec<_>>(),
+    )
 }
 
 /// The line below a table: the method, additional information in `more`, and the share of the machine that other

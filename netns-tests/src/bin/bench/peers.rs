@@ -23,8 +23,15 @@ use crate::needs::is_on_path;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Prefix of every daemon's command. Backtraces and logs that the caller's environment enables would distort the
 /// results.
-pub(crate) const CLEAN: [&str; 7] =
-    ["env", "-u", "RUST_BACKTRACE", "-u", "RUST_LIB_BACKTRACE", "-u", "RUST_LOG"];
+pub(crate) const CLEAN: [&str; 7] = [
+    "env",
+    "-u",
+    "RUST_BACKTRACE",
+    "-u",
+    "RUST_LIB_BACKTRACE",
+    "-u",
+    "RUST_LOG",
+];
 /// Addresses for tunnels that do not assign their own.
 const INSIDE: [&str; 2] = ["10.100.0.1", "10.100.0.2"];
 
@@ -74,9 +81,14 @@ pub(crate) fn named(name: &str) -> Option<&'static Peer> {
 impl Peer {
     /// The missing programs and where to get them; `None` if the peer can run.
     pub(crate) fn lacks(&self) -> Option<String> {
-        let Program::Other { name, with, from } = &self.program else { return None };
-        let missing: Vec<&str> =
-            std::iter::once(name).chain(*with).copied().filter(|n| !is_on_path(n)).collect();
+        let Program::Other { name, with, from } = &self.program else {
+            return None;
+        };
+        let missing: Vec<&str> = std::iter::once(name)
+            .chain(*with)
+            .copied()
+            .filter(|n| !is_on_path(n))
+            .collect();
         (!missing.is_empty()).then(|| format!("{} not found ({from})", missing.join(", ")))
     }
 
@@ -88,7 +100,9 @@ impl Peer {
             Program::Other { name, .. } => (*name).into(),
         };
         let said = Command::new(program).arg("--version").output();
-        let text = said.map(|said| String::from_utf8_lossy(&said.stdout).into_owned()).unwrap_or_default();
+        let text = said
+            .map(|said| String::from_utf8_lossy(&said.stdout).into_owned())
+            .unwrap_or_default();
         text.lines().next().unwrap_or_default().trim().to_owned()
     }
 }
@@ -105,8 +119,13 @@ pub(crate) struct Tunnel {
 impl Tunnel {
     /// A tunnel whose daemons use the addresses [`INSIDE`].
     fn of(running: Vec<Process>) -> Self {
-        let targets = INSIDE.map(|address| address.parse().expect("the literal is a valid address"));
-        Self { targets, daemons: running.iter().map(Process::pid).collect(), running }
+        let targets =
+            INSIDE.map(|address| address.parse().expect("the literal is a valid address"));
+        Self {
+            targets,
+            daemons: running.iter().map(Process::pid).collect(),
+            running,
+        }
     }
 }
 
@@ -133,10 +152,16 @@ fn address(machine: &Machine, device: &str, which: usize, mtu: Option<u16>) {
         (machine.run(&["ip", "link", "show", device]).code == Some(0)).then_some(())
     });
     let mtu = mtu.map_or_else(String::new, |mtu| format!("mtu {mtu}"));
-    machine.ip(&format!("addr replace {}/24 dev {device}\nlink set {device} {mtu} up", INSIDE[which]));
+    machine.ip(&format!(
+        "addr replace {}/24 dev {device}\nlink set {device} {mtu} up",
+        INSIDE[which]
+    ));
 }
 
 /// The underlay address of a machine.
 fn underlay(machine: &Machine) -> String {
-    machine.underlay4().expect("a crossover has IPv4").to_string()
+    machine
+        .underlay4()
+        .expect("a crossover has IPv4")
+        .to_string()
 }

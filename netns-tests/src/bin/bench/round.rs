@@ -32,8 +32,15 @@ pub(crate) fn run(peer: &Peer, arguments: &Arguments) -> Vec<(&'static str, Figu
         eprintln!("{} did not start", peer.name);
         return Vec::new();
     };
-    let Arguments { seconds, is_quick, .. } = *arguments;
-    let subject = Subject { machines: &machines, tunnel: &tunnel, seconds, is_quick };
+    let Arguments {
+        seconds, is_quick, ..
+    } = *arguments;
+    let subject = Subject {
+        machines: &machines,
+        tunnel: &tunnel,
+        seconds,
+        is_quick,
+    };
     let mut all = Vec::new();
     for measure in &arguments.measures {
         match quietest(&subject, measure) {
@@ -42,7 +49,13 @@ pub(crate) fn run(peer: &Peer, arguments: &Arguments) -> Vec<(&'static str, Figu
         }
     }
     let foreign = mean_foreign(&all);
-    all.push(("foreign", foreign.map(|share| (Figure::Foreign, share)).into_iter().collect()));
+    all.push((
+        "foreign",
+        foreign
+            .map(|share| (Figure::Foreign, share))
+            .into_iter()
+            .collect(),
+    ));
     all
 }
 
@@ -52,7 +65,9 @@ fn prepare(machines: &[Machine; 2], arguments: &Arguments) {
         machine.ip(&format!("link set eth0 mtu {}", arguments.veth_mtu));
         let features = arguments.offload.features();
         if !features.is_empty() {
-            let _said = machine.run(&[&["ethtool", "-K", "eth0"], features].concat()).ok();
+            let _said = machine
+                .run(&[&["ethtool", "-K", "eth0"], features].concat())
+                .ok();
         }
     }
 }
@@ -60,11 +75,17 @@ fn prepare(machines: &[Machine; 2], arguments: &Arguments) {
 /// Runs a measurement, and repeats it if other processes disturbed it. Returns the least disturbed result with the
 /// share of other processes.
 fn quietest(subject: &Subject<'_>, (_, is_repeated, measure): &Measure) -> Option<Figures> {
-    let tries = if *is_repeated && !subject.is_quick { TRIES } else { 1 };
+    let tries = if *is_repeated && !subject.is_quick {
+        TRIES
+    } else {
+        1
+    };
     let mut best: Option<(Figures, f64)> = None;
     for _ in 0..tries {
         let meter = Meter::begin(&subject.tunnel.daemons);
-        let Some(figures) = attempt(|| measure(subject)) else { continue };
+        let Some(figures) = attempt(|| measure(subject)) else {
+            continue;
+        };
         let foreign = meter.foreign();
         if best.as_ref().is_none_or(|(_, least)| foreign < *least) {
             best = Some((figures, foreign));
@@ -83,8 +104,12 @@ fn quietest(subject: &Subject<'_>, (_, is_repeated, measure): &Measure) -> Optio
 
 /// The mean share of other processes during all measurements, in per cent.
 fn mean_foreign(all: &[(&'static str, Figures)]) -> Option<f64> {
-    let of =
-        |figures: &Figures| figures.iter().find(|(figure, _)| *figure == Figure::Foreign).map(|(_, v)| *v);
+    let of = |figures: &Figures| {
+        figures
+            .iter()
+            .find(|(figure, _)| *figure == Figure::Foreign)
+            .map(|(_, v)| *v)
+    };
     let shares: Vec<f64> = all.iter().filter_map(|(_, figures)| of(figures)).collect();
     (!shares.is_empty()).then(|| shares.iter().sum::<f64>() / shares.len() as f64)
 }
@@ -96,7 +121,14 @@ mod tests {
     #[test]
     fn foreign_load_is_the_mean_of_the_measures_that_report_it() {
         let figures = |foreign| vec![(Figure::Tcp, 9.0), (Figure::Foreign, foreign)];
-        let all = [("tcp", figures(1.0)), ("ping", figures(4.0)), ("idle", vec![(Figure::IdleCpu, 7.0)])];
-        assert_eq!((mean_foreign(&all), mean_foreign(&all[2..])), (Some(2.5), None));
+        let all = [
+            ("tcp", figures(1.0)),
+            ("ping", figures(4.0)),
+            ("idle", vec![(Figure::IdleCpu, 7.0)]),
+        ];
+        assert_eq!(
+            (mean_foreign(&all), mean_foreign(&all[2..])),
+            (Some(2.5), None)
+        );
     }
 }

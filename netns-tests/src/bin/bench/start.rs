@@ -37,23 +37,35 @@ pub(crate) fn measure(rounds: usize, writes: bool) -> Result<(), String> {
     .into();
     for _ in 0..rounds {
         rows[0].1.push(run(&empty, &["true".into()]));
-        rows[1].1.push(run(&empty, &[hopmesh.clone(), "--version".into()]));
+        rows[1]
+            .1
+            .push(run(&empty, &[hopmesh.clone(), "--version".into()]));
         rows[2].1.push(up(&node));
         if is_on_path("wireguard-go") {
             let words = ["env", "LOG_LEVEL=error", "wireguard-go", "-f", "hmbench0"];
             rows[3].1.push(interface(&empty, &words, "hmbench0"));
         }
     }
-    let text = format!("{}\n{rounds} alternating rounds. {}\n", table(&rows), host::machine());
+    let text = format!(
+        "{}\n{rounds} alternating rounds. {}\n",
+        table(&rows),
+        host::machine()
+    );
     println!("{text}");
-    if writes { page::write("start", &text) } else { Ok(()) }
+    if writes {
+        page::write("start", &text)
+    } else {
+        Ok(())
+    }
 }
 
 /// A node with stored state: keys, a peer, records and a service.
 fn member(lab: &Lab) -> Machine {
     let node = lab.machine("node");
     let other = lab.machine("other");
-    [&node, &other].into_iter().for_each(|machine| machine.configure(CONFIGURATION));
+    [&node, &other]
+        .into_iter()
+        .for_each(|machine| machine.configure(CONFIGURATION));
     let up = node.up();
     other.join(&node.invite(&[]));
     other.must_ping(up.v4.into());
@@ -105,17 +117,24 @@ fn end(process: &mut Process) {
 
 /// Whether the network namespace of this thread has the interface.
 fn has_interface(name: &str) -> bool {
-    let interfaces = fs::read_to_string("/proc/thread-self/net/dev").expect("every thread has such a file");
-    interfaces
-        .lines()
-        .any(|line| line.trim_start().strip_prefix(name).is_some_and(|rest| rest.starts_with(':')))
+    let interfaces =
+        fs::read_to_string("/proc/thread-self/net/dev").expect("every thread has such a file");
+    interfaces.lines().any(|line| {
+        line.trim_start()
+            .strip_prefix(name)
+            .is_some_and(|rest| rest.starts_with(':'))
+    })
 }
 
 fn table(rows: &[Row]) -> String {
-    let mut text = "| time from exec until | p50, ms | minimum | p90 |\n|---|---|---|---|\n".to_owned();
+    let mut text =
+        "| time from exec until | p50, ms | minimum | p90 |\n|---|---|---|---|\n".to_owned();
     for (what, times) in rows.iter().filter(|(_, times)| !times.is_empty()) {
         let [least, p90] = [0.0, 0.9].map(|share| quantile(times, share));
-        text += &format!("| {what} | {:.0} | {least:.0} | {p90:.0} |\n", median(times));
+        text += &format!(
+            "| {what} | {:.0} | {least:.0} | {p90:.0} |\n",
+            median(times)
+        );
     }
     text
 }

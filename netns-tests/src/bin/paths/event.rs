@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use netns_tests::bench::attempt;
-use netns_tests::{Internet, Machine, NatKind, PathKind, Router, await_path, quantile, resumed_after_s};
+use netns_tests::{
+    Internet, Machine, NatKind, PathKind, Router, await_path, quantile, resumed_after_s,
+};
 
 use super::{PATIENCE, home};
 
@@ -16,10 +18,16 @@ const ASLEEP: Duration = Duration::from_secs(10);
 /// router.
 type Event = (&'static str, fn(&Machine, &Router));
 const EVENTS: [Event; 4] = [
-    ("its interface is down for 3 s", |machine, _| machine.flap(DOWN)),
-    ("its daemon is stopped for 10 s", |machine, _| machine.sleep(ASLEEP)),
+    ("its interface is down for 3 s", |machine, _| {
+        machine.flap(DOWN)
+    }),
+    ("its daemon is stopped for 10 s", |machine, _| {
+        machine.sleep(ASLEEP)
+    }),
     ("its router loses all mappings", |_, router| router.reboot()),
-    ("its router gets another address", |_, router| router.renumber()),
+    ("its router gets another address", |_, router| {
+        router.renumber()
+    }),
 ];
 
 /// A machine in a home, and the peers that it communicates with.
@@ -44,9 +52,16 @@ pub(crate) fn measure(runs: usize) {
                 for (from, to) in [(&scene.machine, peer), (peer, &scene.machine)] {
                     await_path(from, to.name(), PATIENCE, PathKind::is_direct);
                 }
-                resumed_after_s(&scene.machine, *target, || happens(&scene.machine, &scene.router))
+                resumed_after_s(&scene.machine, *target, || {
+                    happens(&scene.machine, &scene.router)
+                })
             };
-            row(name, peer, runs, &(0..runs).filter_map(|_| attempt(run)).collect::<Vec<_>>());
+            row(
+                name,
+                peer,
+                runs,
+                &(0..runs).filter_map(|_| attempt(run)).collect::<Vec<_>>(),
+            );
         }
     }
     let scene = scene(NatKind::Open);
@@ -70,15 +85,32 @@ fn scene(kind: NatKind) -> Scene {
         let joined = peer.join(&anchor.invite(&[]));
         (peer, IpAddr::from(joined.v4))
     });
-    Scene { _internet: internet, _anchor: anchor, router, machine, peers }
+    Scene {
+        _internet: internet,
+        _anchor: anchor,
+        router,
+        machine,
+        peers,
+    }
 }
 
 fn row(what: &str, peer: &Machine, runs: usize, seconds: &[f64]) {
     let figures = if seconds.is_empty() {
         "– | –".to_owned()
     } else {
-        format!("{:.2} | {:.2}", quantile(seconds, 0.5), quantile(seconds, 1.0))
+        format!(
+            "{:.2} | {:.2}",
+            quantile(seconds, 0.5),
+            quantile(seconds, 1.0)
+        )
     };
-    let peer = if peer.name() == "public" { "public" } else { "in another home" };
-    println!("| {what} | {peer} | {} of {runs} | {figures} |", seconds.len());
+    let peer = if peer.name() == "public" {
+        "public"
+    } else {
+        "in another home"
+    };
+    println!(
+        "| {what} | {peer} | {} of {runs} | {figures} |",
+        seconds.len()
+    );
 }

@@ -23,7 +23,11 @@ pub(crate) fn measure(runs: usize) {
     let (phone, initiation) =
         Guest::up_with_initiation(&device, &add_guest(&host, "phone"), joined.v4.into());
 
-    let _flood = stranger.flood(SocketAddr::new(host.underlay()[0], up.port), initiation, FLOOD_PER_S);
+    let _flood = stranger.flood(
+        SocketAddr::new(host.underlay()[0], up.port),
+        initiation,
+        FLOOD_PER_S,
+    );
     let steady = [up.v4.into(), phone.addresses[0]].map(|to| member.ping_on(to, PING_MS));
     let mut session_s = Vec::new();
     for run in 0..runs {
@@ -34,14 +38,18 @@ pub(crate) fn measure(runs: usize) {
         session_s.push(start.elapsed().as_secs_f64());
         std::thread::sleep(DURATION);
     }
-    let [to_host, to_guest] =
-        steady.map(stop_ping).map(|ping| format!("{} of {}", ping.lost().len(), ping.sent));
+    let [to_host, to_guest] = steady
+        .map(stop_ping)
+        .map(|ping| format!("{} of {}", ping.lost().len(), ping.sent));
 
     println!(
         "\n| initiations per second | lost pings to the host | to a guest | new guest p50, s | p95, s |"
     );
     println!("|---|---|---|---|---|");
-    println!("| {FLOOD_PER_S} | {to_host} | {to_guest} | {} |", p50_p95(&session_s, 2));
+    println!(
+        "| {FLOOD_PER_S} | {to_host} | {to_guest} | {} |",
+        p50_p95(&session_s, 2)
+    );
 }
 
 /// Adds a guest and returns its configuration.

@@ -12,15 +12,25 @@ use super::{PATIENCE, address, home};
 type Scenario = (&'static str, fn() -> f64);
 const SCENARIOS: [Scenario; 7] = [
     ("open – open", open),
-    ("both behind port_restricted, an anchor issues", || behind(NatKind::PortRestricted)),
+    ("both behind port_restricted, an anchor issues", || {
+        behind(NatKind::PortRestricted)
+    }),
     (
         "the issuer behind port_restricted, an anchor relays the enrolment; joiner behind port_restricted",
         vouched,
     ),
-    ("joiner with UDP blocked (WebSocket), an anchor issues", udp_blocked),
-    ("sym_random × sym_random, over a hop", || behind(NatKind::SymRandom)),
+    (
+        "joiner with UDP blocked (WebSocket), an anchor issues",
+        udp_blocked,
+    ),
+    ("sym_random × sym_random, over a hop", || {
+        behind(NatKind::SymRandom)
+    }),
     ("one LAN", || lan(false)),
-    ("one LAN, the invite's addresses are dead (beacons alone)", || lan(true)),
+    (
+        "one LAN, the invite's addresses are dead (beacons alone)",
+        || lan(true),
+    ),
 ];
 
 /// Prints the table.
@@ -33,7 +43,11 @@ pub(crate) fn measure(runs: usize) {
     }
     println!("\n| `join` to the first answered ping | runs | p50, s | p95, s |\n|---|---|---|---|");
     for ((name, _), seconds) in SCENARIOS.iter().zip(&seconds) {
-        println!("| {name} | {} of {runs} | {} |", seconds.len(), p50_p95(seconds, 2));
+        println!(
+            "| {name} | {} of {runs} | {} |",
+            seconds.len(),
+            p50_p95(seconds, 2)
+        );
     }
 }
 
@@ -43,7 +57,12 @@ fn join(joiner: &Machine, invite: &str, target: IpAddr) -> f64 {
     joiner.join(invite);
     let pings = joiner.ping_on(target, 10);
     let answered = pings.wait_stdout(PATIENCE, |text| text.contains("bytes from").then_some(()));
-    assert!(answered.is_some(), "{} got no answer: {}", joiner.name(), pings.stdout());
+    assert!(
+        answered.is_some(),
+        "{} got no answer: {}",
+        joiner.name(),
+        pings.stdout()
+    );
     start.elapsed().as_secs_f64()
 }
 

@@ -11,7 +11,8 @@ use super::home;
 const SETTLED: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(360);
 /// Disables discovery, whose traffic does not depend on the number of peers.
-const QUIET: &str = "[lan]\nenabled = false\n[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
+const QUIET: &str =
+    "[lan]\nenabled = false\n[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
 
 /// Bytes of IP packets and number of packets, each as [sent, received].
 #[derive(Clone, Copy)]
@@ -41,13 +42,16 @@ pub(crate) fn measure(_runs: usize) {
         "\n| peers | bytes counted | per hour | per peer and hour | datagrams sent, per peer and minute | keepalive interval, s |"
     );
     println!("|---|---|---|---|---|---|");
-    for (((_, node, _), before), (after, peers)) in
-        [&few, &many].into_iter().zip(before).zip(after.into_iter().zip([1.0, 4.0]))
+    for (((_, node, _), before), (after, peers)) in [&few, &many]
+        .into_iter()
+        .zip(before)
+        .zip(after.into_iter().zip([1.0, 4.0]))
     {
         let bytes: f64 = after.bytes.iter().sum::<f64>() - before.bytes.iter().sum::<f64>();
         let out = after.packets[0] - before.packets[0];
-        let interval =
-            node.json(&["netcheck"])["keepalive_s"].as_f64().map_or("–".to_owned(), |s| format!("{s:.1}"));
+        let interval = node.json(&["netcheck"])["keepalive_s"]
+            .as_f64()
+            .map_or("–".to_owned(), |s| format!("{s:.1}"));
         println!(
             "| {peers} | {bytes:.0} | {:.0} | {:.0} | {:.1} | {interval} |",
             bytes / hours,
@@ -82,19 +86,27 @@ fn lonely<const N: usize>(internet: &Internet, peers: [&str; N]) -> (Vec<Machine
     );
     let path = node.folder().join("idle.nft");
     std::fs::write(&path, rules).expect("the test's folder must be writable");
-    let _said = node.run(&["nft", "-f", path.to_str().expect("the path must be UTF-8")]).ok();
+    let _said = node
+        .run(&["nft", "-f", path.to_str().expect("the path must be UTF-8")])
+        .ok();
     (peers, node, up)
 }
 
 fn count(node: &Machine) -> Count {
     let counter = |name: &str| {
-        let told = node.run(&["nft", "-j", "list", "counter", "inet", "idle", name]).ok();
+        let told = node
+            .run(&["nft", "-j", "list", "counter", "inet", "idle", name])
+            .ok();
         let told: serde_json::Value = serde_json::from_str(&told).expect("nft -j prints JSON");
-        let counter =
-            told["nftables"].as_array().and_then(|all| all.iter().find_map(|one| one.get("counter")));
+        let counter = told["nftables"]
+            .as_array()
+            .and_then(|all| all.iter().find_map(|one| one.get("counter")));
         let counter = counter.expect("the nftables counter must exist").clone();
         ["bytes", "packets"].map(|key| counter[key].as_f64().expect("the field must be a number"))
     };
     let [out, into] = [counter("out"), counter("in")];
-    Count { bytes: [out[0], into[0]], packets: [out[1], into[1]] }
+    Count {
+        bytes: [out[0], into[0]],
+        packets: [out[1], into[1]],
+    }
 }

@@ -70,5 +70,8 @@ fn home(internet: &Internet, kind: NatKind) -> Router {
 /// The first mesh address of the node on a machine.
 fn address(machine: &Machine) -> std::net::IpAddr {
     let status = machine.status();
-    status["node"]["addresses"][0].as_str().and_then(|text| text.parse().ok()).expect("a node has addresses")
+    status["node"]["addresses"][0]
+        .as_str()
+        .and_then(|text| text.parse().ok())
+        .expect("a node has addresses")
 }

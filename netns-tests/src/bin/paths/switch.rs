@@ -35,7 +35,10 @@ pub(crate) fn measure(runs: usize) {
         }
         let [one, other] = kinds.map(NatKind::name);
         row(&format!("hop → direct, {one} × {other}"), &to_direct);
-        row(&format!("direct fails silently → hop, {one} × {other}"), &to_hop);
+        row(
+            &format!("direct fails silently → hop, {one} × {other}"),
+            &to_hop,
+        );
     }
 }
 
@@ -46,10 +49,18 @@ fn pair(kinds: [NatKind; 2]) -> Pair {
     let routers = kinds.map(|kind| home(&internet, kind));
     let machines = [routers[0].machine("a"), routers[1].machine("b")];
     cut(&internet, &routers, &machines);
-    let ups = machines.each_ref().map(|machine| machine.join(&anchors[0].invite(&[])));
+    let ups = machines
+        .each_ref()
+        .map(|machine| machine.join(&anchors[0].invite(&[])));
     let target = ups[1].v4.into();
     machines[0].await_ping(target, PATIENCE);
-    Pair { internet, routers, machines, target, _anchors: anchors }
+    Pair {
+        internet,
+        routers,
+        machines,
+        target,
+        _anchors: anchors,
+    }
 }
 
 fn cut(internet: &Internet, [one, other]: &[Router; 2], [a, b]: &[Machine; 2]) {
@@ -63,7 +74,13 @@ impl Pair {
     /// Blocks or restores the direct path while pings are running.
     fn change(&self, is_cut: bool) -> Ping {
         let [a, b] = &self.machines;
-        let fits = |path: &PathKind, direct: bool| if direct { path.is_direct() } else { path.is_via() };
+        let fits = |path: &PathKind, direct: bool| {
+            if direct {
+                path.is_direct()
+            } else {
+                path.is_via()
+            }
+        };
         for (from, to) in [(a, "b"), (b, "a")] {
             await_path(from, to, PATIENCE, |path| fits(path, is_cut));
         }
@@ -94,8 +111,15 @@ impl Pair {
 fn row(name: &str, pings: &[Ping]) {
     let lost: Vec<usize> = pings.iter().map(|ping| ping.lost().len()).collect();
     let sent: u32 = pings.iter().map(|ping| ping.sent).sum();
-    let gaps: Vec<f64> = pings.iter().map(|ping| ping.longest_gap_s() * 1000.0).collect();
+    let gaps: Vec<f64> = pings
+        .iter()
+        .map(|ping| ping.longest_gap_s() * 1000.0)
+        .collect();
     let all = lost.iter().sum::<usize>();
     let most = lost.iter().max().expect("at least one run");
-    println!("| {name} | {} | {sent} | {all} | {most} | {} |", pings.len(), p50_p95(&gaps, 0));
+    println!(
+        "| {name} | {} | {sent} | {all} | {most} | {} |",
+        pings.len(),
+        p50_p95(&gaps, 0)
+    );
 }

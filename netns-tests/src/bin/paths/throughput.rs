@@ -34,7 +34,10 @@ pub(crate) fn measure(runs: usize) {
     for (name, samples) in NAMES.iter().zip(&samples) {
         let mbit_s = middle(samples, |sample| sample.mbit_s);
         let cpu_s_gb = middle(samples, |sample| sample.cpu_s_gb);
-        println!("| {name} | {mbit_s:.0} | {:.2} | {cpu_s_gb:.1} |", mbit_s / direct);
+        println!(
+            "| {name} | {mbit_s:.0} | {:.2} | {cpu_s_gb:.1} |",
+            mbit_s / direct
+        );
     }
 }
 
@@ -47,7 +50,9 @@ fn line(hops: usize) -> (Internet, [Machine; 4]) {
         internet.cut(a, d);
     }
     if hops > 1 {
-        [(a, c), (b, d)].into_iter().for_each(|(one, other)| internet.cut(one, other));
+        [(a, c), (b, d)]
+            .into_iter()
+            .for_each(|(one, other)| internet.cut(one, other));
     }
     (internet, line)
 }
@@ -62,14 +67,21 @@ fn stream(line: &[Machine; 4], hops: usize) -> Sample {
         });
     }
     a.must_ping(address(d));
-    let used = || line.iter().map(|machine| cpu_seconds(machine.pid())).sum::<f64>();
+    let used = || {
+        line.iter()
+            .map(|machine| cpu_seconds(machine.pid()))
+            .sum::<f64>()
+    };
     let before = used();
     let told = iperf_tcp(a, d, address(d), &["-C", "cubic", "-t", SECONDS]);
     let cpu_s = used() - before;
     let received = &told["end"]["sum_received"];
     let bytes = received["bytes"].as_f64().expect("iperf3 counts bytes");
     Sample {
-        mbit_s: received["bits_per_second"].as_f64().expect("iperf3 computes a rate") / 1e6,
+        mbit_s: received["bits_per_second"]
+            .as_f64()
+            .expect("iperf3 computes a rate")
+            / 1e6,
         cpu_s_gb: cpu_s / (bytes / 1e9),
     }
 }

@@ -18,14 +18,20 @@ pub(super) fn page() -> String {
     let mut index = "| task | commands |\n|---|---|\n".to_owned();
     let mut options = String::new();
     let mut sections = String::new();
-    for (task, list) in overview.split("\n\n").filter_map(|block| block.split_once(":\n")) {
+    for (task, list) in overview
+        .split("\n\n")
+        .filter_map(|block| block.split_once(":\n"))
+    {
         if task == "Options" {
             options = table("global option", list);
             continue;
         }
         sections += &format!("\n## {task}\n");
         let mut links = vec![];
-        for name in entries(list).iter().flat_map(|(names, _)| names.split(", ")) {
+        for name in entries(list)
+            .iter()
+            .flat_map(|(names, _)| names.split(", "))
+        {
             links.push(format!("[{name}](#hopmesh-{name})"));
             sections += &section(name);
         }
@@ -62,8 +68,17 @@ fn section(command: &str) -> String {
 fn help(command: &str) -> String {
     let mut hopmesh = Command::new(netns_tests::hopmesh());
     // The help depends on variables, such as the width of the terminal.
-    let done = hopmesh.args(command.split(' ')).arg("-h").env_clear().output().expect("hopmesh is built");
-    assert!(done.status.success(), "{command}: {}", String::from_utf8_lossy(&done.stderr));
+    let done = hopmesh
+        .args(command.split(' '))
+        .arg("-h")
+        .env_clear()
+        .output()
+        .expect("hopmesh is built");
+    assert!(
+        done.status.success(),
+        "{command}: {}",
+        String::from_utf8_lossy(&done.stderr)
+    );
     String::from_utf8(done.stdout).expect("the help is UTF-8")
 }
 
@@ -73,9 +88,15 @@ fn code(lines: &str) -> String {
 }
 
 fn table(heading: &str, list: &str) -> String {
-    let rows: String =
-        entries(list).iter().map(|(name, meaning)| row(&[&format!("`{name}`"), meaning])).collect();
-    if rows.is_empty() { rows } else { format!("\n| {heading} | meaning |\n|---|---|\n{rows}") }
+    let rows: String = entries(list)
+        .iter()
+        .map(|(name, meaning)| row(&[&format!("`{name}`"), meaning]))
+        .collect();
+    if rows.is_empty() {
+        rows
+    } else {
+        format!("\n| {heading} | meaning |\n|---|---|\n{rows}")
+    }
 }
 
 /// The names and meanings in a list, without those that clap adds.

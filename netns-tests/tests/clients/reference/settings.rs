@@ -7,7 +7,9 @@ use super::{prose, row};
 const EXAMPLE: &str = include_str!("../../../../config/example.toml");
 
 pub(super) fn page() -> String {
-    let (head, tables) = EXAMPLE.split_once("\n\n").expect("the example starts with a comment");
+    let (head, tables) = EXAMPLE
+        .split_once("\n\n")
+        .expect("the example starts with a comment");
     let mut page = "# Settings\n\nThe configuration is an optional TOML file.\n".to_owned();
     // The first line is about the example itself.
     for line in head.lines().skip(1) {
@@ -29,7 +31,8 @@ pub(super) fn page() -> String {
             page += &setting(line, &take(&mut comment));
         }
     }
-    page.replace("(docs/guide/", "([guide](../guide/").replace(".md)", ".md))")
+    page.replace("(docs/guide/", "([guide](../guide/")
+        .replace(".md)", ".md))")
 }
 
 /// If a key is commented out, its value is an example, and a sentence of its comment has the default.
@@ -39,9 +42,15 @@ fn setting(line: &str, comment: &str) -> String {
         return row(&[&format!("`{key}`"), &format!("`{value}`"), comment]);
     };
     let (before, rest) = comment.split_once("Default: ").unwrap_or((comment, "–"));
-    let (default, after) = rest.split_once(". ").unwrap_or((rest.trim_end_matches('.'), ""));
+    let (default, after) = rest
+        .split_once(". ")
+        .unwrap_or((rest.trim_end_matches('.'), ""));
     if default == value {
         return setting(&line[1..], &format!("{before} {after}"));
     }
-    row(&[&format!("`{key}`"), default, &format!("{before} {after} Example: `{value}`")])
+    row(&[
+        &format!("`{key}`"),
+        default,
+        &format!("{before} {after} Example: `{value}`"),
+    ])
 }

@@ -38,27 +38,45 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
     let server = Booted::start(&machine);
     install_old_packages(&server, &machine);
     laptop.up();
-    server.shell(&format!("hopmesh join {} --node-name server", laptop.invite(&[])));
+    server.shell(&format!(
+        "hopmesh join {} --node-name server",
+        laptop.invite(&[])
+    ));
     for package in &package::all() {
         server.shell(&format!("systemctl enable --now {package}@home"));
     }
     server.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");
     let before = status(&server);
     let address = before["node"]["addresses"][0].as_str().unwrap();
-    let _ = laptop.launch(&[], &words("policy set --yes -"), Some(POLICY.as_bytes())).done(DEADLINE).ok();
+    let _ = laptop
+        .launch(&[], &words("policy set --yes -"), Some(POLICY.as_bytes()))
+        .done(DEADLINE)
+        .ok();
     await_denied(&laptop, address.parse().unwrap(), 23);
 
     let _repository = add_repository(&server, &machine, &signed_release(&machine));
     let ssh = start_session(&laptop, &server, address);
     ssh.wait_stdout(10 * DEADLINE, |text| text.find("apt has ended"));
-    assert!(ssh.stdout().contains("apt has ended with 0"), "{}{}", ssh.stdout(), ssh.stderr());
+    assert!(
+        ssh.stdout().contains("apt has ended with 0"),
+        "{}{}",
+        ssh.stdout(),
+        ssh.stderr()
+    );
 
     check_new_version_runs(&server);
     let after = status(&server);
     for field in ["/node/id", "/node/name", "/node/addresses", "/network/id"] {
-        assert_eq!(after.pointer(field).unwrap(), before.pointer(field).unwrap());
+        assert_eq!(
+            after.pointer(field).unwrap(),
+            before.pointer(field).unwrap()
+        );
     }
-    assert!(server.shell("hopmesh topic subscribe garden/t --count 1").contains("21.5"));
+    assert!(
+        server
+            .shell("hopmesh topic subscribe garden/t --count 1")
+            .contains("21.5")
+    );
     wait_until("the server resolves names of the mesh", DEADLINE, || {
         (server.run(&words("getent hosts laptop.home.internal")).code == Some(0)).then_some(())
     });
@@ -86,7 +104,11 @@ fn signed_release(machine: &Machine) -> PathBuf {
         fs::copy(&package, release.join(package.file_name().unwrap())).unwrap();
     }
     let sign = r#""$1/packaging/test-key.sh" key; "$2" sign --key key release"#;
-    shell(machine, sign, &[CHECKOUT.into(), hopmesh().with_file_name("xtask")]);
+    shell(
+        machine,
+        sign,
+        &[CHECKOUT.into(), hopmesh().with_file_name("xtask")],
+    );
     release
 }
 
@@ -103,12 +125,24 @@ fn start_session(laptop: &Machine, server: &Booted, address: &str) -> Process {
 
 fn check_new_version_runs(server: &Booted) {
     for package in &package::all() {
-        let version = server.shell(&format!("dpkg-query --show --showformat '${{Version}}' {package}"));
+        let version = server.shell(&format!(
+            "dpkg-query --show --showformat '${{Version}}' {package}"
+        ));
         assert_eq!(version, env!("CARGO_PKG_VERSION"), "{package}");
-        server.shell(&format!("systemctl is-enabled {package}@home && systemctl is-active {package}@home"));
+        server.shell(&format!(
+            "systemctl is-enabled {package}@home && systemctl is-active {package}@home"
+        ));
     }
-    let replaced =
-        server.run(&["find", "/proc", "-maxdepth", "2", "-name", "exe", "-lname", "*hopmesh*(deleted)"]);
+    let replaced = server.run(&[
+        "find",
+        "/proc",
+        "-maxdepth",
+        "2",
+        "-name",
+        "exe",
+        "-lname",
+        "*hopmesh*(deleted)",
+    ]);
     assert_eq!(replaced.stdout, "", "no old program may still run");
 }
 
@@ -118,7 +152,15 @@ fn status(server: &Booted) -> Value {
 
 /// Runs a script in the machine's folder.
 fn shell(machine: &Machine, script: &str, paths: &[PathBuf]) {
-    let mut command = vec!["env", "-C", machine.folder().to_str().unwrap(), "sh", "-ec", script, "sh"];
+    let mut command = vec![
+        "env",
+        "-C",
+        machine.folder().to_str().unwrap(),
+        "sh",
+        "-ec",
+        script,
+        "sh",
+    ];
     command.extend(paths.iter().map(|path| path.to_str().unwrap()));
     let _ = machine.start(&command).done(10 * DEADLINE).ok();
 }

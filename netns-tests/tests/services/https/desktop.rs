@@ -33,14 +33,23 @@ impl<'m> Desktop<'m> {
     pub(super) fn new(machine: &'m Machine, hosts: &str) -> Self {
         let folder = machine.folder().display().to_string();
         let _ = machine.run(&["sh", "-ec", PREPARE, &folder]).ok();
-        fs::write(machine.folder().join("etc/hosts"), hosts).expect("the test's folder must be writable");
+        fs::write(machine.folder().join("etc/hosts"), hosts)
+            .expect("the test's folder must be writable");
         let desktop = Self { machine, folder };
         let _ = desktop.shell("update-ca-certificates").ok();
         desktop
     }
 
     fn wrap(&self) -> [&str; 7] {
-        ["unshare", "--mount", "--propagation=private", "sh", "-ec", ENTER, &self.folder]
+        [
+            "unshare",
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-ec",
+            ENTER,
+            &self.folder,
+        ]
     }
 
     pub(super) fn start(&self, words: &[&str]) -> Process {
@@ -53,7 +62,9 @@ impl<'m> Desktop<'m> {
 
     /// Runs `sudo hopmesh trust`.
     pub(super) fn trust(&self, options: &[&str]) -> Done {
-        self.machine.launch(&self.wrap(), &[&["trust"], options].concat(), None).done(4 * DEADLINE)
+        self.machine
+            .launch(&self.wrap(), &[&["trust"], options].concat(), None)
+            .done(4 * DEADLINE)
     }
 
     pub(super) fn stores(&self) -> String {
@@ -67,7 +78,18 @@ impl<'m> Desktop<'m> {
     /// For each URL, the start of the page in Chromium, or the error.
     pub(super) fn chromium(&self, urls: &[&str]) -> Vec<String> {
         self.machine.await_stable_addresses();
-        let words = ["node", "--input-type=module", "-e", include_str!("chromium.mjs"), "profile"];
-        self.start(&[&words, urls].concat()).done(6 * DEADLINE).ok().lines().map(str::to_owned).collect()
+        let words = [
+            "node",
+            "--input-type=module",
+            "-e",
+            include_str!("chromium.mjs"),
+            "profile",
+        ];
+        self.start(&[&words, urls].concat())
+            .done(6 * DEADLINE)
+            .ok()
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 }

@@ -28,7 +28,9 @@ pub(super) fn tcp_flags(transport: &Transport, packet: &[u8]) -> u8 {
 
 /// Source and destination port.
 pub(super) fn ports(transport: &Transport, packet: &[u8]) -> [u8; 4] {
-    *packet[transport.start..].first_chunk().expect("a `Transport` describes a complete header")
+    *packet[transport.start..]
+        .first_chunk()
+        .expect("a `Transport` describes a complete header")
 }
 
 /// How a packet relates to a run of its flow.
@@ -45,7 +47,9 @@ pub(super) enum Continuity {
 
 /// Checks whether a packet continues a run.
 pub(super) fn continuity(run: &Run, opened: &Opened, bytes: &[u8]) -> Continuity {
-    let (Some(theirs), Some(ours)) = (run.transport, opened.transport) else { return Continuity::None };
+    let (Some(theirs), Some(ours)) = (run.transport, opened.transport) else {
+        return Continuity::None;
+    };
     if (theirs.start, theirs.headers) != (ours.start, ours.headers) {
         return Continuity::None;
     }

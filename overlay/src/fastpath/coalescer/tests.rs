@@ -13,8 +13,15 @@ struct Flow {
     port: u8,
 }
 
-const TCP: Flow = Flow { is_ipv6: false, kind: TransportKind::Tcp, port: 1 };
-const UDP: Flow = Flow { kind: TransportKind::Udp, ..TCP };
+const TCP: Flow = Flow {
+    is_ipv6: false,
+    kind: TransportKind::Tcp,
+    port: 1,
+};
+const UDP: Flow = Flow {
+    kind: TransportKind::Udp,
+    ..TCP
+};
 const ACK: u8 = 0x10;
 const FIN: u8 = 0x01;
 const SYN: u8 = 0x02;
@@ -26,7 +33,9 @@ fn packet(flow: Flow, identification: u16, sequence: u32, flags: u8, payload: &[
     let transport = match flow.kind {
         TransportKind::Tcp => {
             let head = [0, flow.port, 0, 80];
-            let rest = [0x80, flags, 1, 0, 0, 0, 0, 0, 1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 2];
+            let rest = [
+                0x80, flags, 1, 0, 0, 0, 0, 0, 1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 2,
+            ];
             [&head[..], &sequence.to_be_bytes(), &[0, 0, 0, 9], &rest].concat()
         }
         TransportKind::Udp => {
@@ -34,7 +43,11 @@ fn packet(flow: Flow, identification: u16, sequence: u32, flags: u8, payload: &[
             vec![0, flow.port, 0, 80, high, low, 0, 0]
         }
     };
-    let protocol = if flow.kind == TransportKind::Tcp { 6 } else { 17 };
+    let protocol = if flow.kind == TransportKind::Tcp {
+        6
+    } else {
+        17
+    };
     let length = (transport.len() + payload.len()) as u16;
     let ip = if flow.is_ipv6 {
         let [high, low] = length.to_be_bytes();
@@ -45,7 +58,9 @@ fn packet(flow: Flow, identification: u16, sequence: u32, flags: u8, payload: &[
     } else {
         let [high, low] = (20 + length).to_be_bytes();
         let [id_high, id_low] = identification.to_be_bytes();
-        let mut ip = vec![0x45, 0, high, low, id_high, id_low, 0, 0, 64, protocol, 0, 0];
+        let mut ip = vec![
+            0x45, 0, high, low, id_high, id_low, 0, 0, 64, protocol, 0, 0,
+        ];
         ip.extend([10, 7, 0, 1, 10, 7, 0, 2]);
         sum_ipv4(&mut ip);
         ip
@@ -107,19 +122,30 @@ fn merged(packets: &[(Vec<u8>, bool)]) -> Vec<(Offload, Vec<u8>)> {
 
 /// The number of packets in each write.
 fn counts(packets: &[Vec<u8>]) -> Vec<usize> {
-    let packets: Vec<(Vec<u8>, bool)> = packets.iter().map(|packet| (packet.clone(), false)).collect();
+    let packets: Vec<(Vec<u8>, bool)> = packets
+        .iter()
+        .map(|packet| (packet.clone(), false))
+        .collect();
     let segments = |(offload, bytes): &(Offload, Vec<u8>)| {
         let parsed = Packet::parse(bytes).unwrap();
         assert_eq!(parsed.length, bytes.len());
         let payload = Transport::of(&parsed, bytes).map_or(0, |t| bytes.len() - t.headers);
-        offload.segments.map_or(1, |segments| payload.div_ceil(segments.size.into()))
+        offload
+            .segments
+            .map_or(1, |segments| payload.div_ceil(segments.size.into()))
     };
     merged(&packets).iter().map(segments).collect()
 }
 
 fn flows() -> impl Iterator<Item = Flow> {
     let kinds = [TransportKind::Tcp, TransportKind::Udp];
-    kinds.into_iter().flat_map(|kind| [false, true].map(|is_ipv6| Flow { is_ipv6, kind, port: 1 }))
+    kinds.into_iter().flat_map(|kind| {
+        [false, true].map(|is_ipv6| Flow {
+            is_ipv6,
+            kind,
+            port: 1,
+        })
+    })
 }
 
 #[test]
@@ -136,8 +162,15 @@ fn segments_are_coalesced_into_the_original_packet() {
                 (TransportKind::Tcp, false) => SegmentKind::Tcp4,
                 (TransportKind::Tcp, true) => SegmentKind::Tcp6,
             };
-            let segments = Segments { kind, size: 100, headers: transport.headers as u16 };
-            let offload = Offload { checksum: None, segments: Some(segments) };
+            let segments = Segments {
+                kind,
+                size: 100,
+                headers: transport.headers as u16,
+            };
+            let offload = Offload {
+                checksum: None,
+                segments: Some(segments),
+            };
             let split = Segmenter::of(offload, parsed, &whole).unwrap();
             let parts: Vec<(Vec<u8>, bool)> = (0..split.count())
                 .map(|number| {
@@ -146,7 +179,9 @@ fn segments_are_coalesced_into_the_original_packet() {
                     (part, true)
                 })
                 .collect();
-            let [(offload, again)] = &merged(&parts)[..] else { panic!("{flow:?} {length}") };
+            let [(offload, again)] = &merged(&parts)[..] else {
+                panic!("{flow:?} {length}")
+            };
             assert_eq!(summed(again.clone()), whole, "{flow:?} {length}");
             let start = transport.start as u16;
             let offset = transport.checksum_offset() as u16;
@@ -162,8 +197,20 @@ fn segments_are_coalesced_into_the_original_packet() {
 fn segments_match_those_of_the_kernel() {
     let whole = packet(TCP, 7, 1000, ACK | PSH | FIN | CWR, &[3; 250]);
     let parsed = Packet::parse(&whole).unwrap();
-    let segments = Some(Segments { kind: SegmentKind::Tcp4, size: 100, headers: 52 });
-    let split = Segmenter::of(Offload { checksum: None, segments }, parsed, &whole).unwrap();
+    let segments = Some(Segments {
+        kind: SegmentKind::Tcp4,
+        size: 100,
+        headers: 52,
+    });
+    let split = Segmenter::of(
+        Offload {
+            checksum: None,
+            segments,
+        },
+        parsed,
+        &whole,
+    )
+    .unwrap();
     let part = |number: usize| {
         let mut part = vec![0; split.length(number)];
         split.write(number, &whole, &mut part);
@@ -173,11 +220,29 @@ fn segments_match_those_of_the_kernel() {
     assert_eq!(part(0), packet(TCP, 7, 1000, ACK | CWR, &[3; 100]));
     assert_eq!(part(1), packet(TCP, 8, 1100, ACK, &[3; 100]));
     assert_eq!(part(2), packet(TCP, 9, 1200, ACK | PSH | FIN, &[3; 50]));
-    let wrong = |kind| Some(Segments { kind, size: 100, headers: 52 });
-    for segments in
-        [wrong(SegmentKind::Tcp6), wrong(SegmentKind::Udp), segments.map(|s| Segments { size: 0, ..s })]
-    {
-        assert!(Segmenter::of(Offload { checksum: None, segments }, parsed, &whole).is_none());
+    let wrong = |kind| {
+        Some(Segments {
+            kind,
+            size: 100,
+            headers: 52,
+        })
+    };
+    for segments in [
+        wrong(SegmentKind::Tcp6),
+        wrong(SegmentKind::Udp),
+        segments.map(|s| Segments { size: 0, ..s }),
+    ] {
+        assert!(
+            Segmenter::of(
+                Offload {
+                    checksum: None,
+                    segments
+                },
+                parsed,
+                &whole
+            )
+            .is_none()
+        );
     }
 }
 
@@ -185,12 +250,18 @@ fn segments_match_those_of_the_kernel() {
 fn a_single_packet_is_unchanged() {
     for flow in flows() {
         let packet = packet(flow, 1, 2, ACK, b"alone");
-        assert_eq!(merged(&[(packet.clone(), false)]), [(Offload::NONE, packet)]);
+        assert_eq!(
+            merged(&[(packet.clone(), false)]),
+            [(Offload::NONE, packet)]
+        );
     }
     let mut icmp = packet(UDP, 1, 2, 0, b"what");
     icmp[9] = 1;
     sum_ipv4(&mut icmp[..20]);
-    assert_eq!(merged(&[(icmp.clone(), false), (icmp.clone(), false)]), vec![(Offload::NONE, icmp); 2]);
+    assert_eq!(
+        merged(&[(icmp.clone(), false), (icmp.clone(), false)]),
+        vec![(Offload::NONE, icmp); 2]
+    );
 }
 
 /// The n-th of consecutive packets of a flow.
@@ -201,7 +272,8 @@ fn nth(flow: Flow, n: u16) -> Vec<u8> {
 #[test]
 fn only_consecutive_segments_are_coalesced() {
     for flow in flows() {
-        let of = |numbers: &[u16]| counts(&numbers.iter().map(|n| nth(flow, *n)).collect::<Vec<_>>());
+        let of =
+            |numbers: &[u16]| counts(&numbers.iter().map(|n| nth(flow, *n)).collect::<Vec<_>>());
         assert_eq!(of(&[0, 1, 2, 3]), [4], "{flow:?}");
         if flow.kind == TransportKind::Tcp {
             assert_eq!(
@@ -209,7 +281,11 @@ fn only_consecutive_segments_are_coalesced() {
                 [2, 1, 1, 1],
                 "reordered segments must not be coalesced: {flow:?}"
             );
-            assert_eq!(of(&[0, 1, 1, 2]), [2, 2], "a duplicate must start a new run: {flow:?}");
+            assert_eq!(
+                of(&[0, 1, 1, 2]),
+                [2, 2],
+                "a duplicate must start a new run: {flow:?}"
+            );
         }
         let short = packet(flow, 1, 10, ACK, b"short");
         let next = packet(flow, 2, 15, ACK, b"five5");
@@ -250,13 +326,21 @@ fn tcp_flags_end_or_prevent_coalescing() {
 
 #[test]
 fn packets_with_different_headers_are_not_coalesced() {
-    let tcp_fields =
-        [("acknowledgement", 28), ("window", 34), ("option", 48), ("type of service", 1), ("ttl", 8)];
+    let tcp_fields = [
+        ("acknowledgement", 28),
+        ("window", 34),
+        ("option", 48),
+        ("type of service", 1),
+        ("ttl", 8),
+    ];
     for (what, at) in tcp_fields {
         let other = with(nth(TCP, 1), |bytes| bytes[at] ^= 1);
         assert_eq!(counts(&[nth(TCP, 0), other]), [1, 1], "{what}");
     }
-    let six = Flow { is_ipv6: true, ..TCP };
+    let six = Flow {
+        is_ipv6: true,
+        ..TCP
+    };
     for (what, at) in [("flow label", 3), ("traffic class", 1), ("hop limit", 7)] {
         let other = with(nth(six, 1), |bytes| bytes[at] ^= 1);
         assert_eq!(counts(&[nth(six, 0), other]), [1, 1], "{what}");
@@ -279,7 +363,11 @@ fn ipv4_ids_must_increment_or_be_constant_with_dont_fragment() {
         "IDs must either all increment or all be equal"
     );
     assert_eq!(counts(&[dont(0, 5), dont(1, 9)]), [1, 1]);
-    let may = |n: u16, id: u16| with(nth(TCP, n), |bytes| bytes[4..6].copy_from_slice(&id.to_be_bytes()));
+    let may = |n: u16, id: u16| {
+        with(nth(TCP, n), |bytes| {
+            bytes[4..6].copy_from_slice(&id.to_be_bytes())
+        })
+    };
     assert_eq!(counts(&[may(0, 5), may(1, 5)]), [1, 1]);
 }
 
@@ -288,9 +376,16 @@ fn a_wrong_checksum_is_never_hidden() {
     for flow in flows() {
         let mut broken = nth(flow, 1);
         *broken.last_mut().unwrap() ^= 1;
-        for packets in [[nth(flow, 0), broken.clone()], [with(nth(flow, 0), |_| {}), broken.clone()]] {
+        for packets in [
+            [nth(flow, 0), broken.clone()],
+            [with(nth(flow, 0), |_| {}), broken.clone()],
+        ] {
             let written = merged(&packets.clone().map(|packet| (packet, false)));
-            assert_eq!(written, packets.map(|packet| (Offload::NONE, packet)), "{flow:?}");
+            assert_eq!(
+                written,
+                packets.map(|packet| (Offload::NONE, packet)),
+                "{flow:?}"
+            );
         }
         let first_broken = [with(nth(flow, 0), |_| {}), nth(flow, 1)].map(|mut packet| {
             if packet == nth(flow, 0) {
@@ -308,16 +403,28 @@ fn a_wrong_checksum_is_never_hidden() {
         zero[26..28].fill(0);
         zero
     };
-    assert_eq!(counts(&[nth(UDP, 0), zero]), [1, 1], "UDP without a checksum must not be coalesced");
+    assert_eq!(
+        counts(&[nth(UDP, 0), zero]),
+        [1, 1],
+        "UDP without a checksum must not be coalesced"
+    );
 }
 
 #[test]
 fn interleaved_flows_are_coalesced_separately() {
     let flow = |port: u8| Flow { port, ..TCP };
-    let packets: Vec<Vec<u8>> = (0..6).flat_map(|n| (0..4).map(move |port| nth(flow(port), n))).collect();
+    let packets: Vec<Vec<u8>> = (0..6)
+        .flat_map(|n| (0..4).map(move |port| nth(flow(port), n)))
+        .collect();
     assert_eq!(counts(&packets), [6; 4]);
-    let many: Vec<Vec<u8>> = (0..3).flat_map(|n| (0..20).map(move |port| nth(flow(port), n))).collect();
-    assert_eq!(counts(&many), [1; 60], "flows above the limit must not be coalesced");
+    let many: Vec<Vec<u8>> = (0..3)
+        .flat_map(|n| (0..20).map(move |port| nth(flow(port), n)))
+        .collect();
+    assert_eq!(
+        counts(&many),
+        [1; 60],
+        "flows above the limit must not be coalesced"
+    );
     let mixed = [nth(TCP, 0), nth(UDP, 0), nth(TCP, 1), nth(UDP, 1)];
     assert_eq!(counts(&mixed), [2, 2]);
 }
@@ -345,16 +452,30 @@ fn coalescing_preserves_the_byte_order_of_every_flow() {
                 let lost = u16::from(random.u64().is_multiple_of(7));
                 let n = next[usize::from(port)] + lost;
                 next[usize::from(port)] = n + 1;
-                let flags = if random.u64().is_multiple_of(9) { ACK | PSH } else { ACK };
-                let bytes = packet(Flow { port, ..TCP }, n, u32::from(n) * 10, flags, &[n as u8; 10]);
+                let flags = if random.u64().is_multiple_of(9) {
+                    ACK | PSH
+                } else {
+                    ACK
+                };
+                let bytes = packet(
+                    Flow { port, ..TCP },
+                    n,
+                    u32::from(n) * 10,
+                    flags,
+                    &[n as u8; 10],
+                );
                 (bytes, random.u64().is_multiple_of(2))
             })
             .collect();
         let bytes_of = |all: &[(usize, Vec<u8>)], port: u8| -> Vec<u8> {
-            all.iter().filter(|(_, packet)| packet[21] == port).flat_map(|(_, p)| p[52..].to_vec()).collect()
+            all.iter()
+                .filter(|(_, packet)| packet[21] == port)
+                .flat_map(|(_, p)| p[52..].to_vec())
+                .collect()
         };
         let sent: Vec<(usize, Vec<u8>)> = packets.iter().map(|(p, _)| (1, p.clone())).collect();
-        let written: Vec<(usize, Vec<u8>)> = merged(&packets).into_iter().map(|(_, p)| (1, p)).collect();
+        let written: Vec<(usize, Vec<u8>)> =
+            merged(&packets).into_iter().map(|(_, p)| (1, p)).collect();
         for port in 0..3 {
             assert_eq!(bytes_of(&written, port), bytes_of(&sent, port));
         }

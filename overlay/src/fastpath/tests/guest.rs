@@ -10,12 +10,17 @@ const SIZES: [u16; 2] = [GUEST_MTU - 40, GUEST_MTU - 60];
 
 fn verifies(packet: &[u8]) -> bool {
     let parsed = Packet::parse(packet).unwrap();
-    Transport::of(&parsed, packet).unwrap().verifies(&parsed, packet)
+    Transport::of(&parsed, packet)
+        .unwrap()
+        .verifies(&parsed, packet)
 }
 
 fn given(offload: Offload, packet: &[u8]) -> Vec<Vec<u8>> {
     let mut all = vec![];
-    for_guest(offload, &mut packet.to_vec(), |part| all.push(part.to_vec())).unwrap();
+    for_guest(offload, &mut packet.to_vec(), |part| {
+        all.push(part.to_vec())
+    })
+    .unwrap();
     all
 }
 
@@ -29,7 +34,10 @@ fn a_superpacket_for_a_guest_is_segmented_and_checksummed() {
         assert!(parts.len() >= 5 && parts.iter().all(|part| part.len() <= GUEST_MTU.into()));
         assert!(parts.iter().all(|part| verifies(part)));
         let headers = whole.len() - payload.len();
-        let carried: Vec<u8> = parts.iter().flat_map(|part| part[headers..].to_vec()).collect();
+        let carried: Vec<u8> = parts
+            .iter()
+            .flat_map(|part| part[headers..].to_vec())
+            .collect();
         assert_eq!(carried, payload);
         let one = tcp(pair.a[family], pair.b[family], b"x");
         assert_eq!(
@@ -43,20 +51,34 @@ fn a_superpacket_for_a_guest_is_segmented_and_checksummed() {
 #[test]
 fn the_mss_is_clamped_to_the_guest_mtu_in_both_directions() {
     let mut lab = Lab::with(&["b"]);
-    let phone = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
-    lab.command(1, |node, now| node.naming_mut().add_guest(phone, now)).unwrap();
+    let phone = GuestRequest {
+        name: "phone".parse().unwrap(),
+        key: GuestKey([5; 32]),
+        address: None,
+    };
+    lab.command(1, |node, now| node.naming_mut().add_guest(phone, now))
+        .unwrap();
     lab.run(2 * SECOND);
     let guest = lab.machines[1].node.naming().guests().remove(0).addresses();
     let tables = lab.machines[1].tables.clone();
     let port = Port::Guest(0);
     for ((family, size), own) in SIZES.into_iter().enumerate().zip(lab.mesh(0)) {
         let mut from = syn(guest[family], own, 1460);
-        let outcome =
-            outbound(&tables, port, Offload::NONE, &mut from, &mut SegmentBatches::new(), &mut |_| {});
+        let outcome = outbound(
+            &tables,
+            port,
+            Offload::NONE,
+            &mut from,
+            &mut SegmentBatches::new(),
+            &mut |_| {},
+        );
         assert_eq!(outcome, Outbound::Sealed);
         let to = given(Offload::NONE, &syn(own, guest[family], 1460)).remove(0);
         let short = given(Offload::NONE, &syn(own, guest[family], 500)).remove(0);
-        assert_eq!([&from, &to, &short].map(|syn| size_of(syn)), [size, size, 500]);
+        assert_eq!(
+            [&from, &to, &short].map(|syn| size_of(syn)),
+            [size, size, 500]
+        );
         assert!([&from, &to, &short].iter().all(|syn| verifies(syn)));
     }
 }

@@ -4,9 +4,21 @@ use super::*;
 use nat::Mtu;
 use wire::datagram::{Fragment, LABEL_LENGTH, WHOLE_LENGTH_MIN};
 
-const MEASURED: Mtu = Mtu { length: 1300, is_measured: true, is_narrow: false };
-const ASSUMED: Mtu = Mtu { length: 1300, is_measured: false, is_narrow: false };
-const NARROW: Mtu = Mtu { length: 1280, is_measured: true, is_narrow: true };
+const MEASURED: Mtu = Mtu {
+    length: 1300,
+    is_measured: true,
+    is_narrow: false,
+};
+const ASSUMED: Mtu = Mtu {
+    length: 1300,
+    is_measured: false,
+    is_narrow: false,
+};
+const NARROW: Mtu = Mtu {
+    length: 1280,
+    is_measured: true,
+    is_narrow: true,
+};
 
 /// Two machines whose path has this MTU in both directions.
 struct Path {
@@ -16,14 +28,19 @@ struct Path {
 
 impl Path {
     fn new(mtu: Mtu) -> Self {
-        Self { pair: Pair::new(), mtu }
+        Self {
+            pair: Pair::new(),
+            mtu,
+        }
     }
 
     fn tables(&self, at: usize) -> Tables {
         let mut tables = (*self.pair.tables(at)).clone();
         for row in tables.peers.iter_mut().flatten() {
             row.mtu = self.mtu;
-            row.way.iter_mut().for_each(|way| way.to.in_fragments = self.mtu.is_narrow);
+            row.way
+                .iter_mut()
+                .for_each(|way| way.to.in_fragments = self.mtu.is_narrow);
         }
         tables
     }
@@ -37,7 +54,11 @@ impl Path {
             for datagram in segment_batch.datagrams() {
                 let mut bytes = datagram.to_vec();
                 let from = self.pair.lab.machines[0].remote;
-                assert!(!self.mtu.is_narrow || bytes.len() <= 1232 - LABEL_LENGTH, "{}", bytes.len());
+                assert!(
+                    !self.mtu.is_narrow || bytes.len() <= 1232 - LABEL_LENGTH,
+                    "{}",
+                    bytes.len()
+                );
                 let (opened, bytes) = match inbound(&self.tables(1), &mut bytes, from) {
                     Inbound::Packet(opened, None) => (opened, bytes),
                     Inbound::Fragment(Some(joined), None) => joined,
@@ -54,8 +75,14 @@ impl Path {
                 out.push((bytes[opened.range].to_vec(), opened.is_checksum_offloaded));
             }
         };
-        let outcome =
-            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut batches, &mut send);
+        let outcome = outbound(
+            &self.tables(0),
+            Port::Host,
+            offload,
+            &mut packet.to_vec(),
+            &mut batches,
+            &mut send,
+        );
         batches.flush(&mut send);
         (outcome, out)
     }
@@ -65,7 +92,10 @@ impl Path {
         let (outcome, out) = self.cross(offload, packet);
         assert_eq!(outcome, Outbound::Sealed);
         let longest = out.iter().map(|(packet, _)| packet.len()).max().unwrap();
-        assert!(longest <= self.mtu.whole().into() && longest + 8 > self.mtu.whole().into(), "{longest}");
+        assert!(
+            longest <= self.mtu.whole().into() && longest + 8 > self.mtu.whole().into(),
+            "{longest}"
+        );
         out
     }
 }
@@ -126,7 +156,10 @@ fn a_packet_above_the_measured_mtu_is_rejected_with_that_mtu() {
         let at = if family == 0 { 2 } else { 4 };
         let length = (u16::from_be_bytes([longer[at], longer[at + 1]]) + 1).to_be_bytes();
         longer[at..at + 2].copy_from_slice(&length);
-        assert_eq!(path.cross(Offload::NONE, &longer), (Outbound::TooBig(1300), vec![]));
+        assert_eq!(
+            path.cross(Offload::NONE, &longer),
+            (Outbound::TooBig(1300), vec![])
+        );
         let assumed = Path::new(ASSUMED);
         let whole = assumed.cross(Offload::NONE, &longer);
         assert_eq!(
@@ -146,7 +179,10 @@ fn a_tcp_superpacket_is_segmented_to_the_path_mtu() {
             let whole = tcp(path.pair.a[family], path.pair.b[family], &payload);
             for size in [1380, 8900, 65_000] {
                 let out = path.fits(left_out(&whole, Some(size)), &whole);
-                assert!(out.iter().all(|(_, is_checksum_offloaded)| *is_checksum_offloaded));
+                assert!(
+                    out.iter()
+                        .all(|(_, is_checksum_offloaded)| *is_checksum_offloaded)
+                );
                 assert_eq!(stream(&out), payload);
             }
             let (_, shorter) = path.cross(left_out(&whole, Some(500)), &whole);
@@ -168,34 +204,74 @@ fn a_long_tcp_segment_is_split_and_its_source_learns_a_measured_mtu() {
         }
         let out = assumed.fits(Offload::NONE, &whole);
         assert_eq!(stream(&out), payload);
-        assert_eq!(stream(&assumed.fits(left_out(&whole, None), &partial(&whole))), payload);
-        assert_eq!(measured.cross(Offload::NONE, &whole), (Outbound::Split(1300), out));
+        assert_eq!(
+            stream(&assumed.fits(left_out(&whole, None), &partial(&whole))),
+            payload
+        );
+        assert_eq!(
+            measured.cross(Offload::NONE, &whole),
+            (Outbound::Split(1300), out)
+        );
         // Segments with a wrong checksum, SYN, RST or URG must not be split.
         let at = whole.len() - 8900 - 20;
-        for (position, value) in
-            [(at + 16, whole[at + 16] ^ 1), (at + 13, 0x02), (at + 13, 0x14), (at + 13, 0x30)]
-        {
+        for (position, value) in [
+            (at + 16, whole[at + 16] ^ 1),
+            (at + 13, 0x02),
+            (at + 13, 0x14),
+            (at + 13, 0x30),
+        ] {
             let mut other = whole.clone();
             other[position] = value;
-            let other = if position == at + 13 { summed(other) } else { other };
+            let other = if position == at + 13 {
+                summed(other)
+            } else {
+                other
+            };
             assert_eq!(assumed.cross(Offload::NONE, &other).1.len(), 1, "{value:x}");
-            assert_eq!(measured.cross(Offload::NONE, &other), (Outbound::TooBig(1300), vec![]));
+            assert_eq!(
+                measured.cross(Offload::NONE, &other),
+                (Outbound::TooBig(1300), vec![])
+            );
         }
     }
 }
 
 #[test]
 fn udp_superpackets_keep_their_segment_size() {
-    for (mtu, expected) in [(MEASURED, (Outbound::TooBig(1300), 0)), (ASSUMED, (Outbound::Sealed, 2))] {
+    for (mtu, expected) in [
+        (MEASURED, (Outbound::TooBig(1300), 0)),
+        (ASSUMED, (Outbound::Sealed, 2)),
+    ] {
         let path = Path::new(mtu);
         let payload = [&[0, 9, 0, 80, 0x0f, 0xa8, 0, 0][..], &[5; 4000]].concat();
         let mut whole = packet(path.pair.a[0], path.pair.b[0], &payload);
         whole[9] = 17;
-        let segments = |size| Some(Segments { kind: SegmentKind::Udp, size, headers: 28 });
-        let checksum = Some(PartialChecksum { start: 20, offset: 6 });
-        let outcome = path.cross(Offload { checksum, segments: segments(2000) }, &whole);
+        let segments = |size| {
+            Some(Segments {
+                kind: SegmentKind::Udp,
+                size,
+                headers: 28,
+            })
+        };
+        let checksum = Some(PartialChecksum {
+            start: 20,
+            offset: 6,
+        });
+        let outcome = path.cross(
+            Offload {
+                checksum,
+                segments: segments(2000),
+            },
+            &whole,
+        );
         assert_eq!((outcome.0, outcome.1.len()), expected);
-        let outcome = path.cross(Offload { checksum, segments: segments(1000) }, &whole);
+        let outcome = path.cross(
+            Offload {
+                checksum,
+                segments: segments(1000),
+            },
+            &whole,
+        );
         assert_eq!((outcome.0, outcome.1.len()), (Outbound::Sealed, 4));
     }
 }
@@ -206,24 +282,37 @@ fn fragmentable_ipv4_is_checksummed_and_fragmented() {
         let path = Path::new(mtu);
         let payload: Vec<u8> = (0..5000).map(|n| (n % 249) as u8).collect();
         let whole = tcp(path.pair.a[0], path.pair.b[0], &payload);
-        for (offload, packet) in [(Offload::NONE, whole.clone()), (left_out(&whole, None), partial(&whole))] {
+        for (offload, packet) in [
+            (Offload::NONE, whole.clone()),
+            (left_out(&whole, None), partial(&whole)),
+        ] {
             let out = path.fits(offload, &packet);
             assert_eq!(out.len(), if mtu.is_narrow { 5 } else { 4 });
             let mut joined = whole[..20].to_vec();
             for (fragment, is_checksum_offloaded) in out {
                 assert!(!is_checksum_offloaded);
-                let offset = usize::from(u16::from_be_bytes([fragment[6], fragment[7]]) & 0x1fff) * 8;
+                let offset =
+                    usize::from(u16::from_be_bytes([fragment[6], fragment[7]]) & 0x1fff) * 8;
                 assert_eq!(offset + 20, joined.len());
                 joined.extend(&fragment[20..]);
             }
-            assert_eq!(joined, whole, "the reassembled packet must have a valid TCP checksum");
+            assert_eq!(
+                joined, whole,
+                "the reassembled packet must have a valid TCP checksum"
+            );
         }
     }
 }
 
 #[test]
 fn long_packets_cross_a_narrow_path_in_halves() {
-    for narrow in [NARROW, Mtu { is_measured: false, ..NARROW }] {
+    for narrow in [
+        NARROW,
+        Mtu {
+            is_measured: false,
+            ..NARROW
+        },
+    ] {
         let path = Path::new(narrow);
         for family in [0, 1] {
             let payload: Vec<u8> = (0..1280).map(|n| (n % 249) as u8).collect();
@@ -232,12 +321,19 @@ fn long_packets_cross_a_narrow_path_in_halves() {
                 if whole.len() > 1280 {
                     continue;
                 }
-                let wholes = [(Offload::NONE, whole.clone()), (left_out(&whole, None), partial(&whole))];
+                let wholes = [
+                    (Offload::NONE, whole.clone()),
+                    (left_out(&whole, None), partial(&whole)),
+                ];
                 for (number, (offload, packet)) in wholes.into_iter().enumerate() {
                     let (outcome, out) = path.cross(offload, &packet);
                     // A half cannot leave out its checksum.
                     let is_checksum_offloaded = number == 1 && packet.len() <= WHOLE_LENGTH_MIN;
-                    let expected = if is_checksum_offloaded { packet } else { whole.clone() };
+                    let expected = if is_checksum_offloaded {
+                        packet
+                    } else {
+                        whole.clone()
+                    };
                     assert_eq!(
                         (outcome, out),
                         (Outbound::Sealed, vec![(expected, is_checksum_offloaded)]),
@@ -255,13 +351,25 @@ fn each_udp_segment_crosses_a_narrow_path_in_halves() {
     let payload = [&[0, 9, 0, 80, 0x0e, 0x7c, 0, 0][..], &[5; 3700]].concat();
     let mut whole = packet(path.pair.a[0], path.pair.b[0], &payload);
     whole[9] = 17;
-    let segments = Some(Segments { kind: SegmentKind::Udp, size: 1252, headers: 28 });
-    let checksum = Some(PartialChecksum { start: 20, offset: 6 });
+    let segments = Some(Segments {
+        kind: SegmentKind::Udp,
+        size: 1252,
+        headers: 28,
+    });
+    let checksum = Some(PartialChecksum {
+        start: 20,
+        offset: 6,
+    });
     let (outcome, out) = path.cross(Offload { checksum, segments }, &whole);
     assert_eq!(outcome, Outbound::Sealed);
-    let lengths: Vec<_> =
-        out.iter().map(|(packet, is_checksum_offloaded)| (packet.len(), *is_checksum_offloaded)).collect();
-    assert_eq!(lengths, [(1280, false), (1280, false), (3700 - 2 * 1252 + 28, false)]);
+    let lengths: Vec<_> = out
+        .iter()
+        .map(|(packet, is_checksum_offloaded)| (packet.len(), *is_checksum_offloaded))
+        .collect();
+    assert_eq!(
+        lengths,
+        [(1280, false), (1280, false), (3700 - 2 * 1252 + 28, false)]
+    );
     for (packet, _) in out {
         assert_eq!(summed(packet.clone()), packet);
     }
@@ -272,16 +380,29 @@ fn oversized_and_spoofed_halves_are_dropped() {
     let path = Path::new(NARROW);
     let from = path.pair.lab.machines[0].remote;
     let whole = packet(path.pair.a[0], path.pair.b[0], &[7; 2000]);
-    let mut long = path.pair.sealed(PlaintextKind::Fragment(Fragment::First), &whole[..=WHOLE_LENGTH_MIN]);
+    let mut long = path.pair.sealed(
+        PlaintextKind::Fragment(Fragment::First),
+        &whole[..=WHOLE_LENGTH_MIN],
+    );
     let outcome = inbound(&path.tables(1), &mut long, from);
     assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     // A packet from two halves is checked like any other.
     let spoofed = packet(path.pair.b[0], path.pair.b[0], &[7; 100]);
     let (first, second) = spoofed.split_at(60);
-    let mut first = path.pair.sealed(PlaintextKind::Fragment(Fragment::First), first);
-    assert_eq!(inbound(&path.tables(1), &mut first, from), Inbound::Fragment(None, None));
-    let mut second = path.pair.sealed(PlaintextKind::Fragment(Fragment::Second), second);
-    assert_eq!(inbound(&path.tables(1), &mut second, from), Inbound::Drop(DropReason::SourceCheck));
+    let mut first = path
+        .pair
+        .sealed(PlaintextKind::Fragment(Fragment::First), first);
+    assert_eq!(
+        inbound(&path.tables(1), &mut first, from),
+        Inbound::Fragment(None, None)
+    );
+    let mut second = path
+        .pair
+        .sealed(PlaintextKind::Fragment(Fragment::Second), second);
+    assert_eq!(
+        inbound(&path.tables(1), &mut second, from),
+        Inbound::Drop(DropReason::SourceCheck)
+    );
 }
 
 #[test]
@@ -293,21 +414,33 @@ fn the_mss_is_clamped_by_sender_and_receiver() {
             let (outcome, out) = path.cross(Offload::NONE, &whole);
             assert_eq!(outcome, Outbound::Sealed);
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, false));
-            assert_eq!(summed(out[0].0.clone()), out[0].0, "clamping must update the checksum");
+            assert_eq!(
+                summed(out[0].0.clone()),
+                out[0].0,
+                "clamping must update the checksum"
+            );
             let (_, out) = path.cross(left_out(&whole, None), &partial(&whole));
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, true));
             // The receiver lowers the MSS if the sender did not.
             for kind in [PlaintextKind::Data, PlaintextKind::ChecksumOffloaded] {
                 let mut bytes = path.pair.sealed(kind, &whole);
                 let from = path.pair.lab.machines[0].remote;
-                let Inbound::Packet(opened, _) = inbound(&path.tables(1), &mut bytes, from) else { panic!() };
+                let Inbound::Packet(opened, _) = inbound(&path.tables(1), &mut bytes, from) else {
+                    panic!()
+                };
                 let packet = bytes[opened.range].to_vec();
                 assert_eq!(size_of(&packet), expected);
-                assert!(kind == PlaintextKind::ChecksumOffloaded || summed(packet.clone()) == packet);
+                assert!(
+                    kind == PlaintextKind::ChecksumOffloaded || summed(packet.clone()) == packet
+                );
             }
         }
         let whole = syn(path.pair.a[family], path.pair.b[family], 8900);
         let assumed = Path::new(ASSUMED).cross(Offload::NONE, &whole);
-        assert_eq!(size_of(&assumed.1[0].0), 8900, "an unmeasured path must not clamp the MSS");
+        assert_eq!(
+            size_of(&assumed.1[0].0),
+            8900,
+            "an unmeasured path must not clamp the MSS"
+        );
     }
 }

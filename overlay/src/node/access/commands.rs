@@ -32,30 +32,55 @@ impl AccessCommands<'_> {
         }
         // A plain count, so that no clock decides which version applies. `membership::is_ahead` limits it.
         let records = self.node.directory.registry().of_kind(Kind::Policy);
-        let numbers =
-            records.filter(|it| !self.node.members().is_void_record(it)).map(|it| it.body().sequence);
-        let number = numbers.chain(self.node.access.required()).max().unwrap_or(0).saturating_add(1);
-        let header = VersionHeader { number, signed_s, parents };
-        let chunks =
-            PolicyVersion::sign(header, files, self.node.members().own(), &self.node.identity.signing);
+        let numbers = records
+            .filter(|it| !self.node.members().is_void_record(it))
+            .map(|it| it.body().sequence);
+        let number = numbers
+            .chain(self.node.access.required())
+            .max()
+            .unwrap_or(0)
+            .saturating_add(1);
+        let header = VersionHeader {
+            number,
+            signed_s,
+            parents,
+        };
+        let chunks = PolicyVersion::sign(
+            header,
+            files,
+            self.node.members().own(),
+            &self.node.identity.signing,
+        );
         let chunks = chunks.ok_or(CommandError::PolicyTooLong)?;
         let id = chunks[0].id();
         self.publish_chunks(chunks, now);
         self.node.run_access(now);
-        if self.node.access.required() == Some(number) { Ok(id) } else { Err(CommandError::PolicyAhead) }
+        if self.node.access.required() == Some(number) {
+            Ok(id)
+        } else {
+            Err(CommandError::PolicyAhead)
+        }
     }
 
     /// Replaces the tags of a node or guest. Returns its name.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn tag(&mut self, selector: &str, tags: Vec<Name>, now: Instant) -> Result<String, CommandError> {
+    pub fn tag(
+        &mut self,
+        selector: &str,
+        tags: Vec<Name>,
+        now: Instant,
+    ) -> Result<String, CommandError> {
         self.node.membership.must_be_admin()?;
         if tags.len() > TAGS_MAX {
             return Err(CommandError::TooManyTags);
         }
         if !self.node.naming().is_guest(selector) {
-            let mut claims = self.node.membership.select_claims(selector, &self.node.naming)?;
+            let mut claims = self
+                .node
+                .membership
+                .select_claims(selector, &self.node.naming)?;
             if claims.tags != tags {
                 claims.tags = tags;
                 claims.serial = claims.serial.saturating_add(TAG_SERIAL_STEP);
@@ -89,13 +114,23 @@ impl AccessCommands<'_> {
         let records = self.node.directory.registry().of_owner(Kind::Policy, admin);
         let valid = records.filter(|record| !self.node.members().is_void_record(record));
         // The latest come first. Half of our quota stays for our own history.
-        let chunks = valid.filter_map(Record::policy_chunk).take(OWNER_POLICIES_MAX / 2).collect();
+        let chunks = valid
+            .filter_map(Record::policy_chunk)
+            .take(OWNER_POLICIES_MAX / 2)
+            .collect();
         self.publish_chunks(chunks, now);
     }
 
     /// Drops the policy records of an admin that the root key has revoked.
     pub(crate) fn forget_policy_of(&mut self, admin: NodeId, now: Instant) {
-        if self.node.directory.registry().of_owner(Kind::Policy, admin).next().is_some() {
+        if self
+            .node
+            .directory
+            .registry()
+            .of_owner(Kind::Policy, admin)
+            .next()
+            .is_some()
+        {
             self.node.directory.forget_owner(Kind::Policy, admin);
             self.node.access.handle_revoked_records(now);
         }
@@ -106,7 +141,10 @@ impl AccessCommands<'_> {
             let number = chunk.number;
             let by = Box::new(self.node.members().own().clone());
             let content = Content::Policy { chunk, by };
-            self.node.with_directory(|directory, context| directory.put(content, number, context, now), now);
+            self.node.with_directory(
+                |directory, context| directory.put(content, number, context, now),
+                now,
+            );
         }
     }
 }
@@ -122,14 +160,25 @@ impl<'a> AccessQueries<'a> {
     #[must_use]
     pub fn inventory(self) -> Inventory {
         let files = self.policy().files.clone().unwrap_or_default();
-        inventory(self.node.members(), &self.node.naming, &files, self.node.clock.last_set_s())
+        inventory(
+            self.node.members(),
+            &self.node.naming,
+            &files,
+            self.node.clock.last_set_s(),
+        )
     }
 
     /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or [`Output::Zone`]. In a
     /// network without a policy, each call may compile a table with the default grants.
     #[must_use]
     pub fn policy_table(self) -> Arc<Table> {
-        let compile = || Arc::new(Table::compile(self.policy().document.clone(), self.inventory(), &[]));
+        let compile = || {
+            Arc::new(Table::compile(
+                self.policy().document.clone(),
+                self.inventory(),
+                &[],
+            ))
+        };
         self.node.access.table().cloned().unwrap_or_else(compile)
     }
 }

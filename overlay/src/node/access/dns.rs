@@ -16,10 +16,18 @@ impl AccessCommands<'_> {
         self.node.membership.must_be_admin()?;
         let policy = self.node.access().policy().clone();
         // A new version would replace rules that we have never seen.
-        let files = policy.files.filter(|_| !policy.is_outdated).ok_or(CommandError::PolicyMissing)?;
+        let files = policy
+            .files
+            .filter(|_| !policy.is_outdated)
+            .ok_or(CommandError::PolicyMissing)?;
         match &mut change {
             Change::Add(name, _) => {
-                let is_new = |name: &Name| policy.dns.reserved_names().all(|reserved| reserved != *name);
+                let is_new = |name: &Name| {
+                    policy
+                        .dns
+                        .reserved_names()
+                        .all(|reserved| reserved != *name)
+                };
                 if let Some(name) = name.reserved_name().filter(is_new) {
                     self.node.naming.must_be_free(
                         &name,
@@ -41,7 +49,8 @@ impl AccessCommands<'_> {
         if let Change::Add(_, Value::Cname(target)) = &change
             && let Some(name) = target.reserved_name()
         {
-            self.node.with_naming(|naming, context| naming.attest_owner(name, context), now);
+            self.node
+                .with_naming(|naming, context| naming.attest_owner(name, context), now);
         }
         let parents = policy.history.heads();
         if changed != *files || parents.len() > 1 {
@@ -67,14 +76,22 @@ impl AccessQueries<'_> {
         if let Server::Address(address) = server
             && !self.node.members().is_inside(*address)
         {
-            let is_approved = self.node.members().routers().keys().any(|subnet| subnet.contains(address));
+            let is_approved = self
+                .node
+                .members()
+                .routers()
+                .keys()
+                .any(|subnet| subnet.contains(address));
             return if is_approved {
                 Ok(server.clone())
             } else {
                 Err(DnsError::OutsideMesh(*address).into())
             };
         }
-        let claims = self.node.membership.select_claims(&server.to_string(), &self.node.naming)?;
+        let claims = self
+            .node
+            .membership
+            .select_claims(&server.to_string(), &self.node.naming)?;
         if claims.roles.is_public() {
             return Err(CommandError::Public(claims.name));
         }

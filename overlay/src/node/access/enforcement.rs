@@ -5,7 +5,8 @@ use crate::node::naming::Naming;
 use crate::random::Random;
 use policy::files::guest_tags;
 use policy::{
-    Document, Filter, FlowTable, Inventory, Machine, Party, RegoResults, ServicePort, Table, Traffic,
+    Document, Filter, FlowTable, Inventory, Machine, Party, RegoResults, ServicePort, Table,
+    Traffic,
 };
 use problem::Problem;
 use registry::Zone;
@@ -18,13 +19,23 @@ use wire::service::Protocol;
 use wire::{Claims, Name, NodeId};
 
 /// All machines and subnets, without services. A node whose name belongs to another is left out until it has a new one.
-pub(crate) fn inventory(members: &Members, naming: &Naming, files: &PolicyFiles, unix_s: u64) -> Inventory {
+pub(crate) fn inventory(
+    members: &Members,
+    naming: &Naming,
+    files: &PolicyFiles,
+    unix_s: u64,
+) -> Inventory {
     let mut all: Vec<&Claims> = members.iter().collect();
     all.sort_by_key(|claims| std::cmp::Reverse((claims.precedence(), claims.node)));
-    let named: BTreeMap<&Name, &Claims> = all.into_iter().map(|claims| (&claims.name, claims)).collect();
+    let named: BTreeMap<&Name, &Claims> = all
+        .into_iter()
+        .map(|claims| (&claims.name, claims))
+        .collect();
     let node = |claims: &Claims| {
-        let former =
-            claims.former_name.as_ref().filter(|it| unix_s < it.until_s && !named.contains_key(&it.name));
+        let former = claims
+            .former_name
+            .as_ref()
+            .filter(|it| unix_s < it.until_s && !named.contains_key(&it.name));
         Machine {
             name: claims.name.clone(),
             host: None,
@@ -38,18 +49,38 @@ pub(crate) fn inventory(members: &Members, naming: &Naming, files: &PolicyFiles,
         }
     };
     let guests = naming.guests(members).into_iter().filter_map(|guest| {
-        let host = named.get(&guest.host_name).filter(|host| host.node == guest.host)?;
+        let host = named
+            .get(&guest.host_name)
+            .filter(|host| host.node == guest.host)?;
         let addresses = guest.addresses();
         let name = guest.name;
         let tags = guest_tags(files, &name, &addresses);
-        let of_host = Machine { is_exit: false, is_admin: false, ..node(host) };
-        Some(Machine { name, host: Some(guest.host_name), tags, addresses, ..of_host })
+        let of_host = Machine {
+            is_exit: false,
+            is_admin: false,
+            ..node(host)
+        };
+        Some(Machine {
+            name,
+            host: Some(guest.host_name),
+            tags,
+            addresses,
+            ..of_host
+        })
     });
-    let mut machines: Vec<Machine> = named.values().map(|claims| node(claims)).chain(guests).collect();
+    let mut machines: Vec<Machine> = named
+        .values()
+        .map(|claims| node(claims))
+        .chain(guests)
+        .collect();
     // An address identifies the machine that passes the source check with it.
     let owners: RouteTable<NodeId> = members.owners().collect();
     for machine in &mut machines {
-        machine.addresses.retain(|address| owners.lookup(*address).is_none_or(|owner| owner == machine.node));
+        machine.addresses.retain(|address| {
+            owners
+                .lookup(*address)
+                .is_none_or(|owner| owner == machine.node)
+        });
     }
     Inventory {
         machines,
@@ -64,10 +95,20 @@ pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
     if !zone.known.covers(wire::ShardKey::of_name(name.as_str())) {
         inventory.unknown_services.insert(name.clone());
     }
-    for instance in zone.services.get(name).into_iter().flat_map(|service| &service.instances) {
+    for instance in zone
+        .services
+        .get(name)
+        .into_iter()
+        .flat_map(|service| &service.instances)
+    {
         let traffic = traffic_to(instance.protocol, instance.port);
         let guest = instance.guest().and_then(|guest| guest.parse().ok());
-        inventory.services.insert(ServicePort { node: instance.node, guest, name: name.clone(), traffic });
+        inventory.services.insert(ServicePort {
+            node: instance.node,
+            guest,
+            name: name.clone(),
+            traffic,
+        });
     }
 }
 
@@ -113,10 +154,13 @@ impl Enforcement {
         before: Option<Self>,
         random: &mut Random,
     ) -> Self {
-        let table =
-            Arc::new(Table::compile(document.clone(), placement.inventory.clone(), &[]).with_rego(rego));
-        let flows =
-            before.map_or_else(|| Arc::new(FlowTable::new([random.u64(), random.u64()])), |it| it.flows);
+        let table = Arc::new(
+            Table::compile(document.clone(), placement.inventory.clone(), &[]).with_rego(rego),
+        );
+        let flows = before.map_or_else(
+            || Arc::new(FlowTable::new([random.u64(), random.u64()])),
+            |it| it.flows,
+        );
         let internet = table.internet_behind(placement.exit);
         let keys = std::array::from_fn(|_| random.u64());
         Self {
@@ -141,29 +185,42 @@ fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
         let nodes: Vec<NodeId> = match party {
             Party::Machine(at) | Party::Internet(at) => vec![table.inventory().machines[*at].node],
             Party::Subnet(part) => {
-                let subnets = placement.routers.iter().filter(|(subnet, _)| subnet.contains(part));
+                let subnets = placement
+                    .routers
+                    .iter()
+                    .filter(|(subnet, _)| subnet.contains(part));
                 subnets.flat_map(|(_, routers)| routers).copied().collect()
             }
         };
-        nodes.into_iter().for_each(|node| behind.entry(node).or_default().push(number));
+        nodes
+            .into_iter()
+            .for_each(|node| behind.entry(node).or_default().push(number));
     }
-    let local =
-        behind.remove(&placement.own).filter(|_| table.inventory().position_of(placement.own).is_some());
-    let Some(local) = local else { return BTreeSet::new() };
-    behind
-        .retain(|_, sources| sources.iter().all(|from| local.iter().all(|to| table.allows_all(*from, *to))));
+    let local = behind
+        .remove(&placement.own)
+        .filter(|_| table.inventory().position_of(placement.own).is_some());
+    let Some(local) = local else {
+        return BTreeSet::new();
+    };
+    behind.retain(|_, sources| {
+        sources
+            .iter()
+            .all(|from| local.iter().all(|to| table.allows_all(*from, *to)))
+    });
     behind.into_keys().collect()
 }
 
 fn problems(table: &Table) -> Vec<Problem> {
     let first_failure = table.check().failures.into_iter().next();
-    let mut problems = Vec::from_iter(
-        first_failure.map(|failure| Problem::ExpectationFails { failure: failure.to_string() }),
-    );
+    let mut problems = Vec::from_iter(first_failure.map(|failure| Problem::ExpectationFails {
+        failure: failure.to_string(),
+    }));
 
     for (former, current) in table.outdated_names() {
-        problems
-            .push(Problem::PolicyUsesFormerName { former: former.to_string(), current: current.to_string() });
+        problems.push(Problem::PolicyUsesFormerName {
+            former: former.to_string(),
+            current: current.to_string(),
+        });
     }
     problems
 }

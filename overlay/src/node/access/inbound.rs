@@ -31,7 +31,11 @@ pub(crate) struct InboundState {
 
 impl InboundState {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { exposure: None, filter: None, next_aging: now + FLOW_AGE_INTERVAL }
+        Self {
+            exposure: None,
+            filter: None,
+            next_aging: now + FLOW_AGE_INTERVAL,
+        }
     }
 
     pub(crate) fn age_flows(&mut self, now: Instant) {
@@ -60,7 +64,11 @@ impl AccessCommands<'_> {
             before => {
                 let new_flows = || Arc::new(FlowTable::new([random.u64(), random.u64()]));
                 let flows = before.map_or_else(new_flows, |before| before.flows());
-                Some(Arc::new(InboundFilter::new(open, flows, std::array::from_fn(|_| random.u64()))))
+                Some(Arc::new(InboundFilter::new(
+                    open,
+                    flows,
+                    std::array::from_fn(|_| random.u64()),
+                )))
             }
         };
         self.node.access.inbound.filter.clone()
@@ -71,10 +79,22 @@ impl AccessQueries<'_> {
     /// The traffic that the inbound filter accepts. The policy may allow less.
     #[must_use]
     pub fn exposed_ports(self) -> Ports {
-        let published = || self.node.naming().published_services().filter_map(ports_of).collect::<Ports>();
+        let published = || {
+            self.node
+                .naming()
+                .published_services()
+                .filter_map(ports_of)
+                .collect::<Ports>()
+        };
         match &self.node.access.inbound.exposure {
-            Some(Exposure { has_published: true, ports }) => ports.union(&published()),
-            Some(Exposure { has_published: false, ports }) => ports.clone(),
+            Some(Exposure {
+                has_published: true,
+                ports,
+            }) => ports.union(&published()),
+            Some(Exposure {
+                has_published: false,
+                ports,
+            }) => ports.clone(),
             None if self.node.claims().roles.is_public() => published(),
             None => Ports::all(),
         }
@@ -84,5 +104,8 @@ impl AccessQueries<'_> {
 /// The port of a service, and ping. `None` if it runs on a guest.
 fn ports_of(service: &PublishedService) -> Option<Ports> {
     let port = Ports::from(traffic_to(service.protocol, service.port));
-    service.guest().is_none().then(|| port.union(&Traffic::PING.into()))
+    service
+        .guest()
+        .is_none()
+        .then(|| port.union(&Traffic::PING.into()))
 }

@@ -34,14 +34,20 @@ impl RegoCache {
         if *self.documents != documents {
             let documents = Arc::new(documents);
             let is_evaluating = self.is_evaluating;
-            *self = Self { documents, is_evaluating, has_new_results: true, ..Self::default() };
+            *self = Self {
+                documents,
+                is_evaluating,
+                has_new_results: true,
+                ..Self::default()
+            };
         }
     }
 
     /// Forgets machines that have changed. Returns whether there are new results since the last call.
     pub(super) fn handle_inventory(&mut self, inventory: &Inventory) -> bool {
         let machines: BTreeSet<&Machine> = inventory.machines.iter().collect();
-        self.results.retain(|(from, to), _| machines.contains(from) && machines.contains(to));
+        self.results
+            .retain(|(from, to), _| machines.contains(from) && machines.contains(to));
         self.peers = None;
         std::mem::take(&mut self.has_new_results)
     }
@@ -54,24 +60,52 @@ impl RegoCache {
         table: &Table,
     ) {
         let peers = (!self.documents.is_empty()).then(peers);
-        let Some(peers) = peers.filter(|peers| self.peers.as_ref() != Some(peers)) else { return };
+        let Some(peers) = peers.filter(|peers| self.peers.as_ref() != Some(peers)) else {
+            return;
+        };
         let machines = &table.inventory().machines;
-        let local: Vec<&Machine> = machines.iter().filter(|machine| machine.node == own).collect();
+        let local: Vec<&Machine> = machines
+            .iter()
+            .filter(|machine| machine.node == own)
+            .collect();
         // Nodes come before guests, so a member with many guests cannot use up the places of other nodes.
-        let others = machines.iter().filter(|machine| machine.node == own || peers.contains(&machine.node));
-        let pairs =
-            others.flat_map(|other| local.iter().flat_map(move |local| [(other, *local), (*local, other)]));
-        let expected =
-            table.expected_pairs().filter_map(|(from, to)| machines.get(from).zip(machines.get(to)));
-        let wanted = pairs.chain(expected).filter(|(from, to)| from != to).take(REGO_PAIRS_MAX);
+        let others = machines
+            .iter()
+            .filter(|machine| machine.node == own || peers.contains(&machine.node));
+        let pairs = others.flat_map(|other| {
+            local
+                .iter()
+                .flat_map(move |local| [(other, *local), (*local, other)])
+        });
+        let expected = table
+            .expected_pairs()
+            .filter_map(|(from, to)| machines.get(from).zip(machines.get(to)));
+        let wanted = pairs
+            .chain(expected)
+            .filter(|(from, to)| from != to)
+            .take(REGO_PAIRS_MAX);
         // A grant to any machine opens the links between all hubs.
-        let grantees = if files::may_grant(&self.documents) { REGO_PAIRS_MAX } else { 0 };
-        let wanted = wanted.chain(machines.iter().take(grantees).map(|machine| (machine, machine)));
-        let wanted: BTreeSet<_> = wanted.map(|(from, to)| (from.clone(), to.clone())).collect();
+        let grantees = if files::may_grant(&self.documents) {
+            REGO_PAIRS_MAX
+        } else {
+            0
+        };
+        let wanted = wanted.chain(
+            machines
+                .iter()
+                .take(grantees)
+                .map(|machine| (machine, machine)),
+        );
+        let wanted: BTreeSet<_> = wanted
+            .map(|(from, to)| (from.clone(), to.clone()))
+            .collect();
         if self.results.len() > REGO_PAIRS_MAX {
             self.results.retain(|pair, _| wanted.contains(pair));
         }
-        self.pending = wanted.into_iter().filter(|pair| !self.results.contains_key(pair)).collect();
+        self.pending = wanted
+            .into_iter()
+            .filter(|pair| !self.results.contains_key(pair))
+            .collect();
         self.peers = Some(peers);
     }
 
@@ -81,7 +115,10 @@ impl RegoCache {
             return None;
         }
         let pairs = self.pending.iter().take(REGO_BATCH_MAX).cloned().collect();
-        Some(RegoRequest { documents: self.documents.clone(), pairs })
+        Some(RegoRequest {
+            documents: self.documents.clone(),
+            pairs,
+        })
     }
 
     pub(super) fn handle_results(&mut self, request: &RegoRequest, results: RegoResults) {
@@ -100,9 +137,16 @@ impl RegoCache {
 
     /// Whether an answer about a peer is missing.
     pub(super) fn is_pending(&self, peer: &NodeId) -> bool {
-        let is_new =
-            !self.documents.is_empty() && self.peers.as_ref().is_none_or(|peers| !peers.contains(peer));
-        is_new || self.pending.iter().any(|(from, to)| from.node == *peer || to.node == *peer)
+        let is_new = !self.documents.is_empty()
+            && self
+                .peers
+                .as_ref()
+                .is_none_or(|peers| !peers.contains(peer));
+        is_new
+            || self
+                .pending
+                .iter()
+                .any(|(from, to)| from.node == *peer || to.node == *peer)
     }
 
     /// The first document that has failed.

@@ -31,11 +31,20 @@ impl AccessCommands<'_> {
     /// Publishes our report if it has changed.
     pub(crate) fn report_policy(&mut self, now: Instant) {
         let node = self.node.identity.node();
-        let is_invited =
-            self.node.members().credentials(&node).is_some_and(|claims| !claims.roles.is_public());
-        if is_invited && self.node.access().held_report(node).as_ref() != Some(self.node.access.report()) {
-            let content = Content::PolicyReport { node, report: self.node.access.report().clone() };
-            self.node.publish_record(&content, &key_of_report(node), None, now);
+        let is_invited = self
+            .node
+            .members()
+            .credentials(&node)
+            .is_some_and(|claims| !claims.roles.is_public());
+        if is_invited
+            && self.node.access().held_report(node).as_ref() != Some(self.node.access.report())
+        {
+            let content = Content::PolicyReport {
+                node,
+                report: self.node.access.report().clone(),
+            };
+            self.node
+                .publish_record(&content, &key_of_report(node), None, now);
         }
     }
 }
@@ -45,29 +54,46 @@ impl AccessQueries<'_> {
     #[must_use]
     pub fn machine_policies(self) -> Vec<MachinePolicy> {
         let invited = self.node.members().invited();
-        let mut machines: Vec<MachinePolicy> = invited.map(|claims| self.machine_policy(claims)).collect();
+        let mut machines: Vec<MachinePolicy> =
+            invited.map(|claims| self.machine_policy(claims)).collect();
         machines.sort_by(|a, b| a.name.cmp(&b.name));
         machines
     }
 
     pub(crate) fn machine_policy(self, claims: &Claims) -> MachinePolicy {
-        let revisions = self.node.transport.peers.get(&claims.node).and_then(|peer| peer.revisions);
+        let revisions = self
+            .node
+            .transport
+            .peers
+            .get(&claims.node)
+            .and_then(|peer| peer.revisions);
         let in_handshake = revisions.map(|revisions| revisions.highest());
         // After a downgrade, the last report stays behind.
         let is_old = in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision());
         let report = self.held_report(claims.node).filter(|_| !is_old);
-        let reported = report.as_ref().and_then(|report| Revision::new(report.revision));
-        MachinePolicy { name: claims.name.clone(), report, revision: in_handshake.or(reported) }
+        let reported = report
+            .as_ref()
+            .and_then(|report| Revision::new(report.revision));
+        MachinePolicy {
+            name: claims.name.clone(),
+            report,
+            revision: in_handshake.or(reported),
+        }
     }
 
     /// One sentence for each group of machines that would not apply a new version with these files as it is written.
     /// `document` contains the rules of `files`.
     #[must_use]
-    pub fn policy_warnings(self, files: &PolicyFiles, document: &Document, now: Instant) -> Vec<String> {
+    pub fn policy_warnings(
+        self,
+        files: &PolicyFiles,
+        document: &Document,
+        now: Instant,
+    ) -> Vec<String> {
         let needed = document.revision();
         let has_rego = !files::rego(files).is_empty();
-        let is_ahead =
-            self.node.access.required() > Some(self.node.network_s(now).saturating_add(CLOCK_SKEW_S));
+        let is_ahead = self.node.access.required()
+            > Some(self.node.network_s(now).saturating_add(CLOCK_SKEW_S));
         let obstacle = |machine: &MachinePolicy| {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
             match &machine.report {
@@ -79,7 +105,11 @@ impl AccessQueries<'_> {
                 None | Some(_) => None,
             }
         };
-        let workloads = if document.allows_all() { Obstacle::OpenWorkloads } else { Obstacle::WeakWorkloads };
+        let workloads = if document.allows_all() {
+            Obstacle::OpenWorkloads
+        } else {
+            Obstacle::WeakWorkloads
+        };
         let workloads = document.grants_workloads().then_some(workloads);
         let services = document.services().next().map(|_| Obstacle::FreeNames);
         let mut groups = BTreeMap::<Obstacle, Vec<Name>>::new();
@@ -88,20 +118,34 @@ impl AccessQueries<'_> {
             let is_lenient = (needed..Revision::FIFTH).contains(&revision);
             let gaps = workloads.into_iter().chain(services).filter(|_| is_lenient);
             for obstacle in obstacle(&machine).into_iter().chain(gaps) {
-                groups.entry(obstacle).or_default().push(machine.name.clone());
+                groups
+                    .entry(obstacle)
+                    .or_default()
+                    .push(machine.name.clone());
             }
         }
-        groups.iter().map(|(obstacle, names)| obstacle.sentence(names)).collect()
+        groups
+            .iter()
+            .map(|(obstacle, names)| obstacle.sentence(names))
+            .collect()
     }
 
     pub(crate) fn held_report(self, node: NodeId) -> Option<PolicyReport> {
-        self.node.directory.registry().get(&key_of_report(node)).and_then(Record::policy_report)
+        self.node
+            .directory
+            .registry()
+            .get(&key_of_report(node))
+            .and_then(Record::policy_report)
     }
 }
 
 /// The key of a node's report.
 pub(crate) fn key_of_report(owner: NodeId) -> Key {
-    Key { kind: Kind::PolicyReport, owner, name: String::new() }
+    Key {
+        kind: Kind::PolicyReport,
+        owner,
+        name: String::new(),
+    }
 }
 
 /// Why a machine would not apply a policy as it is written.
@@ -120,7 +164,11 @@ enum Obstacle {
 
 impl Obstacle {
     fn sentence(self, names: &[Name]) -> String {
-        let names = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+        let names = names
+            .iter()
+            .map(Name::as_str)
+            .collect::<Vec<_>>()
+            .join(", ");
         match self {
             Self::NoPolicies => {
                 format!(

@@ -11,10 +11,20 @@ impl CertificatesCommands<'_> {
     /// Starts to request and issue certificates for the zone `NETWORK.suffix`. Before this call, the Node ignores all
     /// messages about them.
     pub fn start_certificates(&mut self, suffix: &str, saved: SavedCertificates, now: Instant) {
-        let zone = format!("{}.{}", self.node.members().network.name, suffix.trim_end_matches('.'));
+        let zone = format!(
+            "{}.{}",
+            self.node.members().network.name,
+            suffix.trim_end_matches('.')
+        );
         let root = *self.node.members().own().root();
         let own = self.node.identity.signing.clone();
-        self.node.certificates = Some(Certificates::new(zone.to_ascii_lowercase(), saved, root, own, now));
+        self.node.certificates = Some(Certificates::new(
+            zone.to_ascii_lowercase(),
+            saved,
+            root,
+            own,
+            now,
+        ));
     }
 
     /// Applies a changed suffix. The certificates for the former zone are dropped.
@@ -29,14 +39,21 @@ impl CertificatesCommands<'_> {
     ///
     /// # Errors
     /// If this node cannot have a certificate for the name.
-    pub fn request_certificate(&mut self, name: &Name, now: Instant) -> Result<(), CertificateError> {
-        let requested = self.node.with_certificates(|it, context| it.request(name, context, now), now);
+    pub fn request_certificate(
+        &mut self,
+        name: &Name,
+        now: Instant,
+    ) -> Result<(), CertificateError> {
+        let requested = self
+            .node
+            .with_certificates(|it, context| it.request(name, context, now), now);
         requested.unwrap_or(Err(CertificateError::Unanswered))
     }
 
     /// Requests the CA's certificate, and connects to admins if necessary.
     pub fn request_authority(&mut self, now: Instant) {
-        self.node.with_certificates(|certificates, _| certificates.request_authority(now), now);
+        self.node
+            .with_certificates(|certificates, _| certificates.request_authority(now), now);
     }
 }
 
@@ -44,7 +61,10 @@ impl<'a> CertificatesQueries<'a> {
     /// The zone of the certificates, such as `home.internal`; empty before [`crate::CertificatesCommands::start_certificates`].
     #[must_use]
     pub fn certificate_zone(self) -> &'a str {
-        self.node.certificates.as_ref().map_or("", |certificates| &certificates.store.zone)
+        self.node
+            .certificates
+            .as_ref()
+            .map_or("", |certificates| &certificates.store.zone)
     }
 
     /// Checks whether admins issue certificates to this node at all.
@@ -52,7 +72,11 @@ impl<'a> CertificatesQueries<'a> {
     /// # Errors
     /// [`CertificateError::NotAdmitted`].
     pub fn may_have_certificates(self) -> Result<(), CertificateError> {
-        if self.node.claims().roles.is_public() { Err(CertificateError::NotAdmitted) } else { Ok(()) }
+        if self.node.claims().roles.is_public() {
+            Err(CertificateError::NotAdmitted)
+        } else {
+            Ok(())
+        }
     }
 
     /// The latest certificate of a name. It may have expired, or this machine's clock may be wrong.
@@ -66,11 +90,18 @@ impl<'a> CertificatesQueries<'a> {
     /// # Errors
     /// The reason why there is none.
     pub fn certificate(self, name: &Name, now: Instant) -> Result<Certificate, CertificateError> {
-        let certificates = self.node.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
+        let certificates = self
+            .node
+            .certificates
+            .as_ref()
+            .ok_or(CertificateError::Unanswered)?;
         let store = &certificates.store;
-        let valid = store.certificate(name).filter(|_| store.is_valid(name, self.node.today(now)));
+        let valid = store
+            .certificate(name)
+            .filter(|_| store.is_valid(name, self.node.today(now)));
         valid.ok_or_else(|| {
-            self.node.read_context(|context| certificates.why_missing(Some(name), context), now)
+            self.node
+                .read_context(|context| certificates.why_missing(Some(name), context), now)
         })
     }
 
@@ -79,15 +110,25 @@ impl<'a> CertificatesQueries<'a> {
     /// # Errors
     /// The reason why this node does not have it.
     pub fn authority(self, now: Instant) -> Result<Vec<u8>, CertificateError> {
-        let certificates = self.node.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
-        let reason = || self.node.read_context(|context| certificates.why_missing(None, context), now);
+        let certificates = self
+            .node
+            .certificates
+            .as_ref()
+            .ok_or(CertificateError::Unanswered)?;
+        let reason = || {
+            self.node
+                .read_context(|context| certificates.why_missing(None, context), now)
+        };
         certificates.store.authority().ok_or_else(reason)
     }
 
     /// One problem for each certificate that is missing or expires soon.
     #[must_use]
     pub fn certificate_problems(self, now: Instant) -> Vec<Problem> {
-        let Some(certificates) = &self.node.certificates else { return vec![] };
-        self.node.read_context(|context| certificates.problems(context), now)
+        let Some(certificates) = &self.node.certificates else {
+            return vec![];
+        };
+        self.node
+            .read_context(|context| certificates.problems(context), now)
     }
 }

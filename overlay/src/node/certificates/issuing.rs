@@ -21,14 +21,22 @@ impl Certificates {
     ) -> Option<CertificateMessage> {
         let requester = context.members.credentials(&node)?;
         let refuse = |reason| {
-            let name = if let Subject::Name(name, _) = subject { Some(name.clone()) } else { None };
-            context.is_admin().then_some(CertificateMessage::Refused { reason, name })
+            let name = if let Subject::Name(name, _) = subject {
+                Some(name.clone())
+            } else {
+                None
+            };
+            context
+                .is_admin()
+                .then_some(CertificateMessage::Refused { reason, name })
         };
         if zone != self.store.zone {
             return refuse(Refusal::OtherZone);
         }
         self.sign_own_issuers(context);
-        let Some(authority) = self.store.saved.authority else { return refuse(Refusal::NoIntermediate) };
+        let Some(authority) = self.store.saved.authority else {
+            return refuse(Refusal::NoIntermediate);
+        };
         let (intermediate, leaf) = match subject {
             Subject::Authority => (None, None),
             Subject::Admin(key) => {
@@ -49,16 +57,23 @@ impl Certificates {
                     return None;
                 }
                 let leaf = self.sign_leaf(name, *key, &intermediate, context)?;
-                self.outputs.push_back(CertificatesOutput::Signed(node, name.clone()));
+                self.outputs
+                    .push_back(CertificatesOutput::Signed(node, name.clone()));
                 (Some(intermediate), Some((name.clone(), leaf)))
             }
         };
-        Some(CertificateMessage::Issued { authority, intermediate, leaf })
+        Some(CertificateMessage::Issued {
+            authority,
+            intermediate,
+            leaf,
+        })
     }
 
     /// Derives the CA and renews this node's own intermediate, if it has the root key.
     pub(super) fn sign_own_issuers(&mut self, context: &Context<'_>) {
-        let Some(root) = &context.members.network.root else { return };
+        let Some(root) = &context.members.network.root else {
+            return;
+        };
         if self.store.saved.authority.is_none() {
             self.store.saved.authority = x509::derive_authority(root, &self.store.zone);
         }
@@ -76,7 +91,9 @@ impl Certificates {
     fn sign_intermediate(&self, key: PublicKey, context: &Context<'_>) -> Option<Signed> {
         let zone = &self.store.zone;
         let by = Key::of_authority(context.members.network.root.as_ref()?, zone);
-        let level = Level::Intermediate { authority: &self.store.saved.authority.as_ref()?.certificate };
+        let level = Level::Intermediate {
+            authority: &self.store.saved.authority.as_ref()?.certificate,
+        };
         x509::sign(zone, level, key, context.yesterday()?, &by)
     }
 
@@ -90,8 +107,15 @@ impl Certificates {
         let zone = &self.store.zone;
         let level = Level::Leaf { name, intermediate };
         let first_day = context.yesterday()?;
-        self.has_cut_short = level.end_day(first_day) < u32::from(first_day) + CERTIFICATE_LIFE_DAYS;
-        x509::sign(zone, level, key, first_day, &Key::of_admin(&self.store.own, zone))
+        self.has_cut_short =
+            level.end_day(first_day) < u32::from(first_day) + CERTIFICATE_LIFE_DAYS;
+        x509::sign(
+            zone,
+            level,
+            key,
+            first_day,
+            &Key::of_admin(&self.store.own, zone),
+        )
     }
 }
 

@@ -21,12 +21,15 @@ impl Certificates {
             return;
         }
         self.sign_own_issuers(context);
-        self.store.forget_lost_names(|name| context.is_own_name(name), context.today);
+        self.store
+            .forget_lost_names(|name| context.is_own_name(name), context.today);
         for name in self.wanted_names(context) {
             self.store.saved.names.entry(name).or_default();
         }
-        self.refusals
-            .retain(|name, _| name.as_ref().is_none_or(|name| self.store.saved.names.contains_key(name)));
+        self.refusals.retain(|name, _| {
+            name.as_ref()
+                .is_none_or(|name| self.store.saved.names.contains_key(name))
+        });
         if context.is_admin() {
             self.ask_self(context, now);
         }
@@ -36,7 +39,11 @@ impl Certificates {
         }
         self.ask_peers(&subjects, context);
         let lacks_name = self.store.saved.names.values().any(Option::is_none);
-        let quick_rounds = if lacks_name { CERTIFICATE_QUICK_ROUNDS } else { 0 };
+        let quick_rounds = if lacks_name {
+            CERTIFICATE_QUICK_ROUNDS
+        } else {
+            0
+        };
         let factor = 2_u32.saturating_pow(self.failed_rounds.saturating_sub(quick_rounds));
         self.next_round = now + (CERTIFICATE_RETRY * factor).min(CERTIFICATE_RETRY_MAX);
         self.failed_rounds = self.failed_rounds.saturating_add(1);
@@ -44,26 +51,50 @@ impl Certificates {
 
     /// The names that have a certificate or need one, and still belong to this node.
     pub(super) fn wanted_names(&self, context: &Context<'_>) -> BTreeSet<Name> {
-        let served = context.naming.published_services().filter(|service| service.is_https());
-        let requested = self.store.saved.names.keys().filter(|name| context.is_own_name(name));
-        served.map(|service| &service.name).chain(requested).cloned().collect()
+        let served = context
+            .naming
+            .published_services()
+            .filter(|service| service.is_https());
+        let requested = self
+            .store
+            .saved
+            .names
+            .keys()
+            .filter(|name| context.is_own_name(name));
+        served
+            .map(|service| &service.name)
+            .chain(requested)
+            .cloned()
+            .collect()
     }
 
     /// The requests of one round.
     fn due_requests(&self, context: &Context<'_>) -> Vec<Subject> {
-        let Store { zone, own, saved, .. } = &self.store;
+        let Store {
+            zone, own, saved, ..
+        } = &self.store;
         let mut subjects = vec![];
-        if saved.authority.is_none() && (self.is_authority_wanted || !context.own().roles.is_public()) {
+        if saved.authority.is_none()
+            && (self.is_authority_wanted || !context.own().roles.is_public())
+        {
             subjects.push(Subject::Authority);
         }
         if context.is_admin() && self.store.needs_intermediate(context.today) {
             subjects.push(Subject::Admin(Key::of_admin(own, zone).public()));
         }
-        let is_due =
-            |name: &Name| self.store.needs_leaf(name, context.today) && context.check_request(name).is_ok();
-        let names: Vec<Name> = self.wanted_names(context).into_iter().filter(is_due).collect();
+        let is_due = |name: &Name| {
+            self.store.needs_leaf(name, context.today) && context.check_request(name).is_ok()
+        };
+        let names: Vec<Name> = self
+            .wanted_names(context)
+            .into_iter()
+            .filter(is_due)
+            .collect();
         for name in self.round_robin(&names, CERTIFICATE_REQUESTS_MAX) {
-            subjects.push(Subject::Name(name.clone(), Key::of_name(own, zone, name, context.today).public()));
+            subjects.push(Subject::Name(
+                name.clone(),
+                Key::of_name(own, zone, name, context.today).public(),
+            ));
         }
         subjects
     }
@@ -86,25 +117,42 @@ impl Certificates {
             } else {
                 context.capable_admins()
             };
-            let request =
-                CertificateMessage::Request { zone: self.store.zone.clone(), subject: subject.clone() };
+            let request = CertificateMessage::Request {
+                zone: self.store.zone.clone(),
+                subject: subject.clone(),
+            };
             for node in self.round_robin(&issuers, CERTIFICATE_ISSUERS_MAX) {
-                self.outputs.push_back(CertificatesOutput::Send(*node, Box::new(request.clone())));
+                self.outputs
+                    .push_back(CertificatesOutput::Send(*node, Box::new(request.clone())));
             }
         }
         if self.is_authority_wanted || subjects != [Subject::Authority] {
-            let is_absent = |node: &NodeId| context.peers.get(node).is_some_and(|peer| !peer.is_connected());
+            let is_absent = |node: &NodeId| {
+                context
+                    .peers
+                    .get(node)
+                    .is_some_and(|peer| !peer.is_connected())
+            };
             let admins = context.members.iter().filter(|claims| claims.roles.admin);
             let absent: Vec<NodeId> = admins.map(|claims| claims.node).filter(is_absent).collect();
             for admin in self.round_robin(&absent, CERTIFICATE_ISSUERS_MAX) {
-                self.outputs.push_back(CertificatesOutput::NeedSession(*admin));
+                self.outputs
+                    .push_back(CertificatesOutput::NeedSession(*admin));
             }
         }
     }
 
     /// At most `count` items. Each round continues where the previous one has stopped.
-    fn round_robin<'a, T>(&self, items: &'a [T], count: usize) -> impl Iterator<Item = &'a T> + use<'a, T> {
+    fn round_robin<'a, T>(
+        &self,
+        items: &'a [T],
+        count: usize,
+    ) -> impl Iterator<Item = &'a T> + use<'a, T> {
         let first = self.round.wrapping_mul(count) % items.len().max(1);
-        items.iter().cycle().skip(first).take(count.min(items.len()))
+        items
+            .iter()
+            .cycle()
+            .skip(first)
+            .take(count.min(items.len()))
     }
 }

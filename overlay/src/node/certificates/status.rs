@@ -9,11 +9,18 @@ use wire::certificate::Refusal;
 
 impl Certificates {
     /// Why the certificate of a name, or the CA if `name` is `None`, is missing or not renewed.
-    pub(crate) fn why_missing(&self, name: Option<&Name>, context: &Context<'_>) -> CertificateError {
+    pub(crate) fn why_missing(
+        &self,
+        name: Option<&Name>,
+        context: &Context<'_>,
+    ) -> CertificateError {
         if let Some(Err(error)) = name.map(|name| context.check_request(name)) {
             return error;
         }
-        let is_admin_online = context.peers.connected().any(|peer| context.members.is_admin(&peer.node));
+        let is_admin_online = context
+            .peers
+            .connected()
+            .any(|peer| context.members.is_admin(&peer.node));
         let has_issuer = context.is_admin() || !context.capable_admins().is_empty();
         match self.refusals.get(&name.cloned()) {
             _ if !has_issuer && is_admin_online => CertificateError::OldAdmins,
@@ -28,13 +35,17 @@ impl Certificates {
     /// One problem for each certificate that is missing, expires soon, or was cut short.
     pub(crate) fn problems(&self, context: &Context<'_>) -> Vec<Problem> {
         let names = self.wanted_names(context).into_iter();
-        let mut problems: Vec<Problem> = names.filter_map(|name| self.problem_of(&name, context)).collect();
+        let mut problems: Vec<Problem> = names
+            .filter_map(|name| self.problem_of(&name, context))
+            .collect();
 
         if self.has_cut_short
             && context.is_admin()
             && let Some(intermediate) = &self.store.saved.intermediate
         {
-            let days = intermediate_days(intermediate).end.saturating_sub(context.today);
+            let days = intermediate_days(intermediate)
+                .end
+                .saturating_sub(context.today);
             if days < CERTIFICATE_LIFE_DAYS {
                 problems.push(Problem::IntermediateExpiresSoon { days });
             }
@@ -55,7 +66,11 @@ impl Certificates {
         }
 
         let days = validity.end - context.today;
-        (days <= CERTIFICATE_WARNING_DAYS).then_some(Problem::CertificateExpiresSoon { name, days, cause })
+        (days <= CERTIFICATE_WARNING_DAYS).then_some(Problem::CertificateExpiresSoon {
+            name,
+            days,
+            cause,
+        })
     }
 }
 

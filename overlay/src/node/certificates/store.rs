@@ -53,7 +53,10 @@ impl Leaf {
     /// The days on which it is valid.
     pub(super) fn days(&self, name: &Name) -> Range<u32> {
         let first_day = self.certificate.first_day;
-        let level = Level::Leaf { name, intermediate: &self.intermediate };
+        let level = Level::Leaf {
+            name,
+            intermediate: &self.intermediate,
+        };
         first_day.max(self.intermediate.first_day).into()..level.end_day(first_day)
     }
 }
@@ -77,12 +80,24 @@ pub(crate) struct Store {
 
 impl Store {
     /// Drops the saved certificates that are for another zone, or for earlier keys of this machine.
-    pub(super) fn new(zone: String, saved: SavedCertificates, root: [u8; 32], own: SigningKey) -> Self {
-        let mut store = Self { zone, saved: SavedCertificates::default(), root, own };
+    pub(super) fn new(
+        zone: String,
+        saved: SavedCertificates,
+        root: [u8; 32],
+        own: SigningKey,
+    ) -> Self {
+        let mut store = Self {
+            zone,
+            saved: SavedCertificates::default(),
+            root,
+            own,
+        };
         if let Some(authority) = saved.authority {
             store.accept_authority(authority);
         }
-        store.saved.intermediate = saved.intermediate.filter(|it| store.is_own_intermediate(it));
+        store.saved.intermediate = saved
+            .intermediate
+            .filter(|it| store.is_own_intermediate(it));
         for (name, leaf) in saved.names {
             let leaf = leaf.filter(|leaf| store.assemble(&name, leaf).is_some());
             store.saved.names.insert(name, leaf);
@@ -113,9 +128,14 @@ impl Store {
 
     /// Keeps a certificate if it was requested and is better than the present one. Returns whether it did.
     pub(super) fn accept_leaf(&mut self, name: &Name, leaf: Leaf, today: u32) -> bool {
-        let Some(present) = self.saved.names.get(name) else { return false };
-        let is_new = is_better(&leaf.days(name), present.map(|present| present.days(name)), today)
-            && self.assemble(name, &leaf).is_some();
+        let Some(present) = self.saved.names.get(name) else {
+            return false;
+        };
+        let is_new = is_better(
+            &leaf.days(name),
+            present.map(|present| present.days(name)),
+            today,
+        ) && self.assemble(name, &leaf).is_some();
         if is_new {
             self.saved.names.insert(name.clone(), Some(leaf));
         }
@@ -131,11 +151,19 @@ impl Store {
     }
 
     pub(super) fn needs_intermediate(&self, today: u32) -> bool {
-        is_due(self.saved.intermediate.as_ref().map(intermediate_days), INTERMEDIATE_LIFE_DAYS, today)
+        is_due(
+            self.saved.intermediate.as_ref().map(intermediate_days),
+            INTERMEDIATE_LIFE_DAYS,
+            today,
+        )
     }
 
     pub(super) fn needs_leaf(&self, name: &Name, today: u32) -> bool {
-        is_due(self.leaf(name).map(|leaf| leaf.days(name)), CERTIFICATE_LIFE_DAYS, today)
+        is_due(
+            self.leaf(name).map(|leaf| leaf.days(name)),
+            CERTIFICATE_LIFE_DAYS,
+            today,
+        )
     }
 
     pub(super) fn leaf(&self, name: &Name) -> Option<&Leaf> {
@@ -148,7 +176,8 @@ impl Store {
     }
 
     pub(crate) fn is_valid(&self, name: &Name, today: u32) -> bool {
-        self.leaf(name).is_some_and(|leaf| leaf.days(name).contains(&today))
+        self.leaf(name)
+            .is_some_and(|leaf| leaf.days(name).contains(&today))
     }
 
     /// The CA's certificate in DER.
@@ -158,7 +187,10 @@ impl Store {
 
     /// Builds a certificate; `None` unless its chain verifies and this node has its key.
     fn assemble(&self, name: &Name, leaf: &Leaf) -> Option<Certificate> {
-        let level = Level::Leaf { name, intermediate: &leaf.intermediate };
+        let level = Level::Leaf {
+            name,
+            intermediate: &leaf.intermediate,
+        };
         let chain = [
             x509::verify(&self.zone, level, &leaf.certificate)?,
             self.verify_intermediate(&leaf.intermediate)?,
@@ -185,10 +217,13 @@ impl Store {
 
 /// Whether a certificate is valid, and outlasts the present one. An issuer with a wrong clock therefore does no harm.
 fn is_better(days: &Range<u32>, present: Option<Range<u32>>, today: u32) -> bool {
-    days.contains(&today) && present.is_none_or(|present| !present.contains(&today) || present.end < days.end)
+    days.contains(&today)
+        && present.is_none_or(|present| !present.contains(&today) || present.end < days.end)
 }
 
 /// Whether a certificate is missing, invalid, or should be renewed. One that was cut short is due early.
 fn is_due(days: Option<Range<u32>>, life_days: u32, today: u32) -> bool {
-    days.is_none_or(|days| !days.contains(&today) || days.end - today <= life_days - CERTIFICATE_RENEWAL_DAYS)
+    days.is_none_or(|days| {
+        !days.contains(&today) || days.end - today <= life_days - CERTIFICATE_RENEWAL_DAYS
+    })
 }

@@ -29,7 +29,9 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppRecordError {
     /// This node is a public member of an open network.
-    #[error("a machine that joined with the public link cannot publish records: ask an admin for an invite")]
+    #[error(
+        "a machine that joined with the public link cannot publish records: ask an admin for an invite"
+    )]
     Public,
     /// This node was revoked.
     #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
@@ -55,7 +57,9 @@ pub enum AppRecordError {
     )]
     TooManyNames,
     /// This node has no such record.
-    #[error("this machine has no record {0}; a record can only be deleted on the machine that put it")]
+    #[error(
+        "this machine has no record {0}; a record can only be deleted on the machine that put it"
+    )]
     NotFound(AppRecordName),
 }
 
@@ -74,7 +78,10 @@ pub(super) struct Applications {
 impl Applications {
     pub(super) fn new(own: Vec<OwnAppRecord>, now: Instant) -> Self {
         Self {
-            own: own.into_iter().map(|record| (record.name, record.value)).collect(),
+            own: own
+                .into_iter()
+                .map(|record| (record.name, record.value))
+                .collect(),
             current: Arc::new(AppRecords::new(vec![], Shard::NOTHING, BTreeSet::new())),
             next: Some(now),
             made: None,
@@ -85,7 +92,8 @@ impl Applications {
     pub(super) fn handle_change(&mut self, now: Instant) {
         let count = u32::try_from(self.current.with_prefix("").len()).unwrap_or(u32::MAX);
         let pause = APP_RECORDS_PAUSE + APP_RECORDS_PAUSE_PER_RECORD * count;
-        self.next.get_or_insert(self.made.map_or(now, |made| now.max(made + pause)));
+        self.next
+            .get_or_insert(self.made.map_or(now, |made| now.max(made + pause)));
     }
 
     /// Handles a record that has become the latest for its key. Returns whether nodes must remember the change across a
@@ -128,7 +136,12 @@ impl Directory {
             self.withdraw_app_lease(name, context, now);
             return Ok(());
         };
-        let content = Content::AppRecord { node, name: name.clone(), value: value.to_vec(), is_leased: true };
+        let content = Content::AppRecord {
+            node,
+            name: name.clone(),
+            value: value.to_vec(),
+            is_leased: true,
+        };
         self.publish_lease(&content, &key, ttl_s, BTreeMap::new(), context, now);
         let was_permanent = self.applications.own.remove(name).is_some();
         self.own_record_changed(name, was_permanent, context, now);
@@ -178,8 +191,12 @@ impl Directory {
     pub(crate) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
         let published = self.registry.of_owner(Kind::AppRecord, self.own);
         let published = published.filter_map(|record| record.body().name.parse().ok());
-        let names: BTreeSet<AppRecordName> = published.chain(self.applications.own.keys().cloned()).collect();
-        names.iter().for_each(|name| self.publish_app_record(name, context, now));
+        let names: BTreeSet<AppRecordName> = published
+            .chain(self.applications.own.keys().cloned())
+            .collect();
+        names
+            .iter()
+            .for_each(|name| self.publish_app_record(name, context, now));
     }
 
     /// Publishes or withdraws a permanent record if other nodes hold another version of it.
@@ -189,12 +206,20 @@ impl Directory {
         }
         let node = self.own;
         let key = key_of_app_record(node, name, false);
-        let published =
-            self.registry.get(&key).filter(|record| !record.is_tombstone()).map(Record::app_value);
+        let published = self
+            .registry
+            .get(&key)
+            .filter(|record| !record.is_tombstone())
+            .map(Record::app_value);
         match self.applications.own.get(name) {
             Some(own) if published != Some(&own[..]) => {
                 let value = own.to_vec();
-                let content = Content::AppRecord { node, name: name.clone(), value, is_leased: false };
+                let content = Content::AppRecord {
+                    node,
+                    name: name.clone(),
+                    value,
+                    is_leased: false,
+                };
                 self.publish_lease(&content, &key, 0, BTreeMap::new(), context, now);
             }
             None if published.is_some() => self.withdraw(&key, context, now),
@@ -218,7 +243,12 @@ impl Directory {
     }
 
     /// Withdraws a leased record. Returns whether there was one.
-    fn withdraw_app_lease(&mut self, name: &AppRecordName, context: &Context<'_>, now: Instant) -> bool {
+    fn withdraw_app_lease(
+        &mut self,
+        name: &AppRecordName,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> bool {
         let key = key_of_app_record(self.own, name, true);
         let is_live = self.is_live(&key);
         if is_live {
@@ -228,7 +258,9 @@ impl Directory {
     }
 
     fn is_live(&self, key: &Key) -> bool {
-        self.registry.get(key).is_some_and(|record| !record.is_tombstone())
+        self.registry
+            .get(key)
+            .is_some_and(|record| !record.is_tombstone())
     }
 
     /// Fails if a new record would exceed a quota. The namespace's quota protects the programs on this node from each
@@ -240,7 +272,9 @@ impl Directory {
         let namespace = format!("{}/", name.namespace());
         let kinds = Kind::all().filter(|kind| kind.is_of_application());
         let own = kinds.flat_map(|kind| self.registry.of_owner(kind, key.owner));
-        let live = own.filter(|record| !record.is_tombstone()).map(|record| &record.body().name);
+        let live = own
+            .filter(|record| !record.is_tombstone())
+            .map(|record| &record.body().name);
         let others = live.filter(|other| other.starts_with(&namespace) && *other != name.as_str());
         if others.count() >= NAMESPACE_RECORDS_MAX {
             return Err(AppRecordError::NamespaceFull(name.namespace().to_owned()));
@@ -254,7 +288,10 @@ impl Directory {
     /// Our permanent records, for the state file.
     pub(crate) fn encoded_app_records(&self) -> Zeroizing<Vec<u8>> {
         let own = self.applications.own.iter();
-        let records = own.map(|(name, value)| OwnAppRecord { name: name.clone(), value: value.clone() });
+        let records = own.map(|(name, value)| OwnAppRecord {
+            name: name.clone(),
+            value: value.clone(),
+        });
         state::encode(&records.collect::<Vec<_>>())
     }
 
@@ -268,7 +305,9 @@ impl Directory {
         let found = self.lookups.found_app_records().cloned().collect();
         let records = AppRecords::new(self.held_app_records(context), self.known_shard(), found);
         self.applications.current = Arc::new(records);
-        self.push(DirectoryOutput::AppRecords(self.applications.current.clone()));
+        self.push(DirectoryOutput::AppRecords(
+            self.applications.current.clone(),
+        ));
     }
 
     fn held_app_records(&self, context: &Context<'_>) -> Vec<AppRecord> {
@@ -281,9 +320,15 @@ impl Directory {
         let mut records = vec![];
         for (record, expires) in held.filter(|(record, _)| !record.is_tombstone()) {
             let owner = record.body().owner;
-            let name = names.entry(owner).or_insert_with(|| Some(&context.members.credentials(&owner)?.name));
+            let name = names
+                .entry(owner)
+                .or_insert_with(|| Some(&context.members.credentials(&owner)?.name));
             if let Some(owner_name) = name.cloned() {
-                records.push(AppRecord { owner_name, expires, record: record.clone() });
+                records.push(AppRecord {
+                    owner_name,
+                    expires,
+                    record: record.clone(),
+                });
             }
         }
         records
@@ -293,5 +338,7 @@ impl Directory {
 /// The time to live of a lease in seconds.
 fn lease_ttl_s(ttl: Duration) -> Result<u32, AppRecordError> {
     let ttl_s = u32::try_from(ttl.as_secs()).ok();
-    ttl_s.filter(|ttl_s| (TTL_S_MIN..=APP_LEASE_TTL_S_MAX).contains(ttl_s)).ok_or(AppRecordError::Ttl)
+    ttl_s
+        .filter(|ttl_s| (TTL_S_MIN..=APP_LEASE_TTL_S_MAX).contains(ttl_s))
+        .ok_or(AppRecordError::Ttl)
 }

@@ -35,8 +35,15 @@ impl DirectoryCommands<'_> {
     ///
     /// # Errors
     /// [`AppRecordError::Revoked`] and [`AppRecordError::NotFound`].
-    pub fn delete_record(&mut self, name: &AppRecordName, now: Instant) -> Result<(), AppRecordError> {
-        self.node.with_directory(|directory, context| directory.delete_app_record(name, context, now), now)
+    pub fn delete_record(
+        &mut self,
+        name: &AppRecordName,
+        now: Instant,
+    ) -> Result<(), AppRecordError> {
+        self.node.with_directory(
+            |directory, context| directory.delete_app_record(name, context, now),
+            now,
+        )
     }
 
     /// Fetches the application records with this name from the nodes of its shard, if they are not all here. Within
@@ -46,13 +53,17 @@ impl DirectoryCommands<'_> {
     ///
     /// Returns false if too many lookups are in progress.
     pub fn find_record(&mut self, name: &AppRecordName, now: Instant) -> bool {
-        self.node.with_directory(|directory, context| directory.find_app_record(name, context, now), now)
+        self.node.with_directory(
+            |directory, context| directory.find_app_record(name, context, now),
+            now,
+        )
     }
 
     /// Looks up a service name, here or at members that hold its shard. The result is [`crate::Output::Found`], after at
     /// most two seconds. Returns false if too many lookups are in progress; there is no result then.
     pub fn find(&mut self, name: &Name, now: Instant) -> bool {
-        self.node.with_directory(|directory, context| directory.find(name, context, now), now)
+        self.node
+            .with_directory(|directory, context| directory.find(name, context, now), now)
     }
 }
 

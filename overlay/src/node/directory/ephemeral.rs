@@ -13,17 +13,28 @@ use wire::{Claims, Kind, NodeId, Record};
 impl Directory {
     /// Lifetime in seconds of a record that we publish and cannot withdraw; 0 if it is valid until it is replaced.
     pub(super) fn lifetime_s(&self, content: &Content, key: &Key, context: &Context<'_>) -> u32 {
-        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else { return 0 };
+        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else {
+            return 0;
+        };
         let claims = chain.claims();
         if !claims.roles.is_ephemeral {
             return 0;
         }
         if key.kind == Kind::Member {
-            return if self.is_closing { TTL_S_MIN } else { EPHEMERAL_TTL_S };
+            return if self.is_closing {
+                TTL_S_MIN
+            } else {
+                EPHEMERAL_TTL_S
+            };
         }
         // A restriction must stay, like a revocation. Otherwise the machine could return with its earlier credential.
-        let is_restricted = self.reissues_for(claims.node).any(|held| held.ttl().is_none())
-            || context.members.chain(&claims.node).is_some_and(|known| restricts(claims, known.claims()));
+        let is_restricted = self
+            .reissues_for(claims.node)
+            .any(|held| held.ttl().is_none())
+            || context
+                .members
+                .chain(&claims.node)
+                .is_some_and(|known| restricts(claims, known.claims()));
         if is_restricted { 0 } else { EPHEMERAL_TTL_S }
     }
 
@@ -31,9 +42,15 @@ impl Directory {
     pub(crate) fn is_renewal_due(&self, unix_s: u64, now: Instant) -> bool {
         let is_due = |record: &Record| {
             let by_clock = Duration::from_secs(unix_s.abs_diff(record.body().not_before_s));
-            self.registry.age(record, now).is_some_and(|age| age.max(by_clock) >= EPHEMERAL_RENEWAL)
+            self.registry
+                .age(record, now)
+                .is_some_and(|age| age.max(by_clock) >= EPHEMERAL_RENEWAL)
         };
-        !self.is_closing && self.registry.get(&key_of_member(self.own)).is_none_or(is_due)
+        !self.is_closing
+            && self
+                .registry
+                .get(&key_of_member(self.own))
+                .is_none_or(is_due)
     }
 
     /// Gives the shortest lifetime to the member records that we publish from now on, if they are leases.
@@ -51,7 +68,9 @@ impl Directory {
     /// The reissued credentials of a node.
     pub(crate) fn reissues_for(&self, node: NodeId) -> impl Iterator<Item = &Record> {
         let name = node.to_string();
-        self.registry.of_kind(Kind::Reissue).filter(move |record| record.body().name == name)
+        self.registry
+            .of_kind(Kind::Reissue)
+            .filter(move |record| record.body().name == name)
     }
 
     /// Deletes the records of an ephemeral member whose lease has ended. Every node does that without a message.
@@ -67,8 +86,14 @@ impl Directory {
                 self.registry.forget_owner(kind, node);
             }
         }
-        self.push(DirectoryOutput::Write { file: StateFile::Records, at: now + PERSIST_DELAY });
-        self.push(DirectoryOutput::Write { file: StateFile::Leases, at: now + LEASES_DELAY });
+        self.push(DirectoryOutput::Write {
+            file: StateFile::Records,
+            at: now + PERSIST_DELAY,
+        });
+        self.push(DirectoryOutput::Write {
+            file: StateFile::Leases,
+            at: now + LEASES_DELAY,
+        });
     }
 
     /// The age of a record from the state file, by the wall clock. Our own lease counts as ended, because it may be the
@@ -93,9 +118,15 @@ pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
 fn restricts(new: &Claims, old: &Claims) -> bool {
     old.tags.iter().any(|tag| !new.tags.contains(tag))
         || old.services.iter().any(|name| !new.services.contains(name))
-        || old.routed_prefixes().any(|prefix| !new.prefixes.contains(&prefix))
+        || old
+            .routed_prefixes()
+            .any(|prefix| !new.prefixes.contains(&prefix))
 }
 
 fn key_of_member(owner: NodeId) -> Key {
-    Key { kind: Kind::Member, owner, name: String::new() }
+    Key {
+        kind: Kind::Member,
+        owner,
+        name: String::new(),
+    }
 }

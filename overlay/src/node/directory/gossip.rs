@@ -61,7 +61,9 @@ impl ForwardedRecords {
 
     /// Whether we have already forwarded this record.
     pub(super) fn knows(&self, have: &HaveEntry) -> bool {
-        self.known.get(&have.key).is_some_and(|sequence| *sequence >= have.sequence)
+        self.known
+            .get(&have.key)
+            .is_some_and(|sequence| *sequence >= have.sequence)
     }
 }
 
@@ -73,8 +75,14 @@ impl Directory {
     }
 
     /// Whether to forward a new record of an owner. Our own records are always forwarded.
-    pub(super) fn may_forward(&mut self, owner: NodeId, from: Option<NodeId>, now: Instant) -> bool {
-        from.is_none() || (!self.peers.are_we_unlisted && self.gossip.rate_limiter.take(owner, 1, now))
+    pub(super) fn may_forward(
+        &mut self,
+        owner: NodeId,
+        from: Option<NodeId>,
+        now: Instant,
+    ) -> bool {
+        from.is_none()
+            || (!self.peers.are_we_unlisted && self.gossip.rate_limiter.take(owner, 1, now))
     }
 
     /// Notes a new record that is not forwarded.
@@ -110,8 +118,11 @@ impl Directory {
         let forwarded = &self.gossip.forwarded;
         // If we hold a record, only its latest version counts, even if we have forwarded others.
         let is_others = |have: &HaveEntry| registry.by_hashes(&[have.key]).is_empty();
-        let holds = |have: &HaveEntry| registry.holds(have) || (is_others(have) && forwarded.knows(have));
-        self.gossip.broadcast.handle_message(node, message, holds, now);
+        let holds =
+            |have: &HaveEntry| registry.holds(have) || (is_others(have) && forwarded.knows(have));
+        self.gossip
+            .broadcast
+            .handle_message(node, message, holds, now);
         self.gossip.next = Some(now);
     }
 
@@ -143,10 +154,19 @@ impl Directory {
     }
 
     /// Removes records that the peer does not hold from a gossip message; `None` if nothing is left.
-    pub(crate) fn known_entry(&self, node: &NodeId, message: GossipMessage) -> Option<GossipMessage> {
-        let GossipMessage::IHave { mut have } = message else { return Some(message) };
+    pub(crate) fn known_entry(
+        &self,
+        node: &NodeId,
+        message: GossipMessage,
+    ) -> Option<GossipMessage> {
+        let GossipMessage::IHave { mut have } = message else {
+            return Some(message);
+        };
         let audience = self.peers.audience(node);
-        have.retain(|have| self.gossiped(have.key).is_some_and(|record| audience.includes(record)));
+        have.retain(|have| {
+            self.gossiped(have.key)
+                .is_some_and(|record| audience.includes(record))
+        });
         (!have.is_empty()).then_some(GossipMessage::IHave { have })
     }
 
@@ -164,15 +184,27 @@ impl Directory {
     }
 
     /// Records about a name that we have recently forwarded, with their ages.
-    pub(super) fn forwarded_about(&self, name: &LookupName, now: Instant) -> Vec<(Record, Duration)> {
+    pub(super) fn forwarded_about(
+        &self,
+        name: &LookupName,
+        now: Instant,
+    ) -> Vec<(Record, Duration)> {
         let records = self.gossip.forwarded.records.values();
         let about = records.filter(|(record, ..)| record.key().lookup_name() == name.as_str());
-        about.map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at))).collect()
+        about
+            .map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at)))
+            .collect()
     }
 
     /// A record that we hold or have recently forwarded.
     fn gossiped(&self, key: u64) -> Option<&Record> {
-        let forwarded = || self.gossip.forwarded.records.get(&key).map(|(record, ..)| record);
+        let forwarded = || {
+            self.gossip
+                .forwarded
+                .records
+                .get(&key)
+                .map(|(record, ..)| record)
+        };
         self.registry.by_hash(key).or_else(forwarded)
     }
 
@@ -182,7 +214,10 @@ impl Directory {
         }
         let (record, age, since) = self.gossip.forwarded.records.get(&key)?;
         let age = *age + now.saturating_duration_since(*since);
-        Some((record.clone(), Some(u32::try_from(age.as_secs()).unwrap_or(u32::MAX))))
+        Some((
+            record.clone(),
+            Some(u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
+        ))
     }
 
     fn refresh_gossip_neighbours(&mut self) {
@@ -192,8 +227,11 @@ impl Directory {
         let neighbours: BTreeSet<NodeId> = if self.peers.is_full_mesh() {
             self.peers.connected().map(|peer| peer.node).collect()
         } else {
-            let edge =
-                self.peers.connected().map(|peer| peer.node).filter(|node| !self.peers.are_listed(node));
+            let edge = self
+                .peers
+                .connected()
+                .map(|peer| peer.node)
+                .filter(|node| !self.peers.are_listed(node));
             self.neighbours.views.active().chain(edge).collect()
         };
         for node in self.gossip.neighbours.difference(&neighbours) {

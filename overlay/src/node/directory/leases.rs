@@ -26,12 +26,18 @@ impl Directory {
         if !self.supports_kind(key.kind) {
             return;
         }
-        let lease =
-            Lease { sequence: self.next_sequence(key, now), not_before_s: context.network_s, ttl_s, labels };
+        let lease = Lease {
+            sequence: self.next_sequence(key, now),
+            not_before_s: context.network_s,
+            ttl_s,
+            labels,
+        };
         let signed = content.sign_lease(lease, &self.signing);
-        let contents = |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
-        let is_changed =
-            signed.as_ref().is_ok_and(|new| self.registry.get(key).map(contents) != Some(contents(new)));
+        let contents =
+            |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
+        let is_changed = signed
+            .as_ref()
+            .is_ok_and(|new| self.registry.get(key).map(contents) != Some(contents(new)));
         self.merge_own(signed, content.clone(), context, now);
         if is_changed && key.kind.can_be_withdrawn() {
             self.check_later(key.lookup_name(), context, now);
@@ -52,9 +58,19 @@ impl Directory {
     }
 
     /// Announces a lease that has become the latest for its key.
-    pub(super) fn lease_changed(&mut self, record: Record, content: Content, was_there: bool, now: Instant) {
+    pub(super) fn lease_changed(
+        &mut self,
+        record: Record,
+        content: Content,
+        was_there: bool,
+        now: Instant,
+    ) {
         let must_be_written = self.applications.handle_record(&record, now) || !was_there;
-        self.push(DirectoryOutput::LeaseChanged { record, content: Box::new(content), must_be_written });
+        self.push(DirectoryOutput::LeaseChanged {
+            record,
+            content: Box::new(content),
+            must_be_written,
+        });
     }
 
     /// Handles leases that have expired, or that now belong to the shards of other nodes.
@@ -72,7 +88,10 @@ impl Directory {
         if self.lease_deadline().is_some_and(|at| now >= at) {
             let ended = self.registry.end_leases(now);
             if !ended.is_empty() {
-                self.push(DirectoryOutput::Write { file: StateFile::Leases, at: now + LEASES_DELAY });
+                self.push(DirectoryOutput::Write {
+                    file: StateFile::Leases,
+                    at: now + LEASES_DELAY,
+                });
             }
             self.leases_gone(ended, now);
         }
@@ -86,7 +105,12 @@ impl Directory {
     /// The stored leases and the sequences of all leases, for the state file. `system_s` is the system clock, in seconds since
     /// 1970.
     pub(crate) fn stored_leases(&self, system_s: u64, now: Instant) -> Leases {
-        let lease = |record: &Record| (record.clone(), self.registry.age(record, now).unwrap_or_default());
+        let lease = |record: &Record| {
+            (
+                record.clone(),
+                self.registry.age(record, now).unwrap_or_default(),
+            )
+        };
         let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
         // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
         let mut app_bytes = 0;
@@ -95,9 +119,20 @@ impl Directory {
             app_bytes += if is_limited { record.bytes().len() } else { 0 };
             !is_limited || app_bytes <= APP_RECORDS_STORED_MAX
         };
-        let stored = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
-        let sequences = self.registry.sequences().filter(|it| it.key.kind.can_be_withdrawn()).collect();
-        Leases { places: None, written_s: system_s, claims: stored.map(lease).collect(), sequences }
+        let stored = kinds
+            .flat_map(|kind| self.registry.of_kind(kind))
+            .filter(fits);
+        let sequences = self
+            .registry
+            .sequences()
+            .filter(|it| it.key.kind.can_be_withdrawn())
+            .collect();
+        Leases {
+            places: None,
+            written_s: system_s,
+            claims: stored.map(lease).collect(),
+            sequences,
+        }
     }
 
     /// Restores leases from before the restart. They have aged by the time that the wall clock shows since they were
@@ -105,7 +140,9 @@ impl Directory {
     pub(crate) fn restore_leases(&mut self, leases: Leases, context: &Context<'_>, now: Instant) {
         let off = Duration::from_secs(context.system_s.saturating_sub(leases.written_s));
         for (record, age) in leases.claims {
-            let Ok(content) = record.content(&context.members.id()) else { continue };
+            let Ok(content) = record.content(&context.members.id()) else {
+                continue;
+            };
             let kind = record.body().kind;
             let is_stored = kind.can_be_withdrawn() && kind.rules().is_stored;
             // We may have missed its deletion, and other nodes no longer remember that.
@@ -114,7 +151,10 @@ impl Directory {
                 continue;
             }
             if is_acceptable(&record, context)
-                && self.registry.insert(record.clone(), age + off, now).is_new()
+                && self
+                    .registry
+                    .insert(record.clone(), age + off, now)
+                    .is_new()
             {
                 self.lease_changed(record, content, true, now);
             }
@@ -123,9 +163,13 @@ impl Directory {
             // Do not raise the floor for our own leases: if a peer still has one, we want to receive it and withdraw
             // it, because our last withdrawal before a crash may have reached no peer. The sequence numbers of this run
             // are higher than those of all earlier runs anyway.
-            let is_of_others = sequence.key.kind.can_be_withdrawn() && sequence.key.owner != self.own;
+            let is_of_others =
+                sequence.key.kind.can_be_withdrawn() && sequence.key.owner != self.own;
             let is_known = self.supports_kind(sequence.key.kind);
-            if is_of_others && is_known && context.members.credentials(&sequence.key.owner).is_some() {
+            if is_of_others
+                && is_known
+                && context.members.credentials(&sequence.key.owner).is_some()
+            {
                 self.registry.remember(sequence, now);
             }
         }
@@ -142,21 +186,30 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
         // This depends on other records: see `Directory::is_outside_log`.
         Authority::AdminOrSealed => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.
-        Authority::AnyMember => context.members.credentials(&body.owner).is_some_and(|claims| {
-            let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
-            let is_allowed =
-                !claims.roles.is_public() || (is_for_all && context.members.is_listed(&body.owner));
-            // Nodes that cannot know the owner would request the record again and again.
-            is_allowed
-                && context.members.chain(&body.owner).is_some_and(|it| it.revision() <= record.revision())
-        }),
+        Authority::AnyMember => context
+            .members
+            .credentials(&body.owner)
+            .is_some_and(|claims| {
+                let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
+                let is_allowed = !claims.roles.is_public()
+                    || (is_for_all && context.members.is_listed(&body.owner));
+                // Nodes that cannot know the owner would request the record again and again.
+                is_allowed
+                    && context
+                        .members
+                        .chain(&body.owner)
+                        .is_some_and(|it| it.revision() <= record.revision())
+            }),
         // The attestations of a demoted admin have no effect, but older nodes would send them again and again.
-        Authority::AnyAdmin if body.kind == Kind::Attestation && context.members.is_demoted(&body.owner) => {
+        Authority::AnyAdmin
+            if body.kind == Kind::Attestation && context.members.is_demoted(&body.owner) =>
+        {
             context.members.credentials(&body.owner).is_some()
         }
         Authority::AnyAdmin => context.members.is_admin(&body.owner),
     };
     let end = body.not_before_s.saturating_add(body.ttl_s.into());
-    let has_expired = record.ttl().is_some() && context.network_s > end.saturating_add(CLOCK_SKEW_S);
+    let has_expired =
+        record.ttl().is_some() && context.network_s > end.saturating_add(CLOCK_SKEW_S);
     may_sign && !has_expired && !is_postdated(record, context)
 }

@@ -16,10 +16,10 @@ use super::peers::DirectoryPeer;
 use super::records::Verified;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    CHECK_DELAY, CLAIM_SYNC_TIMEOUT, CONCURRENT_LOOKUPS_MAX, LOOKUP_CACHE_NAMES_MAX, LOOKUP_IDLE_TIMEOUT,
-    LOOKUP_NEGATIVE_TTL, LOOKUP_PARALLELISM, LOOKUP_QUERY_TIMEOUT, LOOKUP_RESULT_TTL,
-    LOOKUP_SECOND_ANSWER_WAIT, NAME_LOOKUP_TIMEOUT, OWN_NAMES_INTERVAL, OWN_NAMES_PAUSE,
-    QUERIES_PER_LOOKUP_MAX,
+    CHECK_DELAY, CLAIM_SYNC_TIMEOUT, CONCURRENT_LOOKUPS_MAX, LOOKUP_CACHE_NAMES_MAX,
+    LOOKUP_IDLE_TIMEOUT, LOOKUP_NEGATIVE_TTL, LOOKUP_PARALLELISM, LOOKUP_QUERY_TIMEOUT,
+    LOOKUP_RESULT_TTL, LOOKUP_SECOND_ANSWER_WAIT, NAME_LOOKUP_TIMEOUT, OWN_NAMES_INTERVAL,
+    OWN_NAMES_PAUSE, QUERIES_PER_LOOKUP_MAX,
 };
 use crate::peer::PeerState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +106,13 @@ pub(crate) struct LookupAnswer<'a> {
 
 impl Lookups {
     pub(super) fn new(seed: u64) -> Self {
-        Self { names: BTreeMap::new(), nonce: seed as u16, next: None, own_names: None, last_own: None }
+        Self {
+            names: BTreeMap::new(),
+            nonce: seed as u16,
+            next: None,
+            own_names: None,
+            last_own: None,
+        }
     }
 
     /// A new peer is connected, which may be able to answer.
@@ -129,10 +135,13 @@ impl Lookups {
 
     /// Names of application records that a member has answered for. Gossip keeps them up to date.
     pub(super) fn found_app_records(&self) -> impl Iterator<Item = &AppRecordName> {
-        self.names.iter().filter(|(_, lookup)| lookup.answered.is_some()).filter_map(|(name, _)| match name {
-            LookupName::AppRecord(name) => Some(name),
-            LookupName::Service(_) => None,
-        })
+        self.names
+            .iter()
+            .filter(|(_, lookup)| lookup.answered.is_some())
+            .filter_map(|(name, _)| match name {
+                LookupName::AppRecord(name) => Some(name),
+                LookupName::Service(_) => None,
+            })
     }
 }
 
@@ -143,7 +152,10 @@ impl Directory {
             if let Some(lookup) = self.lookups.names.get_mut(&key) {
                 lookup.until = lookup.until.max(now + LOOKUP_IDLE_TIMEOUT);
             }
-            self.push(DirectoryOutput::Found { name: name.clone(), is_answered: true });
+            self.push(DirectoryOutput::Found {
+                name: name.clone(),
+                is_answered: true,
+            });
             return true;
         }
         let is_asked = self.start_name_query(&key, context, now);
@@ -155,9 +167,18 @@ impl Directory {
 
     /// Whether the last answer is still fresh.
     pub(super) fn is_fresh(&self, name: &LookupName, now: Instant) -> bool {
-        self.lookups.names.get(name).and_then(|lookup| lookup.answered).is_some_and(|(at, had_records)| {
-            now < at + if had_records { LOOKUP_RESULT_TTL } else { LOOKUP_NEGATIVE_TTL }
-        })
+        self.lookups
+            .names
+            .get(name)
+            .and_then(|lookup| lookup.answered)
+            .is_some_and(|(at, had_records)| {
+                now < at
+                    + if had_records {
+                        LOOKUP_RESULT_TTL
+                    } else {
+                        LOOKUP_NEGATIVE_TTL
+                    }
+            })
     }
 
     /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_SYNC_TIMEOUT`].
@@ -175,12 +196,17 @@ impl Directory {
         now: Instant,
     ) -> bool {
         let names = &self.lookups.names;
-        let in_progress = names.values().filter(|lookup| lookup.query.is_some()).count();
+        let in_progress = names
+            .values()
+            .filter(|lookup| lookup.query.is_some())
+            .count();
         let is_known = names.contains_key(name);
         if !is_known && names.len() >= LOOKUP_CACHE_NAMES_MAX {
             // Drop the cached name that would expire first, unless all have queries in progress.
             let idle = names.iter().filter(|(_, lookup)| lookup.query.is_none());
-            let Some((oldest, _)) = idle.min_by_key(|(_, lookup)| lookup.until) else { return false };
+            let Some((oldest, _)) = idle.min_by_key(|(_, lookup)| lookup.until) else {
+                return false;
+            };
             self.forget_name(&oldest.clone(), context, now);
         }
         if !self.registry.keep(name) {
@@ -200,13 +226,25 @@ impl Directory {
             if in_progress >= CONCURRENT_LOOKUPS_MAX {
                 return false;
             }
-            lookup.query = Some(Query { began: now, asked: vec![], complete: None });
+            lookup.query = Some(Query {
+                began: now,
+                asked: vec![],
+                complete: None,
+            });
         }
         if !is_known {
             // Gossip that we have forwarded may not have reached the members that we query.
             for (record, age) in self.forwarded_about(name, now) {
                 if let Ok(content) = record.content(&context.members.id()) {
-                    self.take_found(Verified { record, content, age }, context, now);
+                    self.take_found(
+                        Verified {
+                            record,
+                            content,
+                            age,
+                        },
+                        context,
+                        now,
+                    );
                 }
             }
         }
@@ -227,8 +265,18 @@ impl Directory {
 
     /// Names of services that we publish or claim, and of our permanent application records.
     pub(super) fn own_names(&self, context: &Context<'_>) -> BTreeSet<LookupName> {
-        let services = (context.own_services)().into_iter().map(LookupName::Service);
-        services.chain(self.applications.own.keys().cloned().map(LookupName::AppRecord)).collect()
+        let services = (context.own_services)()
+            .into_iter()
+            .map(LookupName::Service);
+        services
+            .chain(
+                self.applications
+                    .own
+                    .keys()
+                    .cloned()
+                    .map(LookupName::AppRecord),
+            )
+            .collect()
     }
 
     pub(super) fn run_lookups(&mut self, context: &Context<'_>, now: Instant) {
@@ -239,7 +287,8 @@ impl Directory {
             return;
         }
         let names: Vec<LookupName> = self.lookups.names.keys().cloned().collect();
-        let is_due = |lookup: &Lookup| lookup.query.is_none() && lookup.check.is_some_and(|at| now >= at);
+        let is_due =
+            |lookup: &Lookup| lookup.query.is_none() && lookup.check.is_some_and(|at| now >= at);
         for name in &names {
             if self.lookups.names.get(name).is_some_and(is_due)
                 && self.start_name_query(name, context, now)
@@ -253,9 +302,15 @@ impl Directory {
         let over = |(name, lookup): &(&LookupName, &Lookup)| {
             lookup.query.is_none() && now >= lookup.until && !own.contains(*name)
         };
-        let old: Vec<LookupName> =
-            self.lookups.names.iter().filter(over).map(|(name, _)| name.clone()).collect();
-        old.iter().for_each(|name| self.forget_name(name, context, now));
+        let old: Vec<LookupName> = self
+            .lookups
+            .names
+            .iter()
+            .filter(over)
+            .map(|(name, _)| name.clone())
+            .collect();
+        old.iter()
+            .for_each(|name| self.forget_name(name, context, now));
         let end = |lookup: &Lookup| match lookup.query {
             Some(_) => now + LOOKUP_SECOND_ANSWER_WAIT,
             None if lookup.until > now => lookup.until,
@@ -263,17 +318,27 @@ impl Directory {
             None => now + LOOKUP_IDLE_TIMEOUT,
         };
         let check = |lookup: &Lookup| {
-            lookup.check.map_or(now + LOOKUP_IDLE_TIMEOUT, |at| at.max(now + LOOKUP_SECOND_ANSWER_WAIT))
+            lookup.check.map_or(now + LOOKUP_IDLE_TIMEOUT, |at| {
+                at.max(now + LOOKUP_SECOND_ANSWER_WAIT)
+            })
         };
-        self.lookups.next = self.lookups.names.values().map(|lookup| check(lookup).min(end(lookup))).min();
+        self.lookups.next = self
+            .lookups
+            .names
+            .values()
+            .map(|lookup| check(lookup).min(end(lookup)))
+            .min();
     }
 
     /// Schedules a check after we have published a record of a name in another shard. The members that hold the shard
     /// must have received it, and gossip can get lost where no nodes compare records.
     pub(super) fn check_later(&mut self, name: &str, context: &Context<'_>, now: Instant) {
-        let Ok(name) = name.parse::<LookupName>() else { return };
+        let Ok(name) = name.parse::<LookupName>() else {
+            return;
+        };
         if self.knows(&name)
-            || (!self.lookups.names.contains_key(&name) && !self.start_name_query(&name, context, now))
+            || (!self.lookups.names.contains_key(&name)
+                && !self.start_name_query(&name, context, now))
         {
             return;
         }
@@ -288,11 +353,17 @@ impl Directory {
     /// Looks up our own names that are in other shards, to learn the records of other nodes and to send ours to the
     /// members that lack them.
     fn query_own_names(&mut self, context: &Context<'_>, now: Instant) {
-        let own: Vec<LookupName> =
-            self.own_names(context).into_iter().filter(|name| !self.knows(name)).collect();
+        let own: Vec<LookupName> = self
+            .own_names(context)
+            .into_iter()
+            .filter(|name| !self.knows(name))
+            .collect();
         self.lookups.own_names = (!own.is_empty()).then_some(now + OWN_NAMES_INTERVAL);
         let last = self.lookups.last_own.take();
-        for name in own.iter().filter(|name| last.as_ref().is_none_or(|last| *name > last)) {
+        for name in own
+            .iter()
+            .filter(|name| last.as_ref().is_none_or(|last| *name > last))
+        {
             if !self.start_name_query(name, context, now) {
                 // Too many lookups are in progress. Continue with the remaining names later.
                 self.lookups.own_names = Some(now + OWN_NAMES_PAUSE);
@@ -307,21 +378,39 @@ impl Directory {
     pub(crate) fn query_own_name(&mut self, name: &Name, context: &Context<'_>, now: Instant) {
         let name = &LookupName::from(name);
         if !self.knows(name)
-            && self.lookups.names.get(name).is_none_or(|s| s.answered.is_none() && s.query.is_none())
+            && self
+                .lookups
+                .names
+                .get(name)
+                .is_none_or(|s| s.answered.is_none() && s.query.is_none())
         {
-            self.lookups.own_names.get_or_insert(now + OWN_NAMES_INTERVAL);
+            self.lookups
+                .own_names
+                .get_or_insert(now + OWN_NAMES_INTERVAL);
             self.start_name_query(name, context, now);
         }
     }
 
     fn continue_query(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
-        let Some(Lookup { query: Some(query), .. }) = self.lookups.names.get(name) else { return };
+        let Some(Lookup {
+            query: Some(query), ..
+        }) = self.lookups.names.get(name)
+        else {
+            return;
+        };
         let complete = query.complete().count();
-        let in_progress = query.asked.iter().filter(|asked| asked.is_in_progress(now)).count();
+        let in_progress = query
+            .asked
+            .iter()
+            .filter(|asked| asked.is_in_progress(now))
+            .count();
         let has_records = query.complete().any(|(_, entries)| !entries.is_empty());
         let is_late = now >= query.began + NAME_LOOKUP_TIMEOUT;
         // One answer with records is enough if the second member is slow.
-        let is_enough = has_records && query.complete.is_some_and(|at| now >= at + LOOKUP_SECOND_ANSWER_WAIT);
+        let is_enough = has_records
+            && query
+                .complete
+                .is_some_and(|at| now >= at + LOOKUP_SECOND_ANSWER_WAIT);
         if complete >= LOOKUP_PARALLELISM || is_enough || is_late || self.knows(name) {
             return self.end_query(name, context, now);
         }
@@ -334,11 +423,22 @@ impl Directory {
         if begun.is_empty() && in_progress == 0 && complete > 0 {
             return self.end_query(name, context, now);
         }
-        let Some(Lookup { query: Some(query), .. }) = self.lookups.names.get_mut(name) else { return };
+        let Some(Lookup {
+            query: Some(query), ..
+        }) = self.lookups.names.get_mut(name)
+        else {
+            return;
+        };
         for node in begun {
             self.lookups.nonce = self.lookups.nonce.wrapping_add(1);
             let state = LookupState::Answering(vec![]);
-            query.asked.push(Queried { node, nonce: self.lookups.nonce, since: now, is_sent: false, state });
+            query.asked.push(Queried {
+                node,
+                nonce: self.lookups.nonce,
+                since: now,
+                is_sent: false,
+                state,
+            });
             self.outputs.push_back(DirectoryOutput::NeedSession(node));
         }
         // Send the query to the chosen members that we have a session with by now.
@@ -347,8 +447,14 @@ impl Directory {
         for asked in &mut query.asked {
             if !asked.is_sent && self.peers.get(&asked.node).is_some_and(may_answer) {
                 asked.is_sent = true;
-                let message = Message::Find { nonce: asked.nonce, name: name.clone() };
-                self.outputs.push_back(DirectoryOutput::Send { to: asked.node, message });
+                let message = Message::Find {
+                    nonce: asked.nonce,
+                    name: name.clone(),
+                };
+                self.outputs.push_back(DirectoryOutput::Send {
+                    to: asked.node,
+                    message,
+                });
             }
         }
     }
@@ -365,8 +471,13 @@ impl Directory {
     ) -> Vec<NodeId> {
         let position = ShardKey::of_name(name.as_str());
         let place = |peer: &DirectoryPeer| {
-            let reported = peer.reported.filter(|_| peer.is_connected()).map(|(_, share)| share.known);
-            let is_outdated = peer.revision().is_some_and(|revision| revision < name.revision());
+            let reported = peer
+                .reported
+                .filter(|_| peer.is_connected())
+                .map(|(_, share)| share.known);
+            let is_outdated = peer
+                .revision()
+                .is_some_and(|revision| revision < name.revision());
             let lacks_shard = is_outdated || reported.is_some_and(|known| !known.covers(position));
             let is_offline = peer.connection.state(now) == PeerState::Offline;
             let distance = self.position_of(&peer.node).distance(position);
@@ -375,30 +486,53 @@ impl Directory {
         let others = self.peers.values().filter(|peer| !but.contains(&peer.node));
         let mut others: Vec<_> = others.map(|peer| (place(peer), peer.node)).collect();
         others.sort_unstable();
-        others.into_iter().take(count).map(|(_, node)| node).collect()
+        others
+            .into_iter()
+            .take(count)
+            .map(|(_, node)| node)
+            .collect()
     }
 
     /// Ends a query: answers the waiting caller, and sends our records to queried members that lack them.
     fn end_query(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
-        let Some(lookup) = self.lookups.names.get_mut(name) else { return };
-        let Some(query) = lookup.query.take() else { return };
+        let Some(lookup) = self.lookups.names.get_mut(name) else {
+            return;
+        };
+        let Some(query) = lookup.query.take() else {
+            return;
+        };
         let has_records = query.complete().any(|(_, entries)| !entries.is_empty());
         if query.complete.is_some() {
             lookup.answered = Some((now, has_records));
         }
         let is_wanted = std::mem::take(&mut lookup.is_wanted);
         self.send_own_leases(name, &query, context, now);
-        let LookupName::Service(name) = name else { return self.applications.handle_change(now) };
+        let LookupName::Service(name) = name else {
+            return self.applications.handle_change(now);
+        };
         if is_wanted {
             let is_answered = query.complete.is_some() || self.knows(name);
-            self.push(DirectoryOutput::Found { name: name.clone(), is_answered });
+            self.push(DirectoryOutput::Found {
+                name: name.clone(),
+                is_answered,
+            });
         }
         self.push(DirectoryOutput::LookedUp(name.clone()));
     }
 
-    fn send_own_leases(&mut self, name: &LookupName, query: &Query, context: &Context<'_>, now: Instant) {
-        let own: Vec<Record> =
-            self.registry.of_name(name).filter(|r| r.body().owner == self.own).cloned().collect();
+    fn send_own_leases(
+        &mut self,
+        name: &LookupName,
+        query: &Query,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        let own: Vec<Record> = self
+            .registry
+            .of_name(name)
+            .filter(|r| r.body().owner == self.own)
+            .cloned()
+            .collect();
         let mut has_sent = false;
         for (node, entries) in query.complete() {
             for record in &own {

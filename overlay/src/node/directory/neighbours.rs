@@ -26,7 +26,12 @@ pub(crate) struct Neighbours {
 
 impl Neighbours {
     pub(crate) fn new(own: NodeId, seed: u64, now: Instant) -> Self {
-        Self { views: HyParView::new(own, seed, now), tried: BTreeSet::new(), next: now, is_asked: false }
+        Self {
+            views: HyParView::new(own, seed, now),
+            tried: BTreeSet::new(),
+            next: now,
+            is_asked: false,
+        }
     }
 
     /// Whether a node is a neighbour.
@@ -116,7 +121,11 @@ impl Directory {
     }
 
     fn try_neighbour(&mut self, node: NodeId, now: Instant) {
-        match self.peers.get(&node).filter(|_| self.peers.are_listed(&node)) {
+        match self
+            .peers
+            .get(&node)
+            .filter(|_| self.peers.are_listed(&node))
+        {
             None => self.neighbours.views.handle_unreachable(&node, now),
             Some(peer) if peer.is_connected() => self.neighbours.views.handle_connected(node, now),
             Some(_) => {
@@ -128,8 +137,12 @@ impl Directory {
 
     /// Offers random known peers as candidates when HyParView has run out of them.
     fn find_more_peers(&mut self, random: &mut Random, now: Instant) {
-        let known: Vec<NodeId> =
-            self.peers.values().map(|peer| peer.node).filter(|node| self.peers.are_listed(node)).collect();
+        let known: Vec<NodeId> = self
+            .peers
+            .values()
+            .map(|peer| peer.node)
+            .filter(|node| self.peers.are_listed(node))
+            .collect();
         for node in random.some_of(known, NEIGHBOUR_SUGGESTIONS_MAX) {
             self.neighbours.views.handle_known(node, now);
         }
@@ -137,12 +150,22 @@ impl Directory {
 
     /// Gives up candidates that have not answered several initiations.
     fn give_up_neighbours(&mut self, now: Instant) {
-        let state = |node: &NodeId| self.peers.get(node).map(|peer| peer.connection.connect_state);
+        let state = |node: &NodeId| {
+            self.peers
+                .get(node)
+                .map(|peer| peer.connection.connect_state)
+        };
         let is_silent = |node: &&NodeId| match state(node) {
             Some(ConnectState::Handshaking { attempts, .. }) => attempts > NEIGHBOUR_TRIES,
             other => other.is_none(),
         };
-        let unresponsive: Vec<NodeId> = self.neighbours.tried.iter().filter(is_silent).copied().collect();
+        let unresponsive: Vec<NodeId> = self
+            .neighbours
+            .tried
+            .iter()
+            .filter(is_silent)
+            .copied()
+            .collect();
         for node in unresponsive {
             self.handle_unreachable(&node, now);
         }

@@ -14,8 +14,10 @@ use wire::limiter::{Rate, TokenBucket, Window};
 use wire::record::Content;
 use wire::{Kind, NodeId, Revision};
 
-const ANSWER_RATE: Rate =
-    Rate::per_second(REPLY_BYTES_PER_SECOND, REPLY_BYTES_PER_SECOND * REPLY_BURST.as_secs());
+const ANSWER_RATE: Rate = Rate::per_second(
+    REPLY_BYTES_PER_SECOND,
+    REPLY_BYTES_PER_SECOND * REPLY_BURST.as_secs(),
+);
 
 /// One peer.
 pub(super) struct DirectoryPeer {
@@ -86,7 +88,9 @@ impl DirectoryPeers {
 
     /// Peers with which we have a session and a path, ordered by id.
     pub(super) fn connected(&self) -> impl Iterator<Item = &DirectoryPeer> {
-        self.connected.iter().filter_map(|node| self.by_node.get(node))
+        self.connected
+            .iter()
+            .filter_map(|node| self.by_node.get(node))
     }
 
     /// Whether no peer is connected.
@@ -101,7 +105,8 @@ impl DirectoryPeers {
 
     /// Connected peers whose reports may change our shard. A stranger could make us drop nearly all services.
     pub(super) fn trusted(&self) -> impl Iterator<Item = &DirectoryPeer> {
-        self.connected().filter(|peer| !self.public.contains(&peer.node))
+        self.connected()
+            .filter(|peer| !self.public.contains(&peer.node))
     }
 
     /// Whether we and a peer are both listed, so that we can be neighbours.
@@ -112,19 +117,26 @@ impl DirectoryPeers {
     /// The records that we exchange with a peer.
     pub(super) fn audience(&self, node: &NodeId) -> Audience {
         let is_public = self.are_we_public || self.public.contains(node);
-        Audience { revision: self.revision_with(node), is_public }
+        Audience {
+            revision: self.revision_with(node),
+            is_public,
+        }
     }
 
     /// The revision of the session with a peer; the first one if there is no session.
     pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
-        self.get(node).and_then(DirectoryPeer::revision).unwrap_or(Revision::FIRST)
+        self.get(node)
+            .and_then(DirectoryPeer::revision)
+            .unwrap_or(Revision::FIRST)
     }
 }
 
 impl Directory {
     /// The connection to a peer may have changed.
     pub(crate) fn handle_connection(&mut self, node: &NodeId, connection: Connection) {
-        let Some(peer) = self.peers.get_mut(node) else { return };
+        let Some(peer) = self.peers.get_mut(node) else {
+            return;
+        };
         peer.connection = connection;
         if connection.is_connected {
             self.peers.connected.insert(*node);
@@ -163,7 +175,9 @@ impl Directory {
 
     /// Whether a peer's budget allows us to reply to its requests now.
     pub(crate) fn may_ask(&self, node: &NodeId, now: Instant) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.reply_budget.has(ANSWER_RATE, 0, now))
+        self.peers
+            .get(node)
+            .is_some_and(|peer| peer.reply_budget.has(ANSWER_RATE, 0, now))
     }
 
     /// Charges a peer for bytes that we sent in reply to its requests.
@@ -196,7 +210,8 @@ impl Directory {
             }
         } else if is_listed && self.peers.unlisted.remove(&node) {
             self.handle_known(node, now);
-        } else if !is_listed && self.peers.get(&node).is_some() && self.peers.unlisted.insert(node) {
+        } else if !is_listed && self.peers.get(&node).is_some() && self.peers.unlisted.insert(node)
+        {
             self.forget_neighbour(&node, now);
         } else {
             return false;

@@ -28,9 +28,14 @@ impl Verified {
     /// [`AGE_SLACK`]. If our clock is behind the owner's, a lease lives slightly longer.
     pub(super) fn parse(bytes: &[u8], age_s: Option<u32>, context: &Context<'_>) -> Option<Self> {
         let record = Record::verify(bytes).ok()?;
-        let signed = Duration::from_secs(context.network_s.saturating_sub(record.body().not_before_s));
+        let signed =
+            Duration::from_secs(context.network_s.saturating_sub(record.body().not_before_s));
         let age = Duration::from_secs(age_s.unwrap_or(0).into()).min(signed + AGE_SLACK);
-        Some(Self { content: record.content(&context.members.id()).ok()?, record, age })
+        Some(Self {
+            content: record.content(&context.members.id()).ok()?,
+            record,
+            age,
+        })
     }
 }
 
@@ -74,16 +79,35 @@ impl Directory {
     fn parse_duplicate(&self, bytes: &[u8]) -> Option<HaveEntry> {
         let (key, sequence) = Record::peek(bytes)?;
         if self.registry.is_old(&key, sequence, bytes) {
-            return Some(HaveEntry { key: key.hash(), sequence });
+            return Some(HaveEntry {
+                key: key.hash(),
+                sequence,
+            });
         }
-        let is_others = key.position().is_some_and(|position| !self.registry.shard().covers(position));
-        let have = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
+        let is_others = key
+            .position()
+            .is_some_and(|position| !self.registry.shard().covers(position));
+        let have = is_others.then(|| HaveEntry {
+            key: key.hash(),
+            sequence,
+        })?;
         (self.registry.get(&key).is_none() && self.gossip.forwarded.knows(&have)).then_some(have)
     }
 
     /// Signs a record whose sequence is shared by all admins, and broadcasts it.
-    pub(crate) fn put(&mut self, content: Content, sequence: u64, context: &Context<'_>, now: Instant) {
-        self.merge_own(content.sign(sequence, context.network_s, &self.signing, None), content, context, now);
+    pub(crate) fn put(
+        &mut self,
+        content: Content,
+        sequence: u64,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        self.merge_own(
+            content.sign(sequence, context.network_s, &self.signing, None),
+            content,
+            context,
+            now,
+        );
     }
 
     /// Adds and broadcasts a record, if this node could sign it.
@@ -95,36 +119,74 @@ impl Directory {
         now: Instant,
     ) {
         let signed = signed.and_then(|record| self.with_own_revision(record, context));
-        let Ok(record) = signed else { return self.push(DirectoryOutput::Dropped(DropReason::Record)) };
-        self.merge(Verified { record, content, age: Duration::ZERO }, None, context, now);
+        let Ok(record) = signed else {
+            return self.push(DirectoryOutput::Dropped(DropReason::Record));
+        };
+        self.merge(
+            Verified {
+                record,
+                content,
+                age: Duration::ZERO,
+            },
+            None,
+            context,
+            now,
+        );
     }
 
     /// Hides a record of ours from nodes that cannot read our credential.
-    fn with_own_revision(&self, record: Record, context: &Context<'_>) -> Result<Record, RecordError> {
+    fn with_own_revision(
+        &self,
+        record: Record,
+        context: &Context<'_>,
+    ) -> Result<Record, RecordError> {
         let needed = context.members.own().revision();
         if record.revision() >= needed {
             return Ok(record);
         }
-        Record::sign(Body { revision: Some(needed), ..record.body().clone() }, &self.signing)
+        Record::sign(
+            Body {
+                revision: Some(needed),
+                ..record.body().clone()
+            },
+            &self.signing,
+        )
     }
 
     /// Publishes our records again that are hidden from more nodes than our current credential requires.
     pub(crate) fn reveal_own_records(&mut self, context: &Context<'_>, now: Instant) {
         let kinds = Kind::all().filter(|kind| kind.rules().authority == Authority::AnyMember);
         let own = kinds.flat_map(|kind| self.registry.of_owner(kind, self.own));
-        let is_hidden = |record: &&Record| record.body().revision > Some(context.members.own().revision());
+        let is_hidden =
+            |record: &&Record| record.body().revision > Some(context.members.own().revision());
         let hidden: Vec<Record> = own.filter(is_hidden).cloned().collect();
         for record in hidden {
-            let Ok(content) = record.content(&context.members.id()) else { continue };
+            let Ok(content) = record.content(&context.members.id()) else {
+                continue;
+            };
             let sequence = self.next_sequence(&record.key(), now);
-            let body =
-                Body { sequence, not_before_s: context.network_s, revision: None, ..record.body().clone() };
+            let body = Body {
+                sequence,
+                not_before_s: context.network_s,
+                revision: None,
+                ..record.body().clone()
+            };
             self.merge_own(Record::sign(body, &self.signing), content, context, now);
         }
     }
 
-    fn merge(&mut self, verified: Verified, from: Option<NodeId>, context: &Context<'_>, now: Instant) {
-        let Verified { record, content, age } = verified;
+    fn merge(
+        &mut self,
+        verified: Verified,
+        from: Option<NodeId>,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        let Verified {
+            record,
+            content,
+            age,
+        } = verified;
         if !is_acceptable(&record, context)
             || is_ahead(&record, &content, context.system_s)
             || is_outdated_invite(&content, context.network_s)
@@ -152,12 +214,23 @@ impl Directory {
         // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
         let is_of_revoked =
             matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
-        let usual_at = if is_renewal { Some(now + LEASES_DELAY) } else { write_at(key.kind, from, now) };
-        let write_at = if is_of_revoked && !was_there { Some(now) } else { usual_at };
+        let usual_at = if is_renewal {
+            Some(now + LEASES_DELAY)
+        } else {
+            write_at(key.kind, from, now)
+        };
+        let write_at = if is_of_revoked && !was_there {
+            Some(now)
+        } else {
+            usual_at
+        };
         // A void record has no effect, so a demoted admin gains neither urgent writes nor unlimited flooding with it.
         let is_void = context.members.is_void_content(&content);
         if let Some(at) = write_at.filter(|_| !is_void) {
-            self.push(DirectoryOutput::Write { file: StateFile::Records, at });
+            self.push(DirectoryOutput::Write {
+                file: StateFile::Records,
+                at,
+            });
         }
         let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
         // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
@@ -188,7 +261,10 @@ impl Directory {
         }
         if is_outdated
             && (key.kind.can_be_withdrawn()
-                || matches!(key.kind, Kind::Member | Kind::Routes | Kind::ForwardingFaults))
+                || matches!(
+                    key.kind,
+                    Kind::Member | Kind::Routes | Kind::ForwardingFaults
+                ))
         {
             self.handle_outdated(key, context, now);
         }
@@ -215,9 +291,15 @@ impl Directory {
 
     /// Whether a record belongs to an epoch before `latest`. If its epoch is newer, the records of all others are deleted.
     fn is_past_epoch(&mut self, content: &Content, latest: u32) -> bool {
-        let Content::Epoch { epoch, .. } = content else { return false };
+        let Content::Epoch { epoch, .. } = content else {
+            return false;
+        };
         if epoch.number > latest {
-            let held: Vec<Key> = self.registry.of_kind(Kind::Epoch).map(Record::key).collect();
+            let held: Vec<Key> = self
+                .registry
+                .of_kind(Kind::Epoch)
+                .map(Record::key)
+                .collect();
             held.iter().for_each(|key| self.forget(key));
         }
         epoch.number < latest
@@ -245,8 +327,12 @@ impl Directory {
     /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens before the record is
     /// applied, so that a revoked node receives its own revocation.
     fn flood_record(&mut self, record: &Record, from: Option<NodeId>, now: Instant) {
-        let others: Vec<NodeId> =
-            self.peers.connected().map(|peer| peer.node).filter(|node| Some(*node) != from).collect();
+        let others: Vec<NodeId> = self
+            .peers
+            .connected()
+            .map(|peer| peer.node)
+            .filter(|node| Some(*node) != from)
+            .collect();
         for node in others {
             self.send_held(&node, record, now);
         }
@@ -262,7 +348,9 @@ impl Directory {
         } else {
             0
         };
-        self.registry.next_sequence(key).max(self.first_sequence.saturating_add(passed))
+        self.registry
+            .next_sequence(key)
+            .max(self.first_sequence.saturating_add(passed))
     }
 
     /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own
@@ -287,7 +375,12 @@ impl Directory {
             Some(root) if root.verifying_key().to_bytes() == key.owner.0 => root,
             Some(_) | None => &self.signing,
         };
-        self.merge_own(content.sign(sequence, context.network_s, key, root), content.clone(), context, now);
+        self.merge_own(
+            content.sign(sequence, context.network_s, key, root),
+            content.clone(),
+            context,
+            now,
+        );
     }
 
     /// The stored records, for the state file. Leases have their own file.
@@ -327,5 +420,8 @@ fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
 }
 
 pub(super) fn have_entry(record: &Record) -> HaveEntry {
-    HaveEntry { key: record.key_hash(), sequence: record.body().sequence }
+    HaveEntry {
+        key: record.key_hash(),
+        sequence: record.body().sequence,
+    }
 }

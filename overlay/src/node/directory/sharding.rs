@@ -13,7 +13,8 @@
 use super::peers::DirectoryPeer;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    ISOLATED_AFTER, MERGE_AFTER, SHARD_COUNT_PAUSE, SHARD_INTERVAL, SHARD_MERGE_TIMEOUT, SHARD_SYNC_TIMEOUT,
+    ISOLATED_AFTER, MERGE_AFTER, SHARD_COUNT_PAUSE, SHARD_INTERVAL, SHARD_MERGE_TIMEOUT,
+    SHARD_SYNC_TIMEOUT,
 };
 use registry::limits::{DEPTH_MAX, HOLDERS_MIN};
 use std::collections::BTreeMap;
@@ -63,22 +64,41 @@ impl Directory {
     /// The shard that we compare with other nodes. Nothing if more records exist than nodes can hold, because each node
     /// then holds different ones.
     pub(super) fn compared_shard(&self) -> Shard {
-        if self.registry.overflows() { Shard::NOTHING } else { self.registry.shard() }
+        if self.registry.overflows() {
+            Shard::NOTHING
+        } else {
+            self.registry.shard()
+        }
     }
 
     /// The digest and the shard report that pings and pongs to a peer contain.
     fn summary_for(&self, node: &NodeId) -> (u64, Option<ShardReport>) {
         let shard = self.compared_shard();
-        let theirs = self.peers.get(node).and_then(|peer| peer.reported).map(|(_, share)| share.shard);
+        let theirs = self
+            .peers
+            .get(node)
+            .and_then(|peer| peer.reported)
+            .map(|(_, share)| share.shard);
         let scope = theirs.map_or(shard, |theirs| shard.common(theirs));
-        let share = ShardReport { shard, scope, known: self.sharding.known };
-        (self.registry.digest_in(scope, self.peers.audience(node)), share.unless_all())
+        let share = ShardReport {
+            shard,
+            scope,
+            known: self.sharding.known,
+        };
+        (
+            self.registry.digest_in(scope, self.peers.audience(node)),
+            share.unless_all(),
+        )
     }
 
     /// Builds a ping to a peer.
     pub(crate) fn ping_to(&self, node: &NodeId, token: u64) -> Message {
         let (digest, share) = self.summary_for(node);
-        Message::Ping { token, digest, share }
+        Message::Ping {
+            token,
+            digest,
+            share,
+        }
     }
 
     /// Builds a pong to a peer.
@@ -90,14 +110,23 @@ impl Directory {
         accepts_shaping: bool,
     ) -> Message {
         let (digest, share) = self.summary_for(node);
-        Message::Pong { token, digest, observed, share, accepts_shaping: accepts_shaping.then_some(true) }
+        Message::Pong {
+            token,
+            digest,
+            observed,
+            share,
+            accepts_shaping: accepts_shaping.then_some(true),
+        }
     }
 
     /// Whether a peer, by its latest report, has the same records as we have in the shard that both hold.
     pub(super) fn agrees(&self, peer: &DirectoryPeer) -> bool {
         peer.reported.is_some_and(|(digest, share)| {
             let common = self.compared_shard().common(share.shard);
-            let own = || self.registry.digest_in(common, self.peers.audience(&peer.node));
+            let own = || {
+                self.registry
+                    .digest_in(common, self.peers.audience(&peer.node))
+            };
             share.scope == common && digest == own()
         })
     }
@@ -109,15 +138,21 @@ impl Directory {
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
     pub(crate) fn is_sharded(&self) -> bool {
-        let is_sharded =
-            |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.shard.depth() > 0);
+        let is_sharded = |peer: &DirectoryPeer| {
+            peer.reported
+                .is_some_and(|(_, share)| share.shard.depth() > 0)
+        };
         self.registry.shard() != Shard::WHOLE || self.peers.trusted().any(is_sharded)
     }
 
     /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
     /// peer is connected that we could ask.
     pub(crate) fn known_shard(&self) -> Shard {
-        if self.is_sharded() && !self.peers.is_alone() { self.sharding.known } else { Shard::WHOLE }
+        if self.is_sharded() && !self.peers.is_alone() {
+            self.sharding.known
+        } else {
+            Shard::WHOLE
+        }
     }
 
     /// Whether all records of a name are here.
@@ -132,7 +167,11 @@ impl Directory {
 
     /// Position of a member in key space.
     pub(crate) fn position_of(&self, node: &NodeId) -> ShardKey {
-        self.sharding.positions.get(node).copied().unwrap_or_else(|| ShardKey::of_node(node))
+        self.sharding
+            .positions
+            .get(node)
+            .copied()
+            .unwrap_or_else(|| ShardKey::of_node(node))
     }
 
     /// A peer was connected or lost.
@@ -150,7 +189,12 @@ impl Directory {
     }
 
     /// Handles a change in a peer's shard report.
-    pub(super) fn note_report(&mut self, before: Option<ShardReport>, share: ShardReport, now: Instant) {
+    pub(super) fn note_report(
+        &mut self,
+        before: Option<ShardReport>,
+        share: ShardReport,
+        now: Instant,
+    ) {
         if before != Some(share) && (before.is_some() || share != ShardReport::ALL) {
             self.sharding.next = Some(now);
             self.push(DirectoryOutput::KnownShardChanged);
@@ -169,7 +213,8 @@ impl Directory {
             *known = shard;
         }
         // One half of our shard was known before, and the peer knows the other half.
-        while *known != shard && *known != Shard::NOTHING && known.sibling().is_within(share.known) {
+        while *known != shard && *known != Shard::NOTHING && known.sibling().is_within(share.known)
+        {
             *known = Shard::around(self.registry.position(), known.depth().saturating_sub(1));
         }
         self.sharding.is_assumed &= !shard.is_within(share.known);
@@ -185,7 +230,11 @@ impl Directory {
         if !self.registry.is_full() && !self.registry.is_over_capacity() {
             return;
         }
-        if self.sharding.counted.is_none_or(|at| now >= at + SHARD_COUNT_PAUSE) {
+        if self
+            .sharding
+            .counted
+            .is_none_or(|at| now >= at + SHARD_COUNT_PAUSE)
+        {
             self.count_members(context, now);
         }
         self.keep_own_names(context);
@@ -207,19 +256,27 @@ impl Directory {
     fn count_members(&mut self, context: &Context<'_>, now: Instant) {
         self.sharding.counted = Some(now);
         let members = context.members;
-        self.sharding.positions.retain(|node, _| members.chain(node).is_some());
+        self.sharding
+            .positions
+            .retain(|node, _| members.chain(node).is_some());
         for claims in members.iter() {
-            self.sharding.positions.entry(claims.node).or_insert_with(|| ShardKey::of_node(&claims.node));
+            self.sharding
+                .positions
+                .entry(claims.node)
+                .or_insert_with(|| ShardKey::of_node(&claims.node));
         }
         let own = self.registry.position();
         let has_enough_replicas = |depth: &u8| {
             let half = Shard::around(own, *depth).sibling();
-            let holders = members.iter().filter(|claims| half.covers(self.position_of(&claims.node)));
+            let holders = members
+                .iter()
+                .filter(|claims| half.covers(self.position_of(&claims.node)));
             holders.take(HOLDERS_MIN).count() == HOLDERS_MIN
         };
         let deepest = (1..=DEPTH_MAX).take_while(has_enough_replicas).count();
         let before = self.registry.shard();
-        self.registry.allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
+        self.registry
+            .allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
         if self.registry.shard() != before {
             self.sharding.doubt(now);
         }
@@ -233,7 +290,11 @@ impl Directory {
             self.sharding.known = self.registry.shard();
         }
         if self.is_sharded() {
-            if self.sharding.counted.is_none_or(|at| now >= at + SHARD_INTERVAL) {
+            if self
+                .sharding
+                .counted
+                .is_none_or(|at| now >= at + SHARD_INTERVAL)
+            {
                 self.count_members(context, now);
             }
             self.push(DirectoryOutput::ConnectionsChanged);
@@ -266,16 +327,25 @@ impl Directory {
     /// Handles a shard of which records may be missing here.
     fn learn_part(&mut self, context: &Context<'_>, now: Instant) {
         let shard = self.registry.shard();
-        let reported = || self.peers.trusted().filter_map(|peer| peer.reported).map(|(_, share)| share);
+        let reported = || {
+            self.peers
+                .trusted()
+                .filter_map(|peer| peer.reported)
+                .map(|(_, share)| share)
+        };
         let is_known_to_peer = reported().any(|share| shard.is_within(share.known));
-        let depths =
-            reported().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
+        let depths = reported()
+            .filter(|share| share.known != Shard::NOTHING)
+            .map(|share| share.known.depth());
         let widest = depths.min();
         let sharding = &mut self.sharding;
         if sharding.known == shard {
             // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
             // none knows all of ours.
-            if !sharding.is_assumed || is_known_to_peer || widest.is_none_or(|depth| depth <= shard.depth()) {
+            if !sharding.is_assumed
+                || is_known_to_peer
+                || widest.is_none_or(|depth| depth <= shard.depth())
+            {
                 return;
             }
             sharding.known = Shard::NOTHING;

@@ -24,7 +24,12 @@ pub(super) struct Sync {
 
 impl Sync {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: None, wait: SYNC_RETRY, changed: now, last_summary: now }
+        Self {
+            next: None,
+            wait: SYNC_RETRY,
+            changed: now,
+            last_summary: now,
+        }
     }
 
     /// Starts comparing soon, because a new record has arrived. Peers may lack it, or have others that we lack.
@@ -57,9 +62,15 @@ impl Directory {
         let shard = self.compared_shard();
         let is_near = |peer: &&&DirectoryPeer| {
             shard.depth() > 0
-                && peer.reported.is_none_or(|(_, share)| shard.common(share.shard) != Shard::NOTHING)
+                && peer
+                    .reported
+                    .is_none_or(|(_, share)| shard.common(share.shard) != Shard::NOTHING)
         };
-        let near: Vec<NodeId> = others.iter().filter(is_near).map(|peer| peer.node).collect();
+        let near: Vec<NodeId> = others
+            .iter()
+            .filter(is_near)
+            .map(|peer| peer.node)
+            .collect();
         // Records of the latest kinds are held only by peers that use the latest revision, and private ones only by
         // invited members.
         let rank = |peer: &DirectoryPeer| {
@@ -73,7 +84,11 @@ impl Directory {
         } else if agreeing.len() < SYNC_AGREED {
             others.iter().map(|peer| peer.node).collect()
         } else if agreeing.iter().filter(is_latest).count() < SYNC_AGREED {
-            others.iter().filter(is_latest).map(|peer| peer.node).collect()
+            others
+                .iter()
+                .filter(is_latest)
+                .map(|peer| peer.node)
+                .collect()
         } else {
             vec![]
         };
@@ -90,11 +105,25 @@ impl Directory {
     }
 
     /// Stores a peer's digest and shard report.
-    pub(crate) fn handle_report(&mut self, node: NodeId, digest: u64, share: ShardReport, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        let before = peer.reported.replace((digest, share)).map(|(_, share)| share);
+    pub(crate) fn handle_report(
+        &mut self,
+        node: NodeId,
+        digest: u64,
+        share: ShardReport,
+        now: Instant,
+    ) {
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
+        let before = peer
+            .reported
+            .replace((digest, share))
+            .map(|(_, share)| share);
         self.note_report(before, share, now);
-        if self.peers.get(&node).is_some_and(|peer| !peer.has_agreed && self.agrees(peer))
+        if self
+            .peers
+            .get(&node)
+            .is_some_and(|peer| !peer.has_agreed && self.agrees(peer))
             && let Some(peer) = self.peers.get_mut(&node)
         {
             peer.has_agreed = true;
@@ -102,16 +131,25 @@ impl Directory {
     }
 
     /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.
-    pub(crate) fn compare_digests(&mut self, node: NodeId, digest: u64, share: ShardReport, now: Instant) {
+    pub(crate) fn compare_digests(
+        &mut self,
+        node: NodeId,
+        digest: u64,
+        share: ShardReport,
+        now: Instant,
+    ) {
         let common = self.compared_shard().common(share.shard);
         if share.scope != common {
             // The peer does not know our current shard yet. Our next ping or pong contains it.
             return self.sync.schedule_comparison(now);
         }
         let own = self.registry.digest_in(common, self.peers.audience(&node));
-        let Some(peer) = self.peers.get(&node) else { return };
-        let is_recent =
-            peer.last_summary.is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
+        let Some(peer) = self.peers.get(&node) else {
+            return;
+        };
+        let is_recent = peer
+            .last_summary
+            .is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
         if digest == own {
             self.note_known(share, now);
             self.push(DirectoryOutput::Agreed);
@@ -156,18 +194,28 @@ impl Directory {
         entries: &[HaveEntry],
         now: Instant,
     ) {
-        let difference = self.registry.compare(from, to, entries, self.peers.audience(&node));
+        let difference = self
+            .registry
+            .compare(from, to, entries, self.peers.audience(&node));
         for record in difference.newer {
             self.send_held(&node, &record, now);
         }
         if !difference.wanted.is_empty() {
-            self.send(&node, Message::Want { keys: difference.wanted });
+            self.send(
+                &node,
+                Message::Want {
+                    keys: difference.wanted,
+                },
+            );
         }
     }
 
     /// Handles a peer's digests of ranges of key hashes.
     pub(crate) fn handle_digests(&mut self, node: NodeId, bits: u8, ranges: &[RangeDigest]) {
-        for answer in self.registry.compare_digests(bits, ranges, self.peers.audience(&node)) {
+        for answer in self
+            .registry
+            .compare_digests(bits, ranges, self.peers.audience(&node))
+        {
             self.send(&node, answer);
         }
     }

@@ -40,18 +40,34 @@ impl Membership {
     /// The public link, with addresses of this node if it is an entry node, and of other entry nodes.
     pub(crate) fn link(&self, context: &Context<'_>) -> Invite {
         let own = context.identity.node();
-        let mut entry_nodes: Vec<_> = self.members.invited().filter(|claims| claims.node != own).collect();
+        let mut entry_nodes: Vec<_> = self
+            .members
+            .invited()
+            .filter(|claims| claims.node != own)
+            .collect();
         entry_nodes.retain(|claims| claims.roles.admin || can_be_dialled(&claims.node, context));
         entry_nodes.sort_by_key(|claims| claims.precedence());
-        let mut lists: Vec<_> =
-            self.is_entry_node().then(|| public_first(context.candidates.to_vec())).into_iter().collect();
+        let mut lists: Vec<_> = self
+            .is_entry_node()
+            .then(|| public_first(context.candidates.to_vec()))
+            .into_iter()
+            .collect();
         lists.extend(
-            entry_nodes.iter().take(ADDRESSES_MAX).map(|claims| self.dialled_at(&claims.node, context)),
+            entry_nodes
+                .iter()
+                .take(ADDRESSES_MAX)
+                .map(|claims| self.dialled_at(&claims.node, context)),
         );
-        let in_turn = (0..ADDRESSES_MAX).flat_map(|at| lists.iter().filter_map(move |list| list.get(at)));
+        let in_turn =
+            (0..ADDRESSES_MAX).flat_map(|at| lists.iter().filter_map(move |list| list.get(at)));
         let mut addresses = public_first(in_turn.copied().collect());
         addresses.truncate(ADDRESSES_MAX);
-        wire::open::link(self.members.id(), self.members.network.name.clone(), own, addresses)
+        wire::open::link(
+            self.members.id(),
+            self.members.network.name.clone(),
+            own,
+            addresses,
+        )
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -64,9 +80,12 @@ impl Membership {
 
     /// This admin's share of the network's addresses and places.
     pub(crate) fn share(&self) -> Option<AdminAllocation> {
-        let is_gone = |admin: &NodeId| self.members.is_former(admin) || self.members.is_demoted(admin);
+        let is_gone =
+            |admin: &NodeId| self.members.is_former(admin) || self.members.is_demoted(admin);
         let own = self.members.own().claims().node;
-        self.settings().share(&own, self.members.range(), is_gone).filter(|_| self.is_admin())
+        self.settings()
+            .share(&own, self.members.range(), is_gone)
+            .filter(|_| self.is_admin())
     }
 
     pub(crate) fn places_taken(&self) -> u32 {
@@ -100,8 +119,13 @@ impl Membership {
         let answer = match self.grant(&verified, share, context, now) {
             Ok(chain) => {
                 // Different contacts for each joiner, so that no member serves all of them.
-                let listed = context.topology.states().filter(|(_, state)| state.may_be_dialled());
-                let contacts = context.random.some_of(listed.map(|(node, _)| *node).collect(), CONTACTS_MAX);
+                let listed = context
+                    .topology
+                    .states()
+                    .filter(|(_, state)| state.may_be_dialled());
+                let contacts = context
+                    .random
+                    .some_of(listed.map(|(node, _)| *node).collect(), CONTACTS_MAX);
                 self.accepted(&chain, contacts, way, context)
             }
             Err(refusal) => Answer::Refused { refusal },
@@ -121,20 +145,41 @@ impl Membership {
             JoinerPath::Through { joiner, .. } => Prefix::of_joiner_number(joiner),
         };
         match application {
-            Application::Join(Request { node, binding, name, .. }) => {
+            Application::Join(Request {
+                node,
+                binding,
+                name,
+                ..
+            }) => {
                 binding.verify(&self.members.id(), &node, &noise_key).ok()?;
-                let applicant = Applicant { node, prefix, former: None, listing: None };
-                Some(Verified { applicant, noise_key, binding, name, serial: 0 })
+                let applicant = Applicant {
+                    node,
+                    prefix,
+                    former: None,
+                    listing: None,
+                };
+                Some(Verified {
+                    applicant,
+                    noise_key,
+                    binding,
+                    name,
+                    serial: 0,
+                })
             }
             Application::Renew { chain, listing } => {
                 let chain = Chain::verify(&chain, &self.members.id()).ok()?;
-                let claims =
-                    Some(chain.claims()).filter(|it| it.noise_key == noise_key && it.roles.is_public())?;
+                let claims = Some(chain.claims())
+                    .filter(|it| it.noise_key == noise_key && it.roles.is_public())?;
                 // A revoked admin can still sign credentials, so they prove no former membership.
                 let former = Some(claims).filter(|_| !self.members.signer_is_revoked(&chain));
                 let address = former.map(|it| it.ipv4.addr());
                 Some(Verified {
-                    applicant: Applicant { node: claims.node, prefix, former: address, listing },
+                    applicant: Applicant {
+                        node: claims.node,
+                        prefix,
+                        former: address,
+                        listing,
+                    },
                     noise_key,
                     binding: chain.binding(),
                     name: claims.name.as_str().rsplit_once('-')?.0.parse().ok()?,
@@ -158,7 +203,10 @@ impl Membership {
             return Err(EnrolmentRefusal::Revoked);
         }
         let would_skip = self.admissions.places.will_skip();
-        let grant = self.admissions.places.admit(verified.applicant, share, context.network_s)?;
+        let grant = self
+            .admissions
+            .places
+            .admit(verified.applicant, share, context.network_s)?;
         // Unless the skip is written, a second crash would lead to the same addresses again.
         let has_skipped = would_skip && !self.admissions.places.will_skip();
         let is_urgent = has_skipped || self.admissions.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
@@ -166,16 +214,27 @@ impl Membership {
         let write_at = if is_urgent { now } else { now + PLACES_DELAY };
         self.push(MembershipOutput::WriteBy(StateFile::Leases, write_at));
         let name = self.public_name(verified, grant.address, context);
-        let mut claims =
-            self.new_claims(node, verified.noise_key, name.clone(), grant.address, false, context);
-        claims.roles.admission = if grant.is_listed { Admission::Listed } else { Admission::Unlisted };
+        let mut claims = self.new_claims(
+            node,
+            verified.noise_key,
+            name.clone(),
+            grant.address,
+            false,
+            context,
+        );
+        claims.roles.admission = if grant.is_listed {
+            Admission::Listed
+        } else {
+            Admission::Unlisted
+        };
         claims.not_before_s = context.network_s;
         claims.expires_s = grant.expires_s;
         claims.serial = claims.serial.max(verified.serial.saturating_add(1));
         if verified.applicant.former != Some(grant.address) {
             self.push(MembershipOutput::Event(Event::Enrolled(node, name)));
         }
-        self.sign_claims(claims, verified.binding, context).map_err(|_| EnrolmentRefusal::Unable)
+        self.sign_claims(claims, verified.binding, context)
+            .map_err(|_| EnrolmentRefusal::Unable)
     }
 
     /// The requested name and the number of the address, which no other public member has.
@@ -183,21 +242,34 @@ impl Membership {
         let node = verified.applicant.node;
         let number = (address & self.members.range().hostmask()).to_bits();
         let name = verified.name.numbered(number);
-        let is_free = context.naming.user_of_name(&name, &self.members).is_none_or(|user| user == node);
+        let is_free = context
+            .naming
+            .user_of_name(&name, &self.members)
+            .is_none_or(|user| user == node);
         if is_free && !self.members.policy_names.contains(&name) {
             return name;
         }
-        node.short().parse::<Name>().expect("base32 digits make a label").numbered(number)
+        node.short()
+            .parse::<Name>()
+            .expect("base32 digits make a label")
+            .numbered(number)
     }
 
     /// Finds a public member that is not our peer: by its whole id, or by its name or address if we admitted it.
     pub(super) fn select_unlisted(&self, selector: &str) -> Option<Selected> {
-        let number = selector.rsplit_once('-').and_then(|(_, number)| number.parse::<u32>().ok());
+        let number = selector
+            .rsplit_once('-')
+            .and_then(|(_, number)| number.parse::<u32>().ok());
         let address = number.map(|number| self.members.range().network() | Ipv4Addr::from(number));
-        let admitted =
-            address.or(selector.parse().ok()).and_then(|address| self.admissions.places.holder(address));
-        let node = admitted.or(NodeId::parse(selector)).filter(|_| self.members.is_open())?;
-        let name = number.and_then(|_| selector.parse().ok()).unwrap_or_else(|| self.members.name_of(&node));
+        let admitted = address
+            .or(selector.parse().ok())
+            .and_then(|address| self.admissions.places.holder(address));
+        let node = admitted
+            .or(NodeId::parse(selector))
+            .filter(|_| self.members.is_open())?;
+        let name = number
+            .and_then(|_| selector.parse().ok())
+            .unwrap_or_else(|| self.members.name_of(&node));
         Some(Selected { node, name })
     }
 }

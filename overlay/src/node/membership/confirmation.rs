@@ -40,7 +40,11 @@ impl Membership {
             return;
         }
         for node in due(&mut self.duties.unfounded, unfounded, SYNC_DELAY, now) {
-            self.refuse(node, log::reliance::refused(node, &self.members.name_of(&node)), context);
+            self.refuse(
+                node,
+                log::reliance::refused(node, &self.members.name_of(&node)),
+                context,
+            );
         }
         if self.members.allows_provisional.is_none() {
             self.duties.undecided.clear();
@@ -65,8 +69,8 @@ impl Membership {
             let own_closing_s = invite.status_of(context.identity.node()).closed_s;
             for (rank, used) in invite.uses.iter().enumerate() {
                 // Another admin can backdate its closing, so only our own counts against a recorded use.
-                let is_late =
-                    used.is_provisional || own_closing_s.is_some_and(|closed_s| used.at_s > closed_s);
+                let is_late = used.is_provisional
+                    || own_closing_s.is_some_and(|closed_s| used.at_s > closed_s);
                 let is_open = match invite.invalid_rank(rank) {
                     None => used.is_provisional,
                     Some(InvalidUse::Closed) if !is_late => false,
@@ -78,7 +82,10 @@ impl Membership {
                 undecided.extend(is_open.then_some((invite.terms().id, used.node)));
             }
         }
-        let chains = self.members.provisional().filter(|it| self.is_revocable_member(&it.claims().node));
+        let chains = self
+            .members
+            .provisional()
+            .filter(|it| self.is_revocable_member(&it.claims().node));
         undecided.extend(chains.filter_map(|chain| Some((chain.terms()?.id, chain.claims().node))));
         undecided
     }
@@ -89,7 +96,9 @@ impl Membership {
         let own = context.identity.node();
         let has_recorded = |admin| invite.is_recorded_by(admin, *node);
         // The credentials of ephemeral members do not last, and we may hold none.
-        let Some(chain) = self.members.chain(node) else { return has_recorded(own) };
+        let Some(chain) = self.members.chain(node) else {
+            return has_recorded(own);
+        };
         if let Some(terms) = chain.terms() {
             return terms.id == invite.terms().id;
         }
@@ -99,21 +108,25 @@ impl Membership {
 
     /// Confirms or refuses a machine that has used an invite.
     pub(super) fn decide(&mut self, id: &InviteId, node: NodeId, context: &mut Context<'_>) {
-        let Some(invite) = self.members.invite(id) else { return };
+        let Some(invite) = self.members.invite(id) else {
+            return;
+        };
         let used = invite.use_by(&node).copied();
         // Ephemeral members would soon fill the log with their confirmations.
         let is_logged = !invite.terms().is_ephemeral;
         let invalid = invite.invalid_use(&node);
-        let may_refuse = invite.is_recorded_by(context.identity.node(), node) || has_few_revocations(context);
+        let may_refuse =
+            invite.is_recorded_by(context.identity.node(), node) || has_few_revocations(context);
         let may_confirm = self.may_rely_on(invite.maker(), context);
         let chain = self.members.chain(&node).cloned();
         let objection = match &chain {
             Some(chain) if chain.terms().is_some_and(|terms| terms.id == *id) => {
                 match self.members.objection(chain) {
                     None | Some(Objection::Displaced) if !may_confirm => return,
-                    None | Some(Objection::Displaced) => {
-                        self.confirm(chain, context).is_none().then_some(Objection::Displaced)
-                    }
+                    None | Some(Objection::Displaced) => self
+                        .confirm(chain, context)
+                        .is_none()
+                        .then_some(Objection::Displaced),
                     Some(Objection::Unrecorded) => return,
                     Some(objection) => Some(objection),
                 }
@@ -122,7 +135,9 @@ impl Membership {
             Some(_) if used.is_none_or(|used| used.is_provisional) => None,
             Some(_) | None => invalid.map(Objection::Use),
         };
-        let Some(used) = used.filter(|_| objection.is_none() || may_refuse) else { return };
+        let Some(used) = used.filter(|_| objection.is_none() || may_refuse) else {
+            return;
+        };
         let action = log::invites::decided(id, node, &self.members.name_of(&node), objection);
         if invalid.is_none() {
             self.record_use(id, node, context);
@@ -143,11 +158,20 @@ impl Membership {
         }
         let terms = chain.terms()?;
         let node = claims.node;
-        let wish = Request { node, binding: chain.binding(), name: claims.name, requires_exact_name: false };
+        let wish = Request {
+            node,
+            binding: chain.binding(),
+            name: claims.name,
+            requires_exact_name: false,
+        };
         let promised = self.name_for(terms.name.as_ref(), &wish, context);
-        claims.name = promised.or_else(|_| self.name_for(None, &wish, context)).ok()?;
+        claims.name = promised
+            .or_else(|_| self.name_for(None, &wish, context))
+            .ok()?;
         let address = claims.ipv4.addr();
-        if !self.has_address(&node, address) && self.free_address(Some(address), Some(&terms.id)).is_err() {
+        if !self.has_address(&node, address)
+            && self.free_address(Some(address), Some(&terms.id)).is_err()
+        {
             let address = self.any_free_address(terms.is_ephemeral, context).ok()?;
             claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
         }
@@ -157,7 +181,10 @@ impl Membership {
     fn refuse(&mut self, node: NodeId, action: Action, context: &Context<'_>) {
         let own = context.identity.node();
         let has_room = context.registry.of_owner(Kind::Revocation, own).count() < REFUSALS_MAX;
-        if has_room && self.is_revocable_member(&node) && self.revoke_node(node, false, context).is_ok() {
+        if has_room
+            && self.is_revocable_member(&node)
+            && self.revoke_node(node, false, context).is_ok()
+        {
             self.push(MembershipOutput::Log(action));
         }
     }
@@ -187,22 +214,42 @@ impl Membership {
                     .any(|(id, _)| *id == invite.terms().id && expired_s < CLOSING_PATIENCE_S)
                 && (expired_s >= CLOSING_PATIENCE_S || reaches_all())
         };
-        self.members.invites().filter(is_expired).map(|invite| invite.terms().id).collect()
+        self.members
+            .invites()
+            .filter(is_expired)
+            .map(|invite| invite.terms().id)
+            .collect()
     }
 
     /// Publishes that no further machine may use an invite.
     pub(super) fn close_invite(&mut self, id: &InviteId, context: &Context<'_>) {
-        let Some(invite) = self.members.invite(id).filter(|invite| invite.closed_s.is_none()) else { return };
+        let Some(invite) = self
+            .members
+            .invite(id)
+            .filter(|invite| invite.closed_s.is_none())
+        else {
+            return;
+        };
         // The uses that we know stay valid, even if another admin's clock is ahead of ours.
         let closed_s = Some(latest_use_s(invite).max(context.network_s));
-        let status = InviteStatus { closed_s, ..invite.status_of(context.identity.node()) };
+        let status = InviteStatus {
+            closed_s,
+            ..invite.status_of(context.identity.node())
+        };
         self.publish_fact(*id, InviteFact::Status(status));
     }
 
     /// States again what an admin has stated about the invites of others, before its records become invalid.
     pub(super) fn take_over_invites(&mut self, admin: NodeId, context: &Context<'_>) {
-        let invites = self.members.invites().filter(|invite| invite.maker() != admin);
-        let facts = invites.flat_map(|invite| invite.facts_of(admin).map(move |fact| (invite, admin, fact)));
+        let invites = self
+            .members
+            .invites()
+            .filter(|invite| invite.maker() != admin);
+        let facts = invites.flat_map(|invite| {
+            invite
+                .facts_of(admin)
+                .map(move |fact| (invite, admin, fact))
+        });
         for (id, fact) in copies(facts, context) {
             self.publish_fact(id, fact);
         }
@@ -224,13 +271,17 @@ pub(super) fn copies<'a>(
         match fact {
             InviteFact::Used { node, .. } => {
                 // Beside a credential that we have signed, the copy would prove that the node has used the invite.
-                let gains_weight = has_signed(own, node, context) && !has_signed(owner, node, context);
+                let gains_weight =
+                    has_signed(own, node, context) && !has_signed(owner, node, context);
                 if room > 0 && !gains_weight && invite.invalid_use(node).is_none() {
                     room -= 1;
                     copied.push((terms.id, fact.clone()));
                 }
             }
-            InviteFact::Status(InviteStatus { closed_s: Some(closed_s), .. }) => {
+            InviteFact::Status(InviteStatus {
+                closed_s: Some(closed_s),
+                ..
+            }) => {
                 // We close it as of now, but a cancellation stays one.
                 let now_s = context.network_s.min(terms.expires_s.saturating_sub(1));
                 let closed_s = latest_use_s(invite).max(now_s).max(*closed_s);
@@ -250,8 +301,13 @@ pub(super) fn copies<'a>(
 /// Whether we have room for refusals that rest on the records of others.
 fn has_few_revocations(context: &Context<'_>) -> bool {
     let since_s = context.network_s.saturating_sub(INVITE_MEMORY_S);
-    let revocations = context.registry.of_owner(Kind::Revocation, context.identity.node());
-    revocations.filter(|record| record.body().not_before_s > since_s).count() < RECENT_REFUSALS_MAX
+    let revocations = context
+        .registry
+        .of_owner(Kind::Revocation, context.identity.node());
+    revocations
+        .filter(|record| record.body().not_before_s > since_s)
+        .count()
+        < RECENT_REFUSALS_MAX
 }
 
 /// Replaces the keys of `noticed` with `present`, and returns those that have waited for `delay`.
@@ -262,5 +318,8 @@ fn due<K: Ord + Copy>(
     now: Instant,
 ) -> Vec<K> {
     noticed.retain(|key, _| present.contains(key));
-    present.into_iter().filter(|key| now >= *noticed.entry(*key).or_insert(now) + delay).collect()
+    present
+        .into_iter()
+        .filter(|key| now >= *noticed.entry(*key).or_insert(now) + delay)
+        .collect()
 }

@@ -38,18 +38,29 @@ impl Membership {
     /// Finds nodes that have lost their name or address, and then credentials that expire soon.
     pub(super) fn find_losers(&mut self, context: &Context<'_>) {
         let mut losers: BTreeSet<NodeId> = self.members.losers().into_iter().collect();
-        let has_lost =
-            |claims: &&Claims| context.naming.named_node(&claims.name, &self.members) != Some(claims.node);
-        losers.extend(self.members.invited().filter(has_lost).map(|claims| claims.node));
-        let steps = losers.into_iter().map(Step::Settle).chain([Step::FindExpiring]);
+        let has_lost = |claims: &&Claims| {
+            context.naming.named_node(&claims.name, &self.members) != Some(claims.node)
+        };
+        losers.extend(
+            self.members
+                .invited()
+                .filter(has_lost)
+                .map(|claims| claims.node),
+        );
+        let steps = losers
+            .into_iter()
+            .map(Step::Settle)
+            .chain([Step::FindExpiring]);
         self.outputs.extend(steps.map(MembershipOutput::Continue));
     }
 
     /// Finds credentials that expire soon.
     pub(super) fn find_expiring(&mut self, context: &Context<'_>) {
-        let ends_soon = |claims: &&Claims| claims.expires_s < context.network_s + CREDENTIAL_LIFE_S / 3;
+        let ends_soon =
+            |claims: &&Claims| claims.expires_s < context.network_s + CREDENTIAL_LIFE_S / 3;
         let expiring = self.members.invited().filter(ends_soon);
-        self.outputs.extend(expiring.map(|claims| MembershipOutput::Continue(Step::Renew(claims.node))));
+        self.outputs
+            .extend(expiring.map(|claims| MembershipOutput::Continue(Step::Renew(claims.node))));
     }
 
     /// Renews a node's credential, if it is our task to sign it.
@@ -68,21 +79,36 @@ impl Membership {
 
     /// Gives another name or address to a node that has lost its own, if it is our task to sign its credential.
     pub(super) fn settle(&mut self, node: &NodeId, context: &mut Context<'_>) {
-        let Some(mut claims) = self.claims_signed_here(node) else { return };
+        let Some(mut claims) = self.claims_signed_here(node) else {
+            return;
+        };
         if claims.roles.is_ephemeral {
             // It gives up guest blocks that others have got.
             let range = IpNet::V4(claims.ipv4.trunc());
-            claims.prefixes.retain(|prefix| !range.contains(prefix) || self.members.owns(node, *prefix));
+            claims
+                .prefixes
+                .retain(|prefix| !range.contains(prefix) || self.members.owns(node, *prefix));
         }
-        let is_shared =
-            self.members.iter().any(|c| c.node != claims.node && c.ipv4.addr() == claims.ipv4.addr());
-        if is_shared || !self.members.owns(node, IpNet::V4(claims.ipv4.addr().into())) {
-            let Ok(address) = self.any_free_address(claims.roles.is_ephemeral, context) else { return };
+        let is_shared = self
+            .members
+            .iter()
+            .any(|c| c.node != claims.node && c.ipv4.addr() == claims.ipv4.addr());
+        if is_shared
+            || !self
+                .members
+                .owns(node, IpNet::V4(claims.ipv4.addr().into()))
+        {
+            let Ok(address) = self.any_free_address(claims.roles.is_ephemeral, context) else {
+                return;
+            };
             claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
         }
-        let holds_name = context.naming.named_node(&claims.name, &self.members) == Some(claims.node);
+        let holds_name =
+            context.naming.named_node(&claims.name, &self.members) == Some(claims.node);
         let is_free = |name: &Name| self.must_be_free(name, context).is_ok();
-        if !holds_name && let Some(name) = (2..10_000).map(|n| claims.name.numbered(n)).find(is_free) {
+        if !holds_name
+            && let Some(name) = (2..10_000).map(|n| claims.name.numbered(n)).find(is_free)
+        {
             claims = renamed(claims, name, context.network_s);
             // The lost name must become free when its new owner has gone.
             claims.former_name.take_if(|_| claims.roles.is_ephemeral);

@@ -15,7 +15,8 @@ mod member;
 use super::{Context, Membership};
 use crate::handshake_limiter::address_of;
 use crate::limits::{
-    ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENT_RELAYING_MEMBERS_MAX,
+    ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX,
+    ENROLMENT_RELAYING_MEMBERS_MAX,
 };
 use crate::members::may_admit;
 use crate::node::router::announced_candidates;
@@ -93,7 +94,14 @@ impl EnrolmentRelay {
     pub(super) fn deadline(&self) -> Option<Instant> {
         let announced = self.announced.values().map(|announced| announced.next);
         let relayed = self.relayed.iter().map(|relayed| relayed.until);
-        announced.chain(relayed).chain(self.joiners.iter().map(|joiner| joiner.since + ENROLMENT_LIFE)).min()
+        announced
+            .chain(relayed)
+            .chain(
+                self.joiners
+                    .iter()
+                    .map(|joiner| joiner.since + ENROLMENT_LIFE),
+            )
+            .min()
     }
 }
 
@@ -108,9 +116,20 @@ impl Membership {
         let is_over = |(node, invite): &(NodeId, InviteId)| {
             !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
         };
-        let over: Vec<_> = self.relay.announced.extract_if(.., |key, _| is_over(key)).collect();
+        let over: Vec<_> = self
+            .relay
+            .announced
+            .extract_if(.., |key, _| is_over(key))
+            .collect();
         for ((node, invite), _) in over {
-            self.send(node, Message::RelayEnrolment { invite, mac_key: [0; 32].into(), open_s: 0 });
+            self.send(
+                node,
+                Message::RelayEnrolment {
+                    invite,
+                    mac_key: [0; 32].into(),
+                    open_s: 0,
+                },
+            );
         }
         for node in members {
             for (invite, open_s) in &open {
@@ -128,18 +147,32 @@ impl Membership {
         now: Instant,
     ) {
         // After a new handshake, the member may have restarted and forgotten the invite.
-        let handshake = context.peers.get(&node).and_then(|peer| peer.last_handshake);
+        let handshake = context
+            .peers
+            .get(&node)
+            .and_then(|peer| peer.last_handshake);
         let is_due = |announced: &InviteAnnouncement| {
             now >= announced.next || handshake.is_some_and(|handshake| handshake > announced.at)
         };
         if !self.relay.announced.get(&(node, invite)).is_none_or(is_due) {
             return;
         }
-        let Some(issued) = self.issued(&invite) else { return };
+        let Some(issued) = self.issued(&invite) else {
+            return;
+        };
         let mac_key = wire::invite::mac_key(&issued.secret).into();
-        self.send(node, Message::RelayEnrolment { invite, mac_key, open_s });
+        self.send(
+            node,
+            Message::RelayEnrolment {
+                invite,
+                mac_key,
+                open_s,
+            },
+        );
         let next = now + Duration::from_secs(open_s).min(ENROLMENT_RELAY_INTERVAL);
-        self.relay.announced.insert((node, invite), InviteAnnouncement { at: now, next });
+        self.relay
+            .announced
+            .insert((node, invite), InviteAnnouncement { at: now, next });
     }
 
     /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
@@ -149,10 +182,26 @@ impl Membership {
         }
         let open = self.invites.iter().rev().filter_map(|issued| {
             // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
-            let is_asked = self.relay.announced.keys().any(|(_, invite)| *invite == issued.id)
-                && self.issuer_state.used.iter().any(|used| used.invite == issued.id);
-            let left_s = if self.is_open(issued, system_s) { issued.seconds_left(system_s) } else { 0 };
-            let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
+            let is_asked = self
+                .relay
+                .announced
+                .keys()
+                .any(|(_, invite)| *invite == issued.id)
+                && self
+                    .issuer_state
+                    .used
+                    .iter()
+                    .any(|used| used.invite == issued.id);
+            let left_s = if self.is_open(issued, system_s) {
+                issued.seconds_left(system_s)
+            } else {
+                0
+            };
+            let open_s = if is_asked {
+                left_s.max(ENROLMENT_LIFE.as_secs())
+            } else {
+                left_s
+            };
             (open_s > 0).then_some((issued.id, open_s))
         });
         open.take(ENROLMENT_RELAYED_PER_ADMIN_MAX).collect()
@@ -167,22 +216,40 @@ impl Membership {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }
         let anchors = context.peers.anchors(context.topology);
-        let is_announced =
-            |node: &NodeId| self.relay.announced.keys().any(|(announced, _)| announced == node);
+        let is_announced = |node: &NodeId| {
+            self.relay
+                .announced
+                .keys()
+                .any(|(announced, _)| announced == node)
+        };
         links.sort_by_cached_key(|(node, ms)| {
-            (!anchors.contains(node), !self.members.is_admin(node), !is_announced(node), *ms)
+            (
+                !anchors.contains(node),
+                !self.members.is_admin(node),
+                !is_announced(node),
+                *ms,
+            )
         });
-        links.into_iter().map(|(node, _)| node).take(ENROLMENT_RELAYING_MEMBERS_MAX).collect()
+        links
+            .into_iter()
+            .map(|(node, _)| node)
+            .take(ENROLMENT_RELAYING_MEMBERS_MAX)
+            .collect()
     }
 
     /// The addresses for a new invite: ours and those of the members that relay for us, public ones first.
     pub(super) fn invite_addresses(&self, context: &Context<'_>) -> Vec<Candidate> {
         let own = public_first(context.candidates.to_vec());
-        let members: Vec<_> =
-            self.relaying_members(context).iter().map(|node| self.dialled_at(node, context)).collect();
+        let members: Vec<_> = self
+            .relaying_members(context)
+            .iter()
+            .map(|node| self.dialled_at(node, context))
+            .collect();
         let rounds = members.iter().map(Vec::len).max().unwrap_or(0);
         let mut theirs: Vec<Candidate> = vec![];
-        for candidate in (0..rounds).flat_map(|i| members.iter().filter_map(move |list| list.get(i))) {
+        for candidate in
+            (0..rounds).flat_map(|i| members.iter().filter_map(move |list| list.get(i)))
+        {
             if !own.contains(candidate) && !theirs.contains(candidate) {
                 theirs.push(*candidate);
             }
@@ -207,22 +274,42 @@ impl Membership {
             JoinerPath::Direct(_) => None,
         };
         // The contact of an ephemeral member would stay for ever, if that left before the two have met.
-        let is_useful = |node: &NodeId| can_be_dialled(node, context) && !self.members.is_ephemeral(node);
-        let others = others.into_iter().filter(|node| Some(*node) != through && is_useful(node));
+        let is_useful =
+            |node: &NodeId| can_be_dialled(node, context) && !self.members.is_ephemeral(node);
+        let others = others
+            .into_iter()
+            .filter(|node| Some(*node) != through && is_useful(node));
         let contact = |node: NodeId| {
             let mut candidates = self.dialled_at(&node, context);
             candidates.truncate(CONTACT_CANDIDATES_MAX);
-            Some(Contact { node, noise_key: context.peers.get(&node)?.noise_key, candidates })
+            Some(Contact {
+                node,
+                noise_key: context.peers.get(&node)?.noise_key,
+                candidates,
+            })
         };
-        through.into_iter().chain(others).filter_map(contact).take(CONTACTS_MAX).collect()
+        through
+            .into_iter()
+            .chain(others)
+            .filter_map(contact)
+            .take(CONTACTS_MAX)
+            .collect()
     }
 
     /// The addresses that a member advertises, or else the one at which we reach it.
     pub(super) fn dialled_at(&self, node: &NodeId, context: &Context<'_>) -> Vec<Candidate> {
-        let mut candidates = announced_candidates(node, context.peers, context.registry, &self.members.id());
-        candidates.retain(|candidate| !context.naming.is_inside(candidate.socket_address(), &self.members));
+        let mut candidates =
+            announced_candidates(node, context.peers, context.registry, &self.members.id());
+        candidates.retain(|candidate| {
+            !context
+                .naming
+                .is_inside(candidate.socket_address(), &self.members)
+        });
         if candidates.is_empty() {
-            let remote = context.peers.get(node).and_then(|peer| peer.paths.primary());
+            let remote = context
+                .peers
+                .get(node)
+                .and_then(|peer| peer.paths.primary());
             candidates.extend(remote.and_then(|remote| remote.candidate()));
         }
         public_first(candidates)
@@ -231,13 +318,23 @@ impl Membership {
     /// Number of invites that we relay for, and the numbers of their joiners.
     #[cfg(test)]
     pub(crate) fn relays_for(&self) -> (usize, Vec<u64>) {
-        (self.relay.relayed.len(), self.relay.joiners.iter().map(|joiner| joiner.number).collect())
+        (
+            self.relay.relayed.len(),
+            self.relay
+                .joiners
+                .iter()
+                .map(|joiner| joiner.number)
+                .collect(),
+        )
     }
 }
 
 /// Whether a member can be dialled from outside, according to its link state.
 pub(super) fn can_be_dialled(node: &NodeId, context: &Context<'_>) -> bool {
-    context.topology.state(node).is_some_and(|state| state.may_be_dialled())
+    context
+        .topology
+        .state(node)
+        .is_some_and(|state| state.may_be_dialled())
 }
 
 /// Sorts public addresses before private ones.

@@ -102,7 +102,9 @@ impl Membership {
     /// The number of the missing epoch, if our peers should have sent us its secret by now.
     pub(crate) fn withheld_epoch(&self, now: Instant) -> Option<u32> {
         let since = self.epochs.request.as_ref().map(|request| request.since)?;
-        self.missing_epoch().filter(|_| now >= since + SECRET_MISSED_AFTER).map(|epoch| epoch.number)
+        self.missing_epoch()
+            .filter(|_| now >= since + SECRET_MISSED_AFTER)
+            .map(|epoch| epoch.number)
     }
 
     /// Finds the latest epoch again after its records have changed.
@@ -113,9 +115,19 @@ impl Membership {
             _ => None,
         };
         let rank = |epoch: &Epoch| (epoch.number, std::cmp::Reverse(epoch.commitment));
-        self.epochs.latest = context.registry.of_kind(Kind::Epoch).filter_map(epoch).max_by_key(rank);
+        self.epochs.latest = context
+            .registry
+            .of_kind(Kind::Epoch)
+            .filter_map(epoch)
+            .max_by_key(rank);
         let commitment = self.missing_epoch().map(|epoch| epoch.commitment);
-        if self.epochs.request.as_ref().map(|request| request.commitment) != commitment {
+        if self
+            .epochs
+            .request
+            .as_ref()
+            .map(|request| request.commitment)
+            != commitment
+        {
             self.epochs.request = commitment.map(|commitment| SecretRequest {
                 commitment,
                 since: now,
@@ -145,8 +157,13 @@ impl Membership {
             return;
         }
         // Void revocations count, because they do for older nodes. But a demoted admin must not cause epochs with them.
-        let void = if self.epochs.named.is_empty() { self.members.void_revocation_count() } else { 0 };
-        let is_covered = self.members.revocation_count() - void <= self.epochs.covered_revocations();
+        let void = if self.epochs.named.is_empty() {
+            self.members.void_revocation_count()
+        } else {
+            0
+        };
+        let is_covered =
+            self.members.revocation_count() - void <= self.epochs.covered_revocations();
         if is_covered && self.missing_epoch().is_none() {
             self.epochs.named.clear();
         }
@@ -154,8 +171,15 @@ impl Membership {
         // revocations do not cause a new one.
         let is_overstated = self.members.revocation_count() < self.epochs.covered_revocations();
         self.epochs.overstated = is_overstated.then(|| self.epochs.overstated.unwrap_or(now));
-        let since = [self.epochs.request.as_ref().map(|request| request.since), self.epochs.overstated];
-        let lost = since.into_iter().flatten().min().map(|since| since + SECRET_LOST_AFTER);
+        let since = [
+            self.epochs.request.as_ref().map(|request| request.since),
+            self.epochs.overstated,
+        ];
+        let lost = since
+            .into_iter()
+            .flatten()
+            .min()
+            .map(|since| since + SECRET_LOST_AFTER);
         let at = match (self.is_admin() && self.epochs.pending.is_none(), is_covered) {
             (false, _) => None,
             (true, false) => Some(now + EPOCH_GRACE_PERIOD),
@@ -172,13 +196,23 @@ impl Membership {
     /// Number of admins with a lower id, up to [`EPOCH_STAGGER_STEPS_MAX`].
     pub(super) fn stagger(&self) -> u32 {
         let own = self.members.own().claims().node;
-        let before = self.members.iter().filter(|claims| claims.roles.admin && claims.node < own).count();
-        u32::try_from(before).unwrap_or(EPOCH_STAGGER_STEPS_MAX).min(EPOCH_STAGGER_STEPS_MAX)
+        let before = self
+            .members
+            .iter()
+            .filter(|claims| claims.roles.admin && claims.node < own)
+            .count();
+        u32::try_from(before)
+            .unwrap_or(EPOCH_STAGGER_STEPS_MAX)
+            .min(EPOCH_STAGGER_STEPS_MAX)
     }
 
     /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
     pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
-        let at = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE).max(now);
+        let at = self
+            .epochs
+            .begun
+            .map_or(now, |begun| begun + EPOCH_PAUSE)
+            .max(now);
         if self.epochs.pending.is_none() && !self.members.is_open() {
             self.epochs.due = Some(self.epochs.due.map_or(at, |due| due.min(at)));
         }
@@ -188,7 +222,12 @@ impl Membership {
         if self.epochs.due.take_if(|at| now >= *at).is_some() {
             self.make_epoch(context, now);
         }
-        if self.epochs.request.as_ref().is_some_and(|request| now >= request.next) {
+        if self
+            .epochs
+            .request
+            .as_ref()
+            .is_some_and(|request| now >= request.next)
+        {
             self.ask_for_secret(context, now);
         }
     }
@@ -207,13 +246,26 @@ impl Membership {
         let epoch = Epoch {
             number,
             commitment: Commitment::of(&self.members.id(), &secret),
-            nodes: self.epochs.named.iter().copied().filter(|node| self.members.is_former(node)).collect(),
+            nodes: self
+                .epochs
+                .named
+                .iter()
+                .copied()
+                .filter(|node| self.members.is_former(node))
+                .collect(),
             revocations: self.members.revocation_count(),
         };
         let mut network = self.members.network.clone();
         network.secrets.replace(secret.clone(), context.network_s);
-        self.push(MembershipOutput::WriteFirst { file: StateFile::Network, bytes: network.encode() });
-        self.epochs.pending = Some(PendingEpoch { ticket: None, secret, epoch });
+        self.push(MembershipOutput::WriteFirst {
+            file: StateFile::Network,
+            bytes: network.encode(),
+        });
+        self.epochs.pending = Some(PendingEpoch {
+            ticket: None,
+            secret,
+            epoch,
+        });
     }
 
     /// Handles the end of a write. If it contained a new secret, we use the secret and publish its epoch.
@@ -225,11 +277,19 @@ impl Membership {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let Some(pending) = self.epochs.pending.take_if(|pending| pending.ticket == Some(ticket)) else {
+        let Some(pending) = self
+            .epochs
+            .pending
+            .take_if(|pending| pending.ticket == Some(ticket))
+        else {
             return;
         };
         let PendingEpoch { secret, epoch, .. } = pending;
-        let is_latest = self.epochs.latest.as_ref().is_none_or(|latest| latest.number < epoch.number);
+        let is_latest = self
+            .epochs
+            .latest
+            .as_ref()
+            .is_none_or(|latest| latest.number < epoch.number);
         if !written || !is_latest || self.is_revoked {
             // Another admin was faster, or the write has failed.
             self.push(MembershipOutput::Write(StateFile::Network));
@@ -243,7 +303,10 @@ impl Membership {
             self.push(MembershipOutput::Write(StateFile::Network));
         }
         let sequence = epoch.number.into();
-        let content = Box::new(Content::Epoch { epoch, by: Box::new(self.members.own().clone()) });
+        let content = Box::new(Content::Epoch {
+            epoch,
+            by: Box::new(self.members.own().clone()),
+        });
         self.push(MembershipOutput::Put { content, sequence });
         // The record of the epoch decides which peers may have the secret.
         self.push(MembershipOutput::Continue(Step::BroadcastSecret));
@@ -267,9 +330,16 @@ impl Membership {
         }
         // An admin cannot revoke another admin, so naming one has no effect.
         let is_admin = self.members.is_admin(node);
-        let is_named =
-            !is_admin && self.epochs.latest.as_ref().is_some_and(|epoch| epoch.nodes.contains(node));
-        let is_accepted = |chain| self.refusal(chain, context.network_s, context.system_s).is_none();
+        let is_named = !is_admin
+            && self
+                .epochs
+                .latest
+                .as_ref()
+                .is_some_and(|epoch| epoch.nodes.contains(node));
+        let is_accepted = |chain| {
+            self.refusal(chain, context.network_s, context.system_s)
+                .is_none()
+        };
         !is_named && self.members.chain(node).is_some_and(is_accepted)
     }
 
@@ -281,15 +351,23 @@ impl Membership {
     }
 
     fn send_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        self.epochs.sent_at.retain(|_, at| now < *at + SECRET_SEND_PAUSE);
+        self.epochs
+            .sent_at
+            .retain(|_, at| now < *at + SECRET_SEND_PAUSE);
         let is_peer = context.peers.contains_key(&node);
-        if !is_peer || self.epochs.sent_at.contains_key(&node) || !self.may_have_secret(&node, context) {
+        if !is_peer
+            || self.epochs.sent_at.contains_key(&node)
+            || !self.may_have_secret(&node, context)
+        {
             return;
         }
         self.epochs.sent_at.insert(node, now);
         let current = self.members.network.secrets.current();
         let secret = (*current.bytes()).into();
-        let message = Message::Epoch(EpochMessage::Secret { epoch: current.epoch(), secret });
+        let message = Message::Epoch(EpochMessage::Secret {
+            epoch: current.epoch(),
+            secret,
+        });
         self.push(MembershipOutput::SendSecret { to: node, message });
     }
 
@@ -308,9 +386,15 @@ impl Membership {
             return;
         }
         let own = self.commitment().to_string();
-        let record = context.registry.of_kind(Kind::Epoch).find(|record| record.body().name == own);
+        let record = context
+            .registry
+            .of_kind(Kind::Epoch)
+            .find(|record| record.body().name == own);
         if let Some(record) = record {
-            self.push(MembershipOutput::SendRecord { to: node, record: Box::new(record.clone()) });
+            self.push(MembershipOutput::SendRecord {
+                to: node,
+                record: Box::new(record.clone()),
+            });
             self.send_secret(node, context, now);
         }
     }
@@ -322,10 +406,14 @@ impl Membership {
         }
         let peers: Vec<NodeId> = context.peers.connected().map(|peer| peer.node).collect();
         let asked = context.random.some_of(peers, SECRET_REQUEST_FANOUT);
-        let Some(request) = &mut self.epochs.request else { return };
+        let Some(request) = &mut self.epochs.request else {
+            return;
+        };
         request.next = now + request.pause;
         request.pause = (request.pause * 2).min(SECRET_REQUEST_DELAY_MAX);
-        let message = Message::Epoch(EpochMessage::Ask { commitment: request.commitment });
+        let message = Message::Epoch(EpochMessage::Ask {
+            commitment: request.commitment,
+        });
         if asked.is_empty() {
             // A secret does not count as withheld while no peer is connected.
             request.since = now;
@@ -353,7 +441,10 @@ impl Membership {
             EpochMessage::Secret { epoch, secret } => {
                 let secret = NetworkSecret::new(epoch, secret.into());
                 let commitment = Commitment::of(&self.members.id(), &secret);
-                if self.missing_epoch().is_some_and(|missing| missing.commitment == commitment) {
+                if self
+                    .missing_epoch()
+                    .is_some_and(|missing| missing.commitment == commitment)
+                {
                     self.use_secret(secret, context.network_s, now);
                     self.push(MembershipOutput::Write(StateFile::Network));
                     self.handle_epoch_records(context, now);

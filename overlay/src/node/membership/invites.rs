@@ -18,7 +18,11 @@ use wire::{Invite, InviteId, Name, NodeId};
 impl IssuedInvite {
     /// Seconds until the invite expires, by this machine's own clock.
     pub(super) fn seconds_left(&self, system_s: u64) -> u64 {
-        if self.is_from_the_future(system_s) { 0 } else { self.expires_s.saturating_sub(system_s) }
+        if self.is_from_the_future(system_s) {
+            0
+        } else {
+            self.expires_s.saturating_sub(system_s)
+        }
     }
 
     /// Whether the invite would outlast every valid one: the clock was set back since it was issued.
@@ -40,8 +44,11 @@ impl Membership {
     /// Ends the invites that were issued while the clock was fast, because they would become valid when their date
     /// approaches. If the clock is now earlier than our own credential, it is more likely to be wrong than they are.
     pub(super) fn end_future_invites(&mut self, system_s: u64) {
-        let mut future =
-            self.invites.iter_mut().filter(|issued| issued.is_from_the_future(system_s)).peekable();
+        let mut future = self
+            .invites
+            .iter_mut()
+            .filter(|issued| issued.is_from_the_future(system_s))
+            .peekable();
         if future.peek().is_some() && system_s >= self.members.own().claims().not_before_s {
             future.for_each(|issued| issued.expires_s = system_s);
             self.push(MembershipOutput::Write(StateFile::Invites));
@@ -65,7 +72,10 @@ impl Membership {
         if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
             return Err(CommandError::Expiry);
         }
-        if request.uses.is_some_and(|uses| !(1..=USES_MAX).contains(&uses)) {
+        if request
+            .uses
+            .is_some_and(|uses| !(1..=USES_MAX).contains(&uses))
+        {
             return Err(CommandError::Uses);
         }
         let is_for_one = request.name.is_some() || request.address.is_some() || replaces.is_some();
@@ -77,10 +87,16 @@ impl Membership {
         }
         self.check_delegation(&request.services, context.naming)?;
         self.check_tags(request, role, context)?;
-        let requested = request.address.map(|address| self.requested_ipv4(address)).transpose()?;
-        let address = requested.map(|requested| self.free_address(Some(requested), None)).transpose()?;
+        let requested = request
+            .address
+            .map(|address| self.requested_ipv4(address))
+            .transpose()?;
+        let address = requested
+            .map(|requested| self.free_address(Some(requested), None))
+            .transpose()?;
         let system_s = context.system_s;
-        self.invites.retain(|i| i.expires_s + INVITE_MEMORY_S > system_s);
+        self.invites
+            .retain(|i| i.expires_s + INVITE_MEMORY_S > system_s);
         if self.invites.len() >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);
         }
@@ -103,7 +119,9 @@ impl Membership {
         self.invites.push(issued.clone());
         self.push(MembershipOutput::InvitesChanged);
         self.push(MembershipOutput::Write(StateFile::Invites));
-        self.push(MembershipOutput::Log(log::invites::invited(&self.terms_of(&issued, context))));
+        self.push(MembershipOutput::Log(log::invites::invited(
+            &self.terms_of(&issued, context),
+        )));
         Ok(Invite {
             network: self.members.id(),
             network_name: self.members.network.name.clone(),
@@ -127,7 +145,9 @@ impl Membership {
         request: &InviteRequest,
         context: &Context<'_>,
     ) -> Result<(Option<NodeId>, InviteRole), CommandError> {
-        let Some(selector) = &request.replaces else { return Ok((None, request.role)) };
+        let Some(selector) = &request.replaces else {
+            return Ok((None, request.role));
+        };
         // Accept a node that has left by itself: a thief with copied keys could have made it leave.
         let selected = self.select_or_departed(selector, context.naming, |_| true)?;
         if selected.node == context.identity.node() {
@@ -136,8 +156,11 @@ impl Membership {
         if self.members.is_public(&selected.node) {
             return Err(CommandError::Public(selected.name));
         }
-        let role =
-            if self.members.has_admin_role(&selected.node) { InviteRole::Admin } else { InviteRole::Member };
+        let role = if self.members.has_admin_role(&selected.node) {
+            InviteRole::Admin
+        } else {
+            InviteRole::Member
+        };
         Ok((Some(selected.node), role))
     }
 
@@ -156,29 +179,49 @@ impl Membership {
         let own = self.members.own();
         let tags = request.tags.clone();
         let services = request.services.clone();
-        let mut claims =
-            Claims { tags, services, prefixes: vec![], former_name: None, ..own.claims().clone() };
+        let mut claims = Claims {
+            tags,
+            services,
+            prefixes: vec![],
+            former_name: None,
+            ..own.claims().clone()
+        };
         claims.name = request.name.clone().unwrap_or(claims.name);
         claims.roles.admin = role == InviteRole::Admin;
         self.sign_claims(claims, own.binding(), context).map(drop)
     }
 
-    pub(crate) fn check_delegation(&self, services: &[Name], naming: &Naming) -> Result<(), CommandError> {
+    pub(crate) fn check_delegation(
+        &self,
+        services: &[Name],
+        naming: &Naming,
+    ) -> Result<(), CommandError> {
         let length: usize = services.iter().map(|name| name.as_str().len()).sum();
         if services.len() > SERVICES_MAX || length > DELEGATED_LENGTH_MAX {
             return Err(CommandError::TooManyServices);
         }
         // An admin may delegate a service name that another node uses, but not the name of a node or guest.
         let is_taken = |name: &&Name| {
-            let is_guest = naming.ownership(name, &self.members).is_some_and(|ownership| ownership.is_guest);
+            let is_guest = naming
+                .ownership(name, &self.members)
+                .is_some_and(|ownership| ownership.is_guest);
             is_guest || naming.named_node(name, &self.members).is_some()
         };
-        services.iter().find(is_taken).map_or(Ok(()), |name| Err(CommandError::NameTaken(name.clone())))
+        services
+            .iter()
+            .find(is_taken)
+            .map_or(Ok(()), |name| Err(CommandError::NameTaken(name.clone())))
     }
 
     /// Fails if a name cannot be given to a node, because it is in use or reserved.
-    pub(super) fn must_be_free(&self, name: &Name, context: &Context<'_>) -> Result<(), CommandError> {
-        context.naming.must_be_free(name, &self.members, &self.invites)
+    pub(super) fn must_be_free(
+        &self,
+        name: &Name,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        context
+            .naming
+            .must_be_free(name, &self.members, &self.invites)
     }
 
     pub(crate) fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
@@ -195,7 +238,11 @@ impl Membership {
         requested: Option<Ipv4Addr>,
         own: Option<&InviteId>,
     ) -> Result<Ipv4Addr, AddressError> {
-        allocate_ipv4(self.members.range(), &taken(&self.members, &self.invites, own), requested)
+        allocate_ipv4(
+            self.members.range(),
+            &taken(&self.members, &self.invites, own),
+            requested,
+        )
     }
 
     /// A free address for a member. An ephemeral member's is rarely reused soon, so it can usually keep it if it returns.
@@ -219,15 +266,21 @@ impl Membership {
 pub(crate) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&InviteId>) -> Taken {
     let mut taken = members.taken();
     let unpublished = unpublished(members, invites).filter(|invite| Some(&invite.id) != own);
-    taken.addresses.extend(unpublished.filter_map(IssuedInvite::address));
-    taken.addresses.extend(members.promises(own).filter_map(Terms::address));
+    taken
+        .addresses
+        .extend(unpublished.filter_map(IssuedInvite::address));
+    taken
+        .addresses
+        .extend(members.promises(own).filter_map(Terms::address));
     taken
 }
 
 /// Whether an open invite reserves a name.
 pub(crate) fn is_promised(name: &Name, members: &Members, invites: &[IssuedInvite]) -> bool {
     unpublished(members, invites).any(|invite| invite.name.as_ref() == Some(name))
-        || members.promises(None).any(|terms| terms.name.as_ref() == Some(name))
+        || members
+            .promises(None)
+            .any(|terms| terms.name.as_ref() == Some(name))
 }
 
 /// Our unused invites that have no record.
@@ -235,6 +288,8 @@ fn unpublished<'a>(
     members: &'a Members,
     invites: &'a [IssuedInvite],
 ) -> impl Iterator<Item = &'a IssuedInvite> {
-    let unused = invites.iter().filter(|invite| invite.used_by.is_none() && invite.is_cancelled.is_none());
+    let unused = invites
+        .iter()
+        .filter(|invite| invite.used_by.is_none() && invite.is_cancelled.is_none());
     unused.filter(|invite| members.invite(&invite.id).is_none())
 }

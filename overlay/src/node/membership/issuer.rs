@@ -26,7 +26,8 @@ use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::{Enrolment, write_enrolment};
 use wire::enrolment::{
-    ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request, Routing, SignedRequest,
+    ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request, Routing,
+    SignedRequest,
 };
 use wire::invite::Terms;
 use wire::open::LINK_ID;
@@ -46,24 +47,42 @@ pub(super) struct IssuerState {
 impl IssuerState {
     /// When to remove expired state.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let answered = self.used.iter().filter(|used| used.waiting.is_none()).map(|used| used.until);
-        answered.chain(self.seeds.back().map(|(since, _)| *since + ENROLMENT_LIFE * 2)).min()
+        let answered = self
+            .used
+            .iter()
+            .filter(|used| used.waiting.is_none())
+            .map(|used| used.until);
+        answered
+            .chain(
+                self.seeds
+                    .back()
+                    .map(|(since, _)| *since + ENROLMENT_LIFE * 2),
+            )
+            .min()
     }
 
     /// Removes expired state.
     pub(super) fn forget(&mut self, now: Instant) {
-        self.used.retain(|used| used.waiting.is_some() || now < used.until);
-        self.seeds.retain(|(since, _)| now < *since + ENROLMENT_LIFE * 2);
+        self.used
+            .retain(|used| used.waiting.is_some() || now < used.until);
+        self.seeds
+            .retain(|(since, _)| now < *since + ENROLMENT_LIFE * 2);
     }
 
     /// Whether we have just admitted a machine with an invite.
     pub(super) fn has_admitted(&self, invite: &InviteId, node: &NodeId) -> bool {
-        self.used.iter().any(|used| (used.invite, used.node) == (*invite, *node))
+        self.used
+            .iter()
+            .any(|used| (used.invite, used.node) == (*invite, *node))
     }
 
     /// Notes the ticket of the write that the latest joiner waits for.
     pub(super) fn handle_ticket(&mut self, ticket: u64) {
-        for waiting in self.used.iter_mut().filter_map(|used| used.waiting.as_mut()) {
+        for waiting in self
+            .used
+            .iter_mut()
+            .filter_map(|used| used.waiting.as_mut())
+        {
             waiting.ticket.get_or_insert(ticket);
         }
     }
@@ -126,7 +145,10 @@ impl Membership {
             Some(issued) => self.is_open(issued, context.system_s),
             None => self.answerable(&message.invite)?.is_open(context.network_s),
         };
-        if !context.limiter.take_share(("enrolments", is_open), ENROLMENTS_PER_SECOND) {
+        if !context
+            .limiter
+            .take_share(("enrolments", is_open), ENROLMENTS_PER_SECOND)
+        {
             return None;
         }
         match message.stage {
@@ -141,7 +163,13 @@ impl Membership {
         match way {
             JoinerPath::Direct(remote) => self.push(MembershipOutput::Transmit { remote, bytes }),
             JoinerPath::Through { member, joiner } => {
-                self.send(member, Message::Enrolment { joiner, bytes: bytes.into() });
+                self.send(
+                    member,
+                    Message::Enrolment {
+                        joiner,
+                        bytes: bytes.into(),
+                    },
+                );
             }
         }
     }
@@ -164,7 +192,12 @@ impl Membership {
         let noise = Noise::enrolment(&context.identity.noise, &network, &message.invite, psk);
         let way = way.bytes();
         let conversation = message.conversation.to_le_bytes();
-        let half = |label: &[u8]| mac::mac(seed, &[label, &message.invite.0, &conversation, first, &way]);
+        let half = |label: &[u8]| {
+            mac::mac(
+                seed,
+                &[label, &message.invite.0, &conversation, first, &way],
+            )
+        };
         let mut ephemeral = [0; 32];
         ephemeral[..16].copy_from_slice(&half(b"1"));
         ephemeral[16..].copy_from_slice(&half(b"2"));
@@ -187,7 +220,9 @@ impl Membership {
 
     /// The MAC key of an invite whose joiners we answer.
     pub(super) fn mac_key(&self, invite: &InviteId) -> Option<[u8; 32]> {
-        let own = self.secret_of(invite).map(|secret| wire::invite::mac_key(&secret));
+        let own = self
+            .secret_of(invite)
+            .map(|secret| wire::invite::mac_key(&secret));
         own.or_else(|| self.answerable(invite)?.mac_key)
     }
 
@@ -198,13 +233,23 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        if self.issuer_state.seeds.front().is_none_or(|(since, _)| now >= *since + ENROLMENT_LIFE) {
-            self.issuer_state.seeds.push_front((now, Zeroizing::new(context.random.bytes())));
+        if self
+            .issuer_state
+            .seeds
+            .front()
+            .is_none_or(|(since, _)| now >= *since + ENROLMENT_LIFE)
+        {
+            self.issuer_state
+                .seeds
+                .push_front((now, Zeroizing::new(context.random.bytes())));
         }
         let (_, seed) = self.issuer_state.seeds.front()?;
         let (_, second) = self.respond(message, message.body, way, seed, context)?;
         let key = self.mac_key(&message.invite)?;
-        self.answer(way, write_enrolment(2, &message.invite, message.conversation, &second, &key));
+        self.answer(
+            way,
+            write_enrolment(2, &message.invite, message.conversation, &second, &key),
+        );
         Some(())
     }
 
@@ -222,9 +267,22 @@ impl Membership {
             Some((handshake, payload))
         };
         let (handshake, payload) = self.issuer_state.seeds.iter().find_map(read)?;
-        let Enrolment { invite, conversation, .. } = *message;
+        let Enrolment {
+            invite,
+            conversation,
+            ..
+        } = *message;
         let noise_key = handshake.remote()?;
-        Some((Requester { invite, conversation, way, noise_key, keys: handshake.finish().ok()? }, payload))
+        Some((
+            Requester {
+                invite,
+                conversation,
+                way,
+                noise_key,
+                keys: handshake.finish().ok()?,
+            },
+            payload,
+        ))
     }
 
     fn consume_request(
@@ -250,9 +308,9 @@ impl Membership {
                 return Some(());
             }
             Ok(Decision::Offer(offer)) => Answer::Offered { offer },
-            Err(EnrolmentRefusal::Cancelled) if is_old_joiner => {
-                Answer::Refused { refusal: EnrolmentRefusal::Expired }
-            }
+            Err(EnrolmentRefusal::Cancelled) if is_old_joiner => Answer::Refused {
+                refusal: EnrolmentRefusal::Expired,
+            },
             Err(refusal) => Answer::Refused { refusal },
         };
         self.send_answer(&requester, &answer, context);
@@ -271,17 +329,31 @@ impl Membership {
         let (request, shown) = if self.issued(&terms.id).is_some() {
             (cbor::decode(payload).ok()?, None)
         } else {
-            let SignedRequest { request, proof, chain } = cbor::decode(payload).ok()?;
-            proof.verify(&terms.key, &network, &request.node, noise_key).ok()?;
+            let SignedRequest {
+                request,
+                proof,
+                chain,
+            } = cbor::decode(payload).ok()?;
+            proof
+                .verify(&terms.key, &network, &request.node, noise_key)
+                .ok()?;
             (request, chain)
         };
-        request.binding.verify(&network, &request.node, noise_key).ok()?;
+        request
+            .binding
+            .verify(&network, &request.node, noise_key)
+            .ok()?;
         let is_for_request = |chain: &Chain| {
             (chain.claims().node, chain.claims().noise_key) == (request.node, *noise_key)
-                && self.members.invite_of(chain).is_some_and(|invite| invite.terms().id == terms.id)
+                && self
+                    .members
+                    .invite_of(chain)
+                    .is_some_and(|invite| invite.terms().id == terms.id)
                 && !chain.is_departure()
         };
-        let shown = shown.and_then(|bytes| Chain::verify(&bytes, &network).ok()).filter(is_for_request);
+        let shown = shown
+            .and_then(|bytes| Chain::verify(&bytes, &network).ok())
+            .filter(is_for_request);
         Some((request, shown))
     }
 
@@ -300,11 +372,17 @@ impl Membership {
         let recent = self.issuer_state.used.iter_mut().find(|used| is_same(used));
         if let Some(waiting) = recent.and_then(|used| used.waiting.as_mut()) {
             // The same machine has asked again: answer only its latest attempt.
-            *waiting = Waiting { ticket: waiting.ticket, requester, chain };
+            *waiting = Waiting {
+                ticket: waiting.ticket,
+                requester,
+                chain,
+            };
             return;
         }
         let is_on_disk = self.issuer_state.has_admitted(&invite, &node)
-            || self.issued(&invite).is_some_and(|issued| issued.used_by == Some(node));
+            || self
+                .issued(&invite)
+                .is_some_and(|issued| issued.used_by == Some(node));
         let waiting = if is_on_disk {
             self.welcome(terms, &chain, requester.way, context);
             let answer = self.admission(terms, &chain, requester.way, context);
@@ -315,26 +393,54 @@ impl Membership {
             issued.chain = Some(chain.encode().into());
             self.push(MembershipOutput::InvitesChanged);
             let bytes = state::encode(&self.invites);
-            self.push(MembershipOutput::WriteFirst { file: StateFile::Invites, bytes });
-            Some(Waiting { ticket: None, requester, chain })
+            self.push(MembershipOutput::WriteFirst {
+                file: StateFile::Invites,
+                bytes,
+            });
+            Some(Waiting {
+                ticket: None,
+                requester,
+                chain,
+            })
         } else {
             self.welcome(terms, &chain, requester.way, context);
             self.push(MembershipOutput::WriteRecordsFirst);
-            Some(Waiting { ticket: None, requester, chain })
+            Some(Waiting {
+                ticket: None,
+                requester,
+                chain,
+            })
         };
         self.issuer_state.used.retain(|used| !is_same(used));
-        self.issuer_state.used.push(UsedInvite { invite, node, until: now + ENROLMENT_LIFE, waiting });
+        self.issuer_state.used.push(UsedInvite {
+            invite,
+            node,
+            until: now + ENROLMENT_LIFE,
+            waiting,
+        });
     }
 
     /// Our own invite with this id, if it is for one machine.
     fn journal(&mut self, invite: &InviteId) -> Option<&mut IssuedInvite> {
-        self.invites.iter_mut().find(|issued| issued.id == *invite && issued.limit() == Some(1))
+        self.invites
+            .iter_mut()
+            .find(|issued| issued.id == *invite && issued.limit() == Some(1))
     }
 
-    pub(super) fn send_answer(&mut self, to: &Requester, answer: &Answer, context: &mut Context<'_>) {
-        let Some(key) = self.mac_key(&to.invite) else { return };
+    pub(super) fn send_answer(
+        &mut self,
+        to: &Requester,
+        answer: &Answer,
+        context: &mut Context<'_>,
+    ) {
+        let Some(key) = self.mac_key(&to.invite) else {
+            return;
+        };
         let body = seal_answer(&to.keys, answer, context.random.bytes());
-        self.answer(to.way, write_enrolment(4, &to.invite, to.conversation, &body, &key));
+        self.answer(
+            to.way,
+            write_enrolment(4, &to.invite, to.conversation, &body, &key),
+        );
     }
 
     /// Handles the result of a write. An enrolment that waits for it continues, or is rolled back.
@@ -346,28 +452,44 @@ impl Membership {
         now: Instant,
     ) {
         let waiting = self.issuer_state.used.iter_mut().find_map(|used| {
-            let waiting = used.waiting.take_if(|waiting| waiting.ticket == Some(ticket))?;
+            let waiting = used
+                .waiting
+                .take_if(|waiting| waiting.ticket == Some(ticket))?;
             used.until = now + ENROLMENT_LIFE;
             Some(waiting)
         });
-        let Some(Waiting { requester, chain, .. }) = waiting else { return };
+        let Some(Waiting {
+            requester, chain, ..
+        }) = waiting
+        else {
+            return;
+        };
         let Requester { invite, way, .. } = requester;
         let chain = self.members.best(&chain).clone();
         let node = chain.claims().node;
-        let Some(terms) = self.terms(&invite, context) else { return };
+        let Some(terms) = self.terms(&invite, context) else {
+            return;
+        };
         if !written {
-            self.issuer_state.used.retain(|used| (used.invite, used.node) != (invite, node));
+            self.issuer_state
+                .used
+                .retain(|used| (used.invite, used.node) != (invite, node));
             self.remove_mark(&invite);
             return self.send_answer(
                 &requester,
-                &Answer::Refused { refusal: self.inability(&terms) },
+                &Answer::Refused {
+                    refusal: self.inability(&terms),
+                },
                 context,
             );
         }
         if self.journal(&invite).is_some() {
             self.welcome(&terms, &chain, way, context);
         }
-        self.push(MembershipOutput::Event(Event::Enrolled(node, chain.claims().name.clone())));
+        self.push(MembershipOutput::Event(Event::Enrolled(
+            node,
+            chain.claims().name.clone(),
+        )));
         let answer = self.admission(&terms, &chain, way, context);
         self.send_answer(&requester, &answer, context);
         // Revoke the replaced node only now: it may be the member that relays the answer.
@@ -377,7 +499,9 @@ impl Membership {
     }
 
     fn remove_mark(&mut self, invite: &InviteId) {
-        let Some(issued) = self.journal(invite) else { return };
+        let Some(issued) = self.journal(invite) else {
+            return;
+        };
         issued.used_by = None;
         issued.chain = None;
         // Another write that contains the mark may have been queued in the meantime.
@@ -386,8 +510,15 @@ impl Membership {
     }
 
     /// The answer to a joiner that we have admitted.
-    fn admission(&self, terms: &Terms, chain: &Chain, way: JoinerPath, context: &Context<'_>) -> Answer {
-        let is_final = !chain.is_provisional() && (self.is_admin() || self.issued(&terms.id).is_some());
+    fn admission(
+        &self,
+        terms: &Terms,
+        chain: &Chain,
+        way: JoinerPath,
+        context: &Context<'_>,
+    ) -> Answer {
+        let is_final =
+            !chain.is_provisional() && (self.is_admin() || self.issued(&terms.id).is_some());
         if is_final {
             self.accepted(chain, self.relaying_members(context), way, context)
         } else {
@@ -413,7 +544,9 @@ impl Membership {
             policy_number: self.members.network.policy_number,
         };
 
-        while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some() {}
+        while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some()
+        {
+        }
         answer(&contacts)
     }
 
@@ -453,14 +586,22 @@ impl Membership {
             JoinerPath::Direct(remote) => remote.candidate(),
             JoinerPath::Through { .. } => None,
         };
-        self.push(MembershipOutput::Admitted { node: claims.node, noise_key: claims.noise_key, candidate });
+        self.push(MembershipOutput::Admitted {
+            node: claims.node,
+            noise_key: claims.noise_key,
+            candidate,
+        });
     }
 
     /// The credentials from used invites. An ephemeral member publishes its own for as long as it runs.
     pub(crate) fn issued_chains(&self) -> Vec<Chain> {
         let network = self.members.id();
         let chain = |issued: &IssuedInvite| Chain::verify(issued.chain.as_deref()?, &network).ok();
-        self.invites.iter().filter_map(chain).filter(|chain| !chain.claims().roles.is_ephemeral).collect()
+        self.invites
+            .iter()
+            .filter_map(chain)
+            .filter(|chain| !chain.claims().roles.is_ephemeral)
+            .collect()
     }
 
     /// Publishes a credential from a used invite again, if its record was lost in a restart.

@@ -29,11 +29,19 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Network, CommandError> {
         self.must_be_admin()?;
-        self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
+        self.members
+            .network
+            .root
+            .as_ref()
+            .ok_or(CommandError::NotRoot)?;
         let old = self.members.own().claims().clone();
         let claims = self.successor_claims(&old, next.node(), next.noise_key(), context);
         let chain = self.sign_claims(claims, next.binding(&self.members.id()), context)?;
-        Ok(Network { chain, replaces: Some(old.node), ..self.members.network.clone() })
+        Ok(Network {
+            chain,
+            replaces: Some(old.node),
+            ..self.members.network.clone()
+        })
     }
 
     /// Whether a node is known to hold the root key.
@@ -41,15 +49,30 @@ impl Membership {
         if node == self.members.own().claims().node {
             return self.members.network.root.is_some();
         }
-        let report = registry.get(&Key { kind: Kind::MachineReport, owner: node, name: String::new() });
+        let report = registry.get(&Key {
+            kind: Kind::MachineReport,
+            owner: node,
+            name: String::new(),
+        });
         let content = report.and_then(|record| record.content(&self.members.id()).ok());
-        matches!(content, Some(Content::MachineReport { has_root_key: true, .. }))
+        matches!(
+            content,
+            Some(Content::MachineReport {
+                has_root_key: true,
+                ..
+            })
+        )
     }
 
     /// Nodes that were replaced, by this one or with its invites.
     pub(crate) fn replaced_nodes(&self) -> Vec<NodeId> {
-        let used = self.invites.iter().filter(|invite| invite.used_by.is_some());
-        used.filter_map(|invite| invite.replaces).chain(self.members.network.replaces).collect()
+        let used = self
+            .invites
+            .iter()
+            .filter(|invite| invite.used_by.is_some());
+        used.filter_map(|invite| invite.replaces)
+            .chain(self.members.network.replaces)
+            .collect()
     }
 
     /// Whether a node is neither an admin, nor revoked by one.
@@ -59,7 +82,8 @@ impl Membership {
 
     /// Revokes one of [`Membership::replaced_nodes`], with the root key if it is an admin.
     pub(crate) fn revoke_replaced(&mut self, node: NodeId, context: &mut Context<'_>) {
-        let is_admin = Some(node) == self.members.network.replaces || self.members.has_admin_role(&node);
+        let is_admin =
+            Some(node) == self.members.network.replaces || self.members.has_admin_role(&node);
         if !self.members.is_revoked_by_others(&node, is_admin) {
             // This fails if we are no longer an admin. Our revocation would not count then.
             let _ = self.revoke_node(node, is_admin, context);
@@ -119,7 +143,13 @@ impl Membership {
         let selected = Selected::from(&own);
         let before = self.members.network.root.replace(root);
         if !own.roles.admin {
-            let admin = Claims { roles: Roles { admin: true, ..own.roles }, ..own };
+            let admin = Claims {
+                roles: Roles {
+                    admin: true,
+                    ..own.roles
+                },
+                ..own
+            };
             if let Err(error) = self.reissue(admin, context) {
                 self.members.network.root = before;
                 return Err(error);

@@ -5,7 +5,9 @@
 
 use super::{Context, Membership, MembershipOutput};
 use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};
-use crate::limits::{ENTRY_NODES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S};
+use crate::limits::{
+    ENTRY_NODES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S,
+};
 use crate::members::has_lease_ended;
 use crate::node::DhtEvent;
 use crate::peer::Peer;
@@ -46,39 +48,79 @@ impl Membership {
     }
 
     /// Starts a renewal if one is due.
-    pub(crate) fn review_lease(&mut self, listing: Option<Listing>, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn review_lease(
+        &mut self,
+        listing: Option<Listing>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
         if !self.is_public() || self.is_revoked || self.is_renewing() {
             return;
         }
         let chain = self.members.own();
-        let Claims { not_before_s, expires_s, roles, name, .. } = chain.claims();
+        let Claims {
+            not_before_s,
+            expires_s,
+            roles,
+            name,
+            ..
+        } = chain.claims();
         let left_s = expires_s.saturating_sub(context.network_s);
         let life_s = expires_s.saturating_sub(*not_before_s);
         let is_unlisted = roles.admission == Admission::Unlisted;
         let lacks_listing = listing == Some(Listing::Publisher) && is_unlisted;
         let is_void = self.members.signer_is_revoked(chain);
-        let must_renew_at_once =
-            (lacks_listing && self.lease.asked != listing) || (is_void && self.lease.failure.is_none());
-        let is_paused = self.lease.paused_until.is_some_and(|until| now < until) && !must_renew_at_once;
+        let must_renew_at_once = (lacks_listing && self.lease.asked != listing)
+            || (is_void && self.lease.failure.is_none());
+        let is_paused =
+            self.lease.paused_until.is_some_and(|until| now < until) && !must_renew_at_once;
         let is_large = self.settings().limit > PUBLIC_MEMBERS_DEFAULT;
-        let has_new_offer = is_large && is_unlisted && listing.is_some() && self.lease.asked.is_none();
-        let is_offer_due = has_new_offer && context.network_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
+        let has_new_offer =
+            is_large && is_unlisted && listing.is_some() && self.lease.asked.is_none();
+        let is_offer_due =
+            has_new_offer && context.network_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
         // If the lease seems to lie in the future, our clock cannot tell when it ends.
-        let is_due = left_s <= life_s / 2 || context.network_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;
+        let is_due =
+            left_s <= life_s / 2 || context.network_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;
         if is_paused || !(is_due || is_offer_due || lacks_listing || is_void) {
             return;
         }
         let may_move = self.lease.failure.is_some_and(|(error, _)| {
             matches!(error, JoinError::Refused(_)) || left_s <= life_s / 4 || lacks_listing
         });
-        let admin = chain.admin().map(|admin| admin.node).filter(|_| !may_move && !is_void);
-        let demoted = self.members.invited().filter(|it| self.members.is_demoted(&it.node));
-        let revoked =
-            self.members.revoked().filter(|it| it.roles.admin).chain(demoted).map(|it| it.node).collect();
-        let link = wire::Invite { addresses: vec![], ..self.link(context) };
-        let mut joiner =
-            Joiner::new(link, context.identity.clone(), name.clone(), false, context.random.bytes(), now);
-        joiner.handle_renewal(Renewal { chain: chain.clone(), listing, admin, revoked });
+        let admin = chain
+            .admin()
+            .map(|admin| admin.node)
+            .filter(|_| !may_move && !is_void);
+        let demoted = self
+            .members
+            .invited()
+            .filter(|it| self.members.is_demoted(&it.node));
+        let revoked = self
+            .members
+            .revoked()
+            .filter(|it| it.roles.admin)
+            .chain(demoted)
+            .map(|it| it.node)
+            .collect();
+        let link = wire::Invite {
+            addresses: vec![],
+            ..self.link(context)
+        };
+        let mut joiner = Joiner::new(
+            link,
+            context.identity.clone(),
+            name.clone(),
+            false,
+            context.random.bytes(),
+            now,
+        );
+        joiner.handle_renewal(Renewal {
+            chain: chain.clone(),
+            listing,
+            admin,
+            revoked,
+        });
         joiner.handle_entry_nodes(self.entry_nodes(admin, context).into_iter().rev());
         self.lease.attempt = Some((Box::new(joiner), now));
         self.lease.asked = listing;
@@ -87,14 +129,25 @@ impl Membership {
 
     /// The addresses of invited members and stored contacts, those of `admin` first.
     fn entry_nodes(&self, admin: Option<NodeId>, context: &mut Context<'_>) -> Vec<Remote> {
-        let others =
-            context.peers.keys().filter(|node| !self.members.is_public(node) && Some(**node) != admin);
-        let others = context.random.some_of(others.copied().collect(), ENTRY_NODES_MAX);
-        let peers = admin.iter().chain(&others).filter_map(|node| context.peers.get(node));
+        let others = context
+            .peers
+            .keys()
+            .filter(|node| !self.members.is_public(node) && Some(**node) != admin);
+        let others = context
+            .random
+            .some_of(others.copied().collect(), ENTRY_NODES_MAX);
+        let peers = admin
+            .iter()
+            .chain(&others)
+            .filter_map(|node| context.peers.get(node));
         let direct = |peer: &Peer| context.peers.direct_remote(&peer.node);
-        let remotes =
-            peers.flat_map(|peer| direct(peer).map_or_else(|| peer.paths.targets(), |remote| vec![remote]));
-        remotes.filter(Remote::is_direct).take(ENTRY_NODES_MAX).collect()
+        let remotes = peers.flat_map(|peer| {
+            direct(peer).map_or_else(|| peer.paths.targets(), |remote| vec![remote])
+        });
+        remotes
+            .filter(Remote::is_direct)
+            .take(ENTRY_NODES_MAX)
+            .collect()
     }
 
     pub(super) fn run_lease(&mut self, context: &mut Context<'_>, now: Instant) {
@@ -109,7 +162,9 @@ impl Membership {
                     return;
                 }
                 JoinOutput::Failed(error) => self.fail_attempt(error, context, now),
-                JoinOutput::Done(network, _) if self.is_useless(network.chain.claims(), context) => {
+                JoinOutput::Done(network, _)
+                    if self.is_useless(network.chain.claims(), context) =>
+                {
                     self.fail_attempt(JoinError::Unusable, context, now);
                 }
                 JoinOutput::Done(network, _) => {
@@ -124,11 +179,15 @@ impl Membership {
 
     /// Whether a new lease has already ended, and earlier than ours: the admin's clock is slow.
     fn is_useless(&self, lease: &Claims, context: &Context<'_>) -> bool {
-        has_lease_ended(lease, context.network_s) && lease.expires_s < self.members.own().claims().expires_s
+        has_lease_ended(lease, context.network_s)
+            && lease.expires_s < self.members.own().claims().expires_s
     }
 
     fn fail_attempt(&mut self, error: JoinError, context: &mut Context<'_>, now: Instant) {
-        let pause = self.lease.failure.map_or(LEASE_RETRY, |(_, last)| (last * 2).min(LEASE_PAUSE));
+        let pause = self
+            .lease
+            .failure
+            .map_or(LEASE_RETRY, |(_, last)| (last * 2).min(LEASE_PAUSE));
         self.lease.failure = Some((error, pause));
         self.end_attempt(now + context.random.jitter(pause));
     }
@@ -143,12 +202,15 @@ impl Membership {
     pub(crate) fn lease_problem(&self) -> Option<Problem> {
         let is_unlisted = self.members.own().claims().roles.admission == Admission::Unlisted;
         match self.lease.failure {
-            Some((JoinError::Refused(refusal), _)) => {
-                Some(Problem::RenewalRefused { reason: refusal.to_string() })
-            }
+            Some((JoinError::Refused(refusal), _)) => Some(Problem::RenewalRefused {
+                reason: refusal.to_string(),
+            }),
             Some((JoinError::Unusable, _)) => Some(Problem::RenewalInvalid),
             Some(_) => Some(Problem::RenewalUnanswered),
-            None if is_unlisted && self.lease.asked == Some(Listing::Publisher) && !self.is_renewing() => {
+            None if is_unlisted
+                && self.lease.asked == Some(Listing::Publisher)
+                && !self.is_renewing() =>
+            {
                 Some(Problem::TooManyPublishers)
             }
             None => None,

@@ -39,7 +39,11 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        let Enrolment { conversation, stage, .. } = *message;
+        let Enrolment {
+            conversation,
+            stage,
+            ..
+        } = *message;
         let bytes = [message.covered, &message.mac].concat();
         if !matches!(stage, 1 | 3) {
             return self
@@ -53,16 +57,34 @@ impl Membership {
         }
         // Admins relay too, so that a link with the address of one admin leads to the places of all.
         let own = context.identity.node();
-        let is_ready =
-            |admin: &&NodeId| **admin == own || context.peers.get(admin).is_some_and(Peer::is_connected);
-        let admins: Vec<NodeId> = self.settings().pools.iter().filter(is_ready).copied().collect();
+        let is_ready = |admin: &&NodeId| {
+            **admin == own || context.peers.get(admin).is_some_and(Peer::is_connected)
+        };
+        let admins: Vec<NodeId> = self
+            .settings()
+            .pools
+            .iter()
+            .filter(is_ready)
+            .copied()
+            .collect();
         let admin = admin_for(conversation, &admins)?;
         if admin == own {
             return self.take_application(message, JoinerPath::Direct(remote), context, now);
         }
         self.link_joiners.truncate(LINK_JOINERS_MAX - 1);
-        self.link_joiners.push_front(Relayed { admin, remote, conversation, stage });
-        self.send(admin, Message::Enrolment { joiner: Prefix::joiner_number(remote), bytes: bytes.into() });
+        self.link_joiners.push_front(Relayed {
+            admin,
+            remote,
+            conversation,
+            stage,
+        });
+        self.send(
+            admin,
+            Message::Enrolment {
+                joiner: Prefix::joiner_number(remote),
+                bytes: bytes.into(),
+            },
+        );
         Some(())
     }
 
@@ -75,12 +97,20 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        self.members.credentials(&from).filter(|claims| claims.roles.admission == Admission::Invited)?;
+        self.members
+            .credentials(&from)
+            .filter(|claims| claims.roles.admission == Admission::Invited)?;
         if matches!(message.stage, 1 | 3) {
-            context.limiter.take_share("relayed links", LINK_WITH_WORK).then_some(())?;
+            context
+                .limiter
+                .take_share("relayed links", LINK_WITH_WORK)
+                .then_some(())?;
             return self.take_application(
                 message,
-                JoinerPath::Through { member: from, joiner },
+                JoinerPath::Through {
+                    member: from,
+                    joiner,
+                },
                 context,
                 now,
             );
@@ -91,7 +121,10 @@ impl Membership {
         };
         let at = self.link_joiners.iter().position(is_answered)?;
         let remote = self.link_joiners.remove(at)?.remote;
-        self.push(MembershipOutput::Transmit { remote, bytes: [message.covered, &message.mac].concat() });
+        self.push(MembershipOutput::Transmit {
+            remote,
+            bytes: [message.covered, &message.mac].concat(),
+        });
         Some(())
     }
 }

@@ -34,7 +34,9 @@ struct Offered {
 
 impl Offers {
     pub(super) fn reserves_name(&self, name: &Name, except: &NodeId) -> bool {
-        self.0.iter().any(|offered| offered.name == *name && offered.node != *except)
+        self.0
+            .iter()
+            .any(|offered| offered.name == *name && offered.node != *except)
     }
 
     pub(super) fn forget(&mut self, now: Instant) {
@@ -46,7 +48,12 @@ impl Offers {
         if self.0.len() >= OFFERS_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Offered { node, name, address, until: now + ENROLMENT_LIFE });
+        self.0.push_back(Offered {
+            node,
+            name,
+            address,
+            until: now + ENROLMENT_LIFE,
+        });
     }
 }
 
@@ -78,25 +85,40 @@ impl Membership {
         if !is_member {
             self.check_use(terms, &node, context)?;
         }
-        let has_room =
-            terms.is_only_counted() || context.registry.has_room(Kind::Provisional, context.identity.node());
-        if !self.may_admit_provisionally(terms) || !has_room || self.provable_secret(terms, context).is_none()
+        let has_room = terms.is_only_counted()
+            || context
+                .registry
+                .has_room(Kind::Provisional, context.identity.node());
+        if !self.may_admit_provisionally(terms)
+            || !has_room
+            || self.provable_secret(terms, context).is_none()
         {
             return Err(EnrolmentRefusal::NeedsAdmin);
         }
         // An earlier date would give it precedence over other provisional members.
-        let is_recent =
-            |chain: &Chain| is_member || chain.claims().not_before_s + CLOCK_SKEW_S >= context.network_s;
+        let is_recent = |chain: &Chain| {
+            is_member || chain.claims().not_before_s + CLOCK_SKEW_S >= context.network_s
+        };
         if let Some(chain) =
             shown.filter(|chain| is_recent(chain) && self.is_free(chain, terms, joiner, context))
         {
-            self.offers.reserve(node, chain.claims().name.clone(), chain.claims().ipv4.addr(), now);
+            self.offers.reserve(
+                node,
+                chain.claims().name.clone(),
+                chain.claims().ipv4.addr(),
+                now,
+            );
             return Ok(Decision::Admit(Box::new(chain)));
         }
         let name = self.name_for(terms.name.as_ref(), joiner, context)?;
-        let address =
-            self.address_for(terms, &node, terms.address()).ok_or(EnrolmentRefusal::AddressTaken)?;
-        let made = &self.members.invite(&terms.id).ok_or(EnrolmentRefusal::NeedsAdmin)?.made;
+        let address = self
+            .address_for(terms, &node, terms.address())
+            .ok_or(EnrolmentRefusal::AddressTaken)?;
+        let made = &self
+            .members
+            .invite(&terms.id)
+            .ok_or(EnrolmentRefusal::NeedsAdmin)?
+            .made;
         let offer = Offer {
             maker: made.maker.encode().into(),
             terms: made.terms.bytes().to_vec().into(),
@@ -109,29 +131,58 @@ impl Membership {
     }
 
     /// Whether we could offer the name and the address in a chain. Another member may have offered them.
-    fn is_free(&self, chain: &Chain, terms: &Terms, joiner: &Request, context: &Context<'_>) -> bool {
+    fn is_free(
+        &self,
+        chain: &Chain,
+        terms: &Terms,
+        joiner: &Request,
+        context: &Context<'_>,
+    ) -> bool {
         let claims = chain.claims();
-        let exact = Request { name: claims.name.clone(), requires_exact_name: true, ..joiner.clone() };
+        let exact = Request {
+            name: claims.name.clone(),
+            requires_exact_name: true,
+            ..joiner.clone()
+        };
         self.name_for(terms.name.as_ref(), &exact, context).is_ok()
-            && self.address_for(terms, &joiner.node, Some(claims.ipv4.addr())).is_some()
+            && self
+                .address_for(terms, &joiner.node, Some(claims.ipv4.addr()))
+                .is_some()
     }
 
     /// The requested address if it is free, or else one that a node in another partition is unlikely to choose too.
-    fn address_for(&self, terms: &Terms, node: &NodeId, requested: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
-        let present = self.members.credentials(node).map(|claims| claims.ipv4.addr());
-        if let Some(address) = requested.or(present).filter(|address| self.has_address(node, *address)) {
+    fn address_for(
+        &self,
+        terms: &Terms,
+        node: &NodeId,
+        requested: Option<Ipv4Addr>,
+    ) -> Option<Ipv4Addr> {
+        let present = self
+            .members
+            .credentials(node)
+            .map(|claims| claims.ipv4.addr());
+        if let Some(address) = requested
+            .or(present)
+            .filter(|address| self.has_address(node, *address))
+        {
             return Some(address);
         }
         let mut taken = taken(&self.members, &self.invites, Some(&terms.id));
         let of_others = self.offers.0.iter().filter(|offered| offered.node != *node);
-        taken.addresses.extend(of_others.map(|offered| offered.address));
+        taken
+            .addresses
+            .extend(of_others.map(|offered| offered.address));
         let range = self.members.range();
         if requested.is_some() {
             return allocate_ipv4(range, &taken, requested).ok();
         }
-        let free: Vec<Ipv4Addr> =
-            range.hosts().filter(|it| !taken.holds(it)).take(OFFERED_ADDRESSES).collect();
-        free.get(usize::from(node.0[0]).checked_rem(free.len())?).copied()
+        let free: Vec<Ipv4Addr> = range
+            .hosts()
+            .filter(|it| !taken.holds(it))
+            .take(OFFERED_ADDRESSES)
+            .collect();
+        free.get(usize::from(node.0[0]).checked_rem(free.len())?)
+            .copied()
     }
 
     /// A network secret that the joiner can check: ours with the record of its epoch, or the one in the terms.
@@ -142,18 +193,31 @@ impl Membership {
     ) -> Option<(&'a NetworkSecret, Option<&'a Record>)> {
         let secrets = &self.members.network.secrets;
         let own = self.commitment().to_string();
-        let record = context.registry.of_kind(Kind::Epoch).find(|record| record.body().name == own);
+        let record = context
+            .registry
+            .of_kind(Kind::Epoch)
+            .find(|record| record.body().name == own);
         if record.is_some() && secrets.current().epoch() >= terms.epoch {
             return Some((secrets.current(), record));
         }
         let network = self.members.id();
-        secrets.all().find(|secret| Commitment::of(&network, secret) == terms.commitment).map(|it| (it, None))
+        secrets
+            .all()
+            .find(|secret| Commitment::of(&network, secret) == terms.commitment)
+            .map(|it| (it, None))
     }
 
     /// The answer to a joiner that we have admitted provisionally, with as many contacts as fit.
-    pub(super) fn provisional_answer(&self, terms: &Terms, way: JoinerPath, context: &Context<'_>) -> Answer {
+    pub(super) fn provisional_answer(
+        &self,
+        terms: &Terms,
+        way: JoinerPath,
+        context: &Context<'_>,
+    ) -> Answer {
         let Some((secret, record)) = self.provable_secret(terms, context) else {
-            return Answer::Refused { refusal: EnrolmentRefusal::NeedsAdmin };
+            return Answer::Refused {
+                refusal: EnrolmentRefusal::NeedsAdmin,
+            };
         };
         let mut contacts = self.contacts_among(self.relaying_members(context), way, context);
         let answer = |contacts: &[Contact]| Answer::Provisional {
@@ -162,7 +226,9 @@ impl Membership {
             record: record.map(|record| record.bytes().to_vec().into()),
             contacts: contacts.to_vec(),
         };
-        while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some() {}
+        while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some()
+        {
+        }
         answer(&contacts)
     }
 }

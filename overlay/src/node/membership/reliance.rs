@@ -25,7 +25,9 @@ use wire::{Chain, Claims, Kind, NodeId, Record};
 impl Membership {
     /// Reads our reliances from our log.
     pub(crate) fn restore_reliances(&mut self, context: &Context<'_>) {
-        let records = context.registry.of_owner(Kind::LogEntry, context.identity.node());
+        let records = context
+            .registry
+            .of_owner(Kind::LogEntry, context.identity.node());
         let mut entries: Vec<LogEntry> = records.filter_map(Record::log_entry).collect();
         entries.sort_by_key(|entry| entry.number);
         for entry in entries {
@@ -54,15 +56,29 @@ impl Membership {
 
     /// The signer of a node's credential, and the present admins that have signed another one for it.
     pub(super) fn signers_of(&self, node: &NodeId, context: &Context<'_>) -> BTreeSet<NodeId> {
-        let admins = self.members.iter().filter(|claims| claims.roles.admin).map(|claims| claims.node);
-        let signer = self.members.chain(node).and_then(Chain::admin).map(|admin| admin.node);
-        admins.filter(|admin| has_signed(*admin, node, context)).chain(signer).collect()
+        let admins = self
+            .members
+            .iter()
+            .filter(|claims| claims.roles.admin)
+            .map(|claims| claims.node);
+        let signer = self
+            .members
+            .chain(node)
+            .and_then(Chain::admin)
+            .map(|admin| admin.node);
+        admins
+            .filter(|admin| has_signed(*admin, node, context))
+            .chain(signer)
+            .collect()
     }
 
     /// Whether we may sign another credential on the word of this admin.
     pub(super) fn may_rely_on(&self, admin: NodeId, context: &Context<'_>) -> bool {
         let since_s = context.network_s.saturating_sub(INVITE_MEMORY_S);
-        let recent = self.reliances.iter().filter(|it| it.admin == admin && it.at_s > since_s);
+        let recent = self
+            .reliances
+            .iter()
+            .filter(|it| it.admin == admin && it.at_s > since_s);
         recent.count() < RELIANCES_PER_ADMIN
     }
 
@@ -75,8 +91,14 @@ impl Membership {
             return;
         }
         // The admin can invent nodes that vote the network time back.
-        let reliance = Reliance { node: claims.node, admin, at_s: context.network_s.max(context.system_s) };
-        self.push(MembershipOutput::Log(reliance.action(&claims.name, &self.members.name_of(&admin))));
+        let reliance = Reliance {
+            node: claims.node,
+            admin,
+            at_s: context.network_s.max(context.system_s),
+        };
+        self.push(MembershipOutput::Log(
+            reliance.action(&claims.name, &self.members.name_of(&admin)),
+        ));
         if self.reliances.len() >= RELIANCES_MAX {
             self.reliances.remove(0);
         }
@@ -86,32 +108,60 @@ impl Membership {
     /// The credentials that an admin has signed, and those that third admins have signed on its word.
     pub(crate) fn chains_resting_on(&self, admin: NodeId, registry: &Registry) -> Vec<Chain> {
         let own = self.members.own().claims().node;
-        let entries = registry.of_kind(Kind::LogEntry).filter_map(Record::log_entry);
+        let entries = registry
+            .of_kind(Kind::LogEntry)
+            .filter_map(Record::log_entry);
         let reliances = entries.filter_map(|entry| Reliance::of(&entry.change));
-        let nodes: BTreeSet<NodeId> = reliances.filter(|it| it.admin == admin).map(|it| it.node).collect();
+        let nodes: BTreeSet<NodeId> = reliances
+            .filter(|it| it.admin == admin)
+            .map(|it| it.node)
+            .collect();
         let is_of_third = |chain: &&Chain| {
-            let signer = chain.admin().filter(|_| !chain.is_provisional() && !self.members.is_revoked(chain));
+            let signer = chain
+                .admin()
+                .filter(|_| !chain.is_provisional() && !self.members.is_revoked(chain));
             signer.is_some_and(|signer| ![admin, own].contains(&signer.node))
         };
-        let of_thirds = nodes.iter().filter_map(|node| self.members.chain(node)).filter(is_of_third);
-        self.members.chains_signed_by(admin).into_iter().chain(of_thirds.cloned()).collect()
+        let of_thirds = nodes
+            .iter()
+            .filter_map(|node| self.members.chain(node))
+            .filter(is_of_third);
+        self.members
+            .chains_signed_by(admin)
+            .into_iter()
+            .chain(of_thirds.cloned())
+            .collect()
     }
 
     /// Returns the members for which we have relied on an admin after its end, unless they were taken over. The evidence
     /// for that does not last, so our log notes it.
     pub(super) fn review_reliances(&mut self, context: &Context<'_>) -> BTreeSet<NodeId> {
-        let admins: BTreeSet<NodeId> = self.reliances.iter().map(|reliance| reliance.admin).collect();
-        let former = admins.into_iter().filter(|admin| !self.members.is_admin(admin));
-        let ends: BTreeMap<NodeId, u64> =
-            former.filter_map(|it| Some((it, self.end_of(it, context)?))).collect();
+        let admins: BTreeSet<NodeId> = self
+            .reliances
+            .iter()
+            .map(|reliance| reliance.admin)
+            .collect();
+        let former = admins
+            .into_iter()
+            .filter(|admin| !self.members.is_admin(admin));
+        let ends: BTreeMap<NodeId, u64> = former
+            .filter_map(|it| Some((it, self.end_of(it, context)?)))
+            .collect();
         let is_late = |it: &&Reliance| ends.get(&it.admin).is_some_and(|end_s| it.at_s > *end_s);
-        let late: BTreeMap<NodeId, NodeId> =
-            self.reliances.iter().filter(is_late).map(|it| (it.node, it.admin)).collect();
+        let late: BTreeMap<NodeId, NodeId> = self
+            .reliances
+            .iter()
+            .filter(is_late)
+            .map(|it| (it.node, it.admin))
+            .collect();
         let mut unfounded = BTreeSet::new();
         for (node, admin) in late {
             if self.was_taken_over(&node, admin, context) {
                 self.reliances.retain(|reliance| reliance.node != node);
-                self.push(MembershipOutput::Log(log::reliance::kept(node, &self.members.name_of(&node))));
+                self.push(MembershipOutput::Log(log::reliance::kept(
+                    node,
+                    &self.members.name_of(&node),
+                )));
             } else if self.is_revocable_member(&node) {
                 unfounded.insert(node);
             }
@@ -128,7 +178,11 @@ impl Membership {
             content => matches!(content, Ok(Content::Revocation { by_root: true, .. })),
         };
         let records = [Kind::Demotion, Kind::Revocation].map(|kind| context.registry.of_kind(kind));
-        let ends = records.into_iter().flatten().filter(|record| record.body().name == name).filter(is_end);
+        let ends = records
+            .into_iter()
+            .flatten()
+            .filter(|record| record.body().name == name)
+            .filter(is_end);
         ends.map(|record| record.body().not_before_s).min()
     }
 
@@ -136,16 +190,33 @@ impl Membership {
     fn was_taken_over(&self, node: &NodeId, former: NodeId, context: &Context<'_>) -> bool {
         // Older versions do not report that they hold the root key.
         let has_revoked = |owner| {
-            let key = Key { kind: Kind::Revocation, owner, name: former.to_string() };
+            let key = Key {
+                kind: Kind::Revocation,
+                owner,
+                name: former.to_string(),
+            };
             owner != former && context.registry.get(&key).is_some()
         };
-        let admins = self.members.chains().map(Chain::claims).filter(|claims| claims.roles.admin);
-        let mut signers = admins.map(|claims| claims.node).filter(|admin| has_signed(*admin, node, context));
+        let admins = self
+            .members
+            .chains()
+            .map(Chain::claims)
+            .filter(|claims| claims.roles.admin);
+        let mut signers = admins
+            .map(|claims| claims.node)
+            .filter(|admin| has_signed(*admin, node, context));
         signers.any(|admin| has_revoked(admin) || self.holds_root_key(admin, context.registry))
     }
 }
 
 /// Whether we hold a credential that an admin has signed for a node.
 pub(super) fn has_signed(admin: NodeId, node: &NodeId, context: &Context<'_>) -> bool {
-    context.registry.get(&Key { kind: Kind::Reissue, owner: admin, name: node.to_string() }).is_some()
+    context
+        .registry
+        .get(&Key {
+            kind: Kind::Reissue,
+            owner: admin,
+            name: node.to_string(),
+        })
+        .is_some()
 }

@@ -52,8 +52,12 @@ impl Membership {
                 if (1..=RENAME_PAUSE_S).contains(&pause_s) {
                     return Err(CommandError::RenamedRecently(pause_s));
                 }
-                self.wanted_name =
-                    Some(WantedName { name, asked: 0, next: now, until: now + RENAME_TIMEOUT });
+                self.wanted_name = Some(WantedName {
+                    name,
+                    asked: 0,
+                    next: now,
+                    until: now + RENAME_TIMEOUT,
+                });
             }
             reissued => reissued?,
         }
@@ -80,19 +84,32 @@ impl Membership {
             .former_name
             .as_ref()
             .filter(|former| former.name != *name && context.network_s < former.until_s);
-        if let Some(former) = former.filter(|former| self.members.policy_names.contains(&former.name)) {
+        if let Some(former) =
+            former.filter(|former| self.members.policy_names.contains(&former.name))
+        {
             return Err(CommandError::FormerNameInPolicy(former.name.clone()));
         }
-        let was_its_own = claims.former_name.as_ref().is_some_and(|former| former.name == *name);
+        let was_its_own = claims
+            .former_name
+            .as_ref()
+            .is_some_and(|former| former.name == *name);
         let user = context.naming.user_of_name(name, &self.members);
         let is_others = user.is_some_and(|user| user != claims.node);
-        if was_its_own && !is_others { Ok(()) } else { self.must_be_free(name, context) }
+        if was_its_own && !is_others {
+            Ok(())
+        } else {
+            self.must_be_free(name, context)
+        }
     }
 
     /// Handles a member's request for another name. If the name is not available, there is no answer: the member has
     /// already checked that itself.
     pub(crate) fn handle_rename(&mut self, node: NodeId, name: Name, context: &mut Context<'_>) {
-        let Some(claims) = self.members.chain(&node).map(|chain| chain.claims().clone()) else {
+        let Some(claims) = self
+            .members
+            .chain(&node)
+            .map(|chain| chain.claims().clone())
+        else {
             return;
         };
         let network_s = context.network_s;
@@ -109,18 +126,30 @@ impl Membership {
 
     /// Asks the next admin for the new name, until we have it or [`RENAME_TIMEOUT`] is over.
     pub(super) fn run_renaming(&mut self, context: &Context<'_>, now: Instant) {
-        let Some(mut wanted) = self.wanted_name.take_if(|wanted| now >= wanted.next) else { return };
+        let Some(mut wanted) = self.wanted_name.take_if(|wanted| now >= wanted.next) else {
+            return;
+        };
         let own = self.members.own().claims();
         if own.name == wanted.name || now >= wanted.until {
             return;
         }
         let is_other = |claims: &&Claims| claims.roles.admin && claims.node != own.node;
-        let mut admins: Vec<NodeId> = self.members.iter().filter(is_other).map(|c| c.node).collect();
+        let mut admins: Vec<NodeId> = self
+            .members
+            .iter()
+            .filter(is_other)
+            .map(|c| c.node)
+            .collect();
         let is_connected = |node: &NodeId| context.peers.get(node).is_some_and(Peer::is_connected);
         admins.sort_by_key(|node| !is_connected(node));
         if let Some(admin) = admins.get(wanted.asked % admins.len().max(1)).copied() {
             self.push(MembershipOutput::NeedSession(admin));
-            self.send(admin, Message::Rename { name: wanted.name.clone() });
+            self.send(
+                admin,
+                Message::Rename {
+                    name: wanted.name.clone(),
+                },
+            );
         }
         wanted.asked += 1;
         wanted.next = now + RENAME_RETRY_INTERVAL;
@@ -130,13 +159,22 @@ impl Membership {
 
 /// Seconds until admins rename this member on its request again.
 fn pause_left_s(claims: &Claims, unix_s: u64) -> u64 {
-    let Some(former) = &claims.former_name else { return 0 };
+    let Some(former) = &claims.former_name else {
+        return 0;
+    };
     let renamed_s = former.until_s.saturating_sub(FORMER_NAME_LIFE_S);
     (renamed_s + RENAME_PAUSE_S).saturating_sub(unix_s)
 }
 
 /// Claims with another name. The current one becomes the former name.
 pub(super) fn renamed(claims: Claims, name: Name, unix_s: u64) -> Claims {
-    let former = FormerName { name: claims.name.clone(), until_s: unix_s + FORMER_NAME_LIFE_S };
-    Claims { name, former_name: Some(former), ..claims }
+    let former = FormerName {
+        name: claims.name.clone(),
+        until_s: unix_s + FORMER_NAME_LIFE_S,
+    };
+    Claims {
+        name,
+        former_name: Some(former),
+        ..claims
+    }
 }

@@ -5,7 +5,9 @@
 //! node that does not answer loses its rank for a while.
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{ADMIN_CALL_TIME, ADMINS_CALLED_MAX, ENROLMENT_LIFE, LAN_RESPONDERS, RESPONDER_PATIENCE};
+use crate::limits::{
+    ADMIN_CALL_TIME, ADMINS_CALLED_MAX, ENROLMENT_LIFE, LAN_RESPONDERS, RESPONDER_PATIENCE,
+};
 use crate::members::{KnownInvite, may_admit};
 use crate::peer::Peer;
 use std::collections::BTreeMap;
@@ -28,7 +30,8 @@ pub(super) struct Responders {
 
 impl Responders {
     pub(super) fn handle_relayed(&mut self, responder: NodeId, now: Instant) {
-        self.unanswered.retain(|_, since| now < *since + ENROLMENT_LIFE);
+        self.unanswered
+            .retain(|_, since| now < *since + ENROLMENT_LIFE);
         self.unanswered.entry(responder).or_insert(now);
     }
 
@@ -61,13 +64,18 @@ impl Membership {
         now: Instant,
     ) -> Option<NodeId> {
         let invite = self.answerable(&message.invite);
-        let Some((invite, routing)) = invite.zip(Routing::of(message.conversation, message.body)) else {
+        let Some((invite, routing)) = invite.zip(Routing::of(message.conversation, message.body))
+        else {
             // The joiner or the issuer has an older version, so only the issuer will do.
-            let issuer = self.relay.issuer_of(&message.invite).or(invite.map(KnownInvite::maker))?;
+            let issuer = self
+                .relay
+                .issuer_of(&message.invite)
+                .or(invite.map(KnownInvite::maker))?;
             return context.peers.get(&issuer)?.is_connected().then_some(issuer);
         };
         let responder = self.first_responder(invite, routing, context, now);
-        (self.members.is_admin(&responder) || self.has_called_admins(context, now)).then_some(responder)
+        (self.members.is_admin(&responder) || self.has_called_admins(context, now))
+            .then_some(responder)
     }
 
     fn first_responder(
@@ -78,26 +86,48 @@ impl Membership {
         now: Instant,
     ) -> NodeId {
         let own = self.members.own();
-        let peers = context.peers.connected().filter(|peer| peer.revision() >= Some(Revision::SIXTH));
-        let chains = peers.filter_map(|peer| self.members.chain(&peer.node)).filter(|chain| may_admit(chain));
-        let eligible = chains.filter(|chain| routing == Routing::Ranked || chain.claims().roles.admin);
-        let answering = eligible.filter(|chain| !self.responders.is_silent(&chain.claims().node, now));
-        let rank = |claims: &wire::Claims| (claims.node != invite.maker(), claims.precedence(), claims.node);
-        let (.., first) = answering.map(|chain| rank(chain.claims())).fold(rank(own.claims()), Ord::min);
+        let peers = context
+            .peers
+            .connected()
+            .filter(|peer| peer.revision() >= Some(Revision::SIXTH));
+        let chains = peers
+            .filter_map(|peer| self.members.chain(&peer.node))
+            .filter(|chain| may_admit(chain));
+        let eligible =
+            chains.filter(|chain| routing == Routing::Ranked || chain.claims().roles.admin);
+        let answering =
+            eligible.filter(|chain| !self.responders.is_silent(&chain.claims().node, now));
+        let rank = |claims: &wire::Claims| {
+            (
+                claims.node != invite.maker(),
+                claims.precedence(),
+                claims.node,
+            )
+        };
+        let (.., first) = answering
+            .map(|chain| rank(chain.claims()))
+            .fold(rank(own.claims()), Ord::min);
         first
     }
 
     /// Connects to admins: a large network keeps few sessions. Returns whether they have had the time to answer.
     fn has_called_admins(&mut self, context: &Context<'_>, now: Instant) -> bool {
         let is_absent = |node: &NodeId| !context.peers.get(node).is_some_and(Peer::is_connected);
-        let admins = self.members.iter().filter(|claims| claims.roles.admin).map(|claims| claims.node);
+        let admins = self
+            .members
+            .iter()
+            .filter(|claims| claims.roles.admin)
+            .map(|claims| claims.node);
         let absent: Vec<NodeId> = admins.filter(is_absent).take(ADMINS_CALLED_MAX).collect();
         if absent.is_empty() {
             return true;
         }
-        self.responders.admins_called.take_if(|at| now >= *at + ENROLMENT_LIFE * 3);
+        self.responders
+            .admins_called
+            .take_if(|at| now >= *at + ENROLMENT_LIFE * 3);
         if self.responders.admins_called.is_none() {
-            self.outputs.extend(absent.into_iter().map(MembershipOutput::NeedSession));
+            self.outputs
+                .extend(absent.into_iter().map(MembershipOutput::NeedSession));
         }
         now >= *self.responders.admins_called.get_or_insert(now) + ADMIN_CALL_TIME
     }
@@ -108,7 +138,10 @@ impl Membership {
         if self.issued(invite).is_some() || self.members.invite(invite).is_none() {
             return true;
         }
-        let addresses = context.peers.connected().filter_map(|peer| peer.paths.primary()?.address());
+        let addresses = context
+            .peers
+            .connected()
+            .filter_map(|peer| peer.paths.primary()?.address());
         let neighbours = addresses.filter(|address| is_private(address.ip())).count();
         context.random.u32() as usize % (neighbours + 1) < LAN_RESPONDERS
     }
@@ -122,12 +155,19 @@ impl Membership {
                 && (self.is_admin() || self.may_admit_provisionally(invite.terms()))
                 && self.first_responder(invite, Routing::Ranked, context, now) == own
         };
-        let invites = self.members.invites().filter(|_| self.may_admit()).filter(is_ours);
+        let invites = self
+            .members
+            .invites()
+            .filter(|_| self.may_admit())
+            .filter(is_ours);
         self.responders.stand_ins = invites.map(|invite| invite.terms().id).collect();
     }
 
     /// The invites whose joiners we meet in the DHT instead of their issuers, with their MAC keys.
     pub(crate) fn stand_ins(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        self.responders.stand_ins.iter().filter_map(|id| Some((*id, self.answerable(id)?.mac_key?)))
+        self.responders
+            .stand_ins
+            .iter()
+            .filter_map(|id| Some((*id, self.answerable(id)?.mac_key?)))
     }
 }

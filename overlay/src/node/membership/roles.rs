@@ -19,19 +19,37 @@ impl Membership {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }
-        self.members.network.root.as_ref().map(drop).ok_or(CommandError::NotRoot)
+        self.members
+            .network
+            .root
+            .as_ref()
+            .map(drop)
+            .ok_or(CommandError::NotRoot)
     }
 
     /// Makes the admin with these claims a member.
-    pub(crate) fn demote(&mut self, mut claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
+    pub(crate) fn demote(
+        &mut self,
+        mut claims: Claims,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
         let node = claims.node;
         let serial = claims.serial.saturating_add(DEMOTION_SERIAL_STEP);
         claims.roles.admin = false;
         let chain = self.sign_next(claims, context)?;
         self.take_over(node, context);
-        let key = Key { kind: Kind::Demotion, owner: NodeId(*chain.root()), name: node.to_string() };
+        let key = Key {
+            kind: Kind::Demotion,
+            owner: NodeId(*chain.root()),
+            name: node.to_string(),
+        };
         self.publish(Content::Demotion { serial, chain }, key, true);
-        if context.registry.of_owner(Kind::Epoch, node).next().is_some() {
+        if context
+            .registry
+            .of_owner(Kind::Epoch, node)
+            .next()
+            .is_some()
+        {
             // Machines that are off cannot learn the current secret without a valid record of its epoch.
             self.push(MembershipOutput::Continue(Step::BeginEpoch));
         }
@@ -55,7 +73,12 @@ impl Membership {
     /// subnet. The next review forgets them again.
     fn recall_restricted(&mut self, admin: NodeId, context: &Context<'_>) {
         let network = self.members.id();
-        let lasting = || context.registry.of_kind(Kind::Reissue).filter(|record| record.ttl().is_none());
+        let lasting = || {
+            context
+                .registry
+                .of_kind(Kind::Reissue)
+                .filter(|record| record.ttl().is_none())
+        };
         let of_admin = lasting().filter(|record| record.body().owner == admin);
         let nodes: BTreeSet<&String> = of_admin.map(|record| &record.body().name).collect();
         // Another admin may have signed a later one.

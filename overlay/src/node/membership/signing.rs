@@ -49,7 +49,9 @@ impl Membership {
     /// The date for credentials that we sign. An earlier date gives precedence for names and addresses, so a slow clock
     /// must not put it before our own.
     pub(super) fn signing_time_s(&self, context: &Context<'_>) -> u64 {
-        context.network_s.max(self.members.own().claims().not_before_s)
+        context
+            .network_s
+            .max(self.members.own().claims().not_before_s)
     }
 
     /// Signs claims: for admins with the root key, for members with our own key.
@@ -64,21 +66,44 @@ impl Membership {
             return Err(CommandError::EphemeralAdmin);
         }
         let chain = if claims.roles.admin {
-            let root = self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
+            let root = self
+                .members
+                .network
+                .root
+                .as_ref()
+                .ok_or(CommandError::NotRoot)?;
             Chain::of_root(claims, binding, root)
         } else {
-            self.members.own().extend(claims, binding, &context.identity.signing)?
+            self.members
+                .own()
+                .extend(claims, binding, &context.identity.signing)?
         };
         // An admin's credential is included in each one that the admin signs, so it may use only half of the length.
-        let length_max = if chain.claims().roles.admin { CHAIN_LENGTH_MAX / 2 } else { CHAIN_LENGTH_MAX };
-        if chain.encode().len() > length_max { Err(CommandError::TooLong) } else { Ok(chain) }
+        let length_max = if chain.claims().roles.admin {
+            CHAIN_LENGTH_MAX / 2
+        } else {
+            CHAIN_LENGTH_MAX
+        };
+        if chain.encode().len() > length_max {
+            Err(CommandError::TooLong)
+        } else {
+            Ok(chain)
+        }
     }
 
     /// Issues and publishes a new credential for a member, with these claims and the next serial.
-    pub(crate) fn reissue(&mut self, claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
+    pub(crate) fn reissue(
+        &mut self,
+        claims: Claims,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
         let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
         let node = claims.node;
-        let invite = self.members.chain(&node).and_then(Chain::terms).map(|terms| terms.id);
+        let invite = self
+            .members
+            .chain(&node)
+            .and_then(Chain::terms)
+            .map(|terms| terms.id);
         let chain = self.sign_next(claims, context)?;
         self.publish_chain(chain);
         if let Some(invite) = invite {
@@ -90,14 +115,22 @@ impl Membership {
     }
 
     /// Signs a member's next credential, with these claims.
-    pub(super) fn sign_next(&self, mut claims: Claims, context: &Context<'_>) -> Result<Chain, CommandError> {
+    pub(super) fn sign_next(
+        &self,
+        mut claims: Claims,
+        context: &Context<'_>,
+    ) -> Result<Chain, CommandError> {
         if claims.roles.is_public() {
             return Err(CommandError::Public(claims.name));
         }
         let unix_s = self.signing_time_s(context);
-        claims.former_name.take_if(|former| context.network_s >= former.until_s);
+        claims
+            .former_name
+            .take_if(|former| context.network_s >= former.until_s);
         if claims.roles.admin {
-            claims.serial = claims.serial.max(self.members.demotion_serial(&claims.node).unwrap_or(0));
+            claims.serial = claims
+                .serial
+                .max(self.members.demotion_serial(&claims.node).unwrap_or(0));
         }
         if claims.roles.is_provisional {
             // The node has chosen these itself, and they decide who keeps a name.
@@ -117,7 +150,11 @@ impl Membership {
             // It must rank before any machine that had this name or address earlier, and returns.
             claims.not_before_s = unix_s;
         }
-        if self.members.objection(known).is_some_and(|objection| objection != Objection::Displaced) {
+        if self
+            .members
+            .objection(known)
+            .is_some_and(|objection| objection != Objection::Displaced)
+        {
             return Err(no_such_node());
         }
         self.sign_claims(claims, known.binding(), context)
@@ -126,25 +163,43 @@ impl Membership {
     /// Publishes a credential that we have signed. Its node needs it, and all others must know the owner of the
     /// address.
     pub(super) fn publish_chain(&mut self, chain: Chain) {
-        let signer = chain.admin().map_or(NodeId(*chain.root()), |admin| admin.node);
-        let key = Key { kind: Kind::Reissue, owner: signer, name: chain.claims().node.to_string() };
+        let signer = chain
+            .admin()
+            .map_or(NodeId(*chain.root()), |admin| admin.node);
+        let key = Key {
+            kind: Kind::Reissue,
+            owner: signer,
+            name: chain.claims().node.to_string(),
+        };
         self.publish(Content::Reissue { chain }, key, true);
     }
 
     /// Finds a node that this admin may try to revoke.
-    pub(crate) fn select_revocable(&self, selector: &str, naming: &Naming) -> Result<Selected, CommandError> {
+    pub(crate) fn select_revocable(
+        &self,
+        selector: &str,
+        naming: &Naming,
+    ) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
         // Include admins that have left: their signatures stay valid until the root key revokes them.
         let selected = self
             .select_or_departed(selector, naming, |claims| claims.roles.admin)
-            .or_else(|error| self.select_unlisted(selector).or(self.select_unknown(selector)).ok_or(error))?;
+            .or_else(|error| {
+                self.select_unlisted(selector)
+                    .or(self.select_unknown(selector))
+                    .ok_or(error)
+            })?;
         if selected.node == self.members.own().claims().node {
             return Err(CommandError::Oneself(selected.name));
         }
         Ok(selected)
     }
 
-    pub(crate) fn revoke(&mut self, node: NodeId, context: &Context<'_>) -> Result<(), CommandError> {
+    pub(crate) fn revoke(
+        &mut self,
+        node: NodeId,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
         // For older nodes, a demoted admin is still an admin, which only the root key can revoke.
         let needs_root_key = self.members.has_admin_role(&node)
             || (self.members.is_demoted(&node) && self.members.network.root.is_some());
@@ -159,7 +214,11 @@ impl Membership {
     ) -> Result<(), CommandError> {
         self.must_be_admin()?;
         if is_admin {
-            self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
+            self.members
+                .network
+                .root
+                .as_ref()
+                .ok_or(CommandError::NotRoot)?;
             self.take_over(node, context);
         }
         self.publish_revocation(node, is_admin);
@@ -169,9 +228,21 @@ impl Membership {
 
     pub(super) fn publish_revocation(&mut self, node: NodeId, by_root: bool) {
         let by = self.members.own().clone();
-        let key = Key { kind: Kind::Revocation, owner: by.claims().node, name: node.to_string() };
+        let key = Key {
+            kind: Kind::Revocation,
+            owner: by.claims().node,
+            name: node.to_string(),
+        };
         let by_root = by_root && self.members.network.root.is_some();
-        self.publish(Content::Revocation { node, by: Box::new(by), by_root }, key, by_root);
+        self.publish(
+            Content::Revocation {
+                node,
+                by: Box::new(by),
+                by_root,
+            },
+            key,
+            by_root,
+        );
     }
 
     pub(crate) fn leave(

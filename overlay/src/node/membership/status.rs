@@ -21,19 +21,32 @@ impl Membership {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }
-        let is_admin = self.members.own().claims().roles.admin || self.members.network.root.is_some();
-        if is_admin { Ok(()) } else { Err(CommandError::NotAdmin) }
+        let is_admin =
+            self.members.own().claims().roles.admin || self.members.network.root.is_some();
+        if is_admin {
+            Ok(())
+        } else {
+            Err(CommandError::NotAdmin)
+        }
     }
 
     /// Whether we want sessions with a member. Once we are revoked, only with members that may know that we were
     /// reinstated.
     pub(crate) fn may_be_peer(&self, node: &NodeId) -> bool {
-        !self.is_revoked || self.members.may_know_better(node, &self.members.own().claims().node)
+        !self.is_revoked
+            || self
+                .members
+                .may_know_better(node, &self.members.own().claims().node)
     }
 
     /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
     /// `network_s` is the network time, and `system_s` this machine's own clock.
-    pub(crate) fn refusal(&self, shown: &Chain, network_s: u64, system_s: u64) -> Option<HandshakeRefusal> {
+    pub(crate) fn refusal(
+        &self,
+        shown: &Chain,
+        network_s: u64,
+        system_s: u64,
+    ) -> Option<HandshakeRefusal> {
         if is_issued_ahead(shown, system_s) {
             return Some(HandshakeRefusal::NotYetValid);
         }
@@ -70,11 +83,18 @@ impl Membership {
 
     /// Forgets the credentials of unlisted members that are not peers.
     pub(crate) fn forget_unlisted(&mut self, context: &Context<'_>) {
-        self.members.forget_unlisted(|node| context.peers.contains_key(node));
+        self.members
+            .forget_unlisted(|node| context.peers.contains_key(node));
     }
 
     /// Handles a revocation by an admin, the root key or the node itself. `serial` is that of the signer's credential.
-    pub(crate) fn handle_revocation(&mut self, node: NodeId, by: NodeId, serial: u64, by_root: bool) {
+    pub(crate) fn handle_revocation(
+        &mut self,
+        node: NodeId,
+        by: NodeId,
+        serial: u64,
+        by_root: bool,
+    ) {
         self.members.note_revocation(node, by, serial, by_root);
         self.admissions.places.handle_revocation(&node);
         self.push(MembershipOutput::RoutesChanged);
@@ -93,16 +113,23 @@ impl Membership {
 
     /// Signs and broadcasts our member record if its content has changed.
     pub(crate) fn announce(&mut self, context: &Context<'_>, now: Instant) {
-        if self.is_revoked || self.members.own().claims().roles.admission == wire::Admission::Unlisted {
+        if self.is_revoked
+            || self.members.own().claims().roles.admission == wire::Admission::Unlisted
+        {
             return;
         }
         let (content, key) = self.member_record(context);
-        let is_equivalent = |record: &Record| record.content(&self.members.id()).as_ref() == Ok(&content);
+        let is_equivalent =
+            |record: &Record| record.content(&self.members.id()).as_ref() == Ok(&content);
         if context.registry.get(&key).is_some_and(is_equivalent) {
             return;
         }
         // Two machines with the same keys overwrite each other's record for as long as both run.
-        let pause = if self.has_duplicate(now) { DUPLICATE_REPUBLISH_PAUSE } else { Duration::ZERO };
+        let pause = if self.has_duplicate(now) {
+            DUPLICATE_REPUBLISH_PAUSE
+        } else {
+            Duration::ZERO
+        };
         if self.announced.is_none_or(|at| now >= at + pause) {
             self.announced = Some(now);
             self.publish(content, key, false);
@@ -119,17 +146,35 @@ impl Membership {
 
     fn member_record(&self, context: &Context<'_>) -> (Content, Key) {
         let chain = self.members.own().clone();
-        let key = Key { kind: Kind::Member, owner: chain.claims().node, name: String::new() };
-        (Content::Member { chain, candidates: context.candidates.to_vec() }, key)
+        let key = Key {
+            kind: Kind::Member,
+            owner: chain.claims().node,
+            name: String::new(),
+        };
+        (
+            Content::Member {
+                chain,
+                candidates: context.candidates.to_vec(),
+            },
+            key,
+        )
     }
 
     /// Forgets an ephemeral member whose lease has ended, and the invite that it has used up.
     pub(crate) fn forget_ephemeral(&mut self, node: &NodeId, now: Instant) {
         self.members.forget(node);
         self.push(MembershipOutput::RoutesChanged);
-        if self.invites.extract_if(.., |issued| issued.used_by == Some(*node)).count() > 0 {
+        if self
+            .invites
+            .extract_if(.., |issued| issued.used_by == Some(*node))
+            .count()
+            > 0
+        {
             self.push(MembershipOutput::InvitesChanged);
-            self.push(MembershipOutput::WriteBy(StateFile::Invites, now + PERSIST_DELAY));
+            self.push(MembershipOutput::WriteBy(
+                StateFile::Invites,
+                now + PERSIST_DELAY,
+            ));
         }
     }
 
@@ -140,14 +185,19 @@ impl Membership {
 
     /// Whether another machine has recently been running with our keys.
     pub(crate) fn has_duplicate(&self, now: Instant) -> bool {
-        self.duplicate.is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
+        self.duplicate
+            .is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 
     /// Adopts new credentials for this node, with another address, name or expiry date. The range and the kind of
     /// membership are what the owner has agreed to, so a credential that changes them is dropped.
     pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
         let terms = |claims: &wire::Claims| {
-            (claims.ipv4.trunc(), claims.roles.is_public(), claims.roles.is_ephemeral)
+            (
+                claims.ipv4.trunc(),
+                claims.roles.is_public(),
+                claims.roles.is_ephemeral,
+            )
         };
         if terms(chain.claims()) != terms(self.members.own().claims()) {
             return self.count_drop(crate::DropReason::Credential);

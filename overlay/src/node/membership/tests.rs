@@ -39,7 +39,10 @@ struct Bench {
 
 impl Bench {
     fn new(identity: Identity, network: Network) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let mut random = Random::new([3; 32]);
         let zone = Zone::empty(network.name.clone(), identity.node());
@@ -73,18 +76,33 @@ impl Bench {
             noise_key: identity.noise_key(),
             name: name(text),
             ipv4: "10.7.0.9/24".parse().unwrap(),
-            roles: Roles { admin: false, ..Roles::default() },
+            roles: Roles {
+                admin: false,
+                ..Roles::default()
+            },
             ..network.chain.claims().clone()
         };
         let root = network.root.clone().unwrap();
         let chain = Chain::of_root(claims, identity.binding(&network.id()), &root);
         founder.membership.handle_credential(chain.clone());
-        let mut member = Self::new(identity, Network { chain, root: None, ..network });
-        member.membership.handle_credential(founder.membership.members.own().clone());
+        let mut member = Self::new(
+            identity,
+            Network {
+                chain,
+                root: None,
+                ..network
+            },
+        );
+        member
+            .membership
+            .handle_credential(founder.membership.members.own().clone());
         member
     }
 
-    fn input<T>(&mut self, input: impl FnOnce(&mut Membership, &mut Context<'_>, Instant) -> T) -> T {
+    fn input<T>(
+        &mut self,
+        input: impl FnOnce(&mut Membership, &mut Context<'_>, Instant) -> T,
+    ) -> T {
         let candidate = Candidate::new(([198, 51, 100, 1], 7).into()).unwrap();
         let mut context = Context {
             identity: &self.identity,
@@ -139,7 +157,9 @@ fn enrol(bench: &mut Bench) -> Joiner {
         is_ephemeral: false,
         uses: Some(1),
     };
-    let invite = bench.input(|membership, context, _| membership.invite(&request, context)).unwrap();
+    let invite = bench
+        .input(|membership, context, _| membership.invite(&request, context))
+        .unwrap();
     let outputs = bench.outputs();
     assert!(matches!(
         outputs[..],
@@ -149,7 +169,14 @@ fn enrol(bench: &mut Bench) -> Joiner {
             MembershipOutput::Log(_)
         ]
     ));
-    let mut joiner = Joiner::new(invite, Identity::generate([5; 32]), name("b"), false, [6; 32], bench.now);
+    let mut joiner = Joiner::new(
+        invite,
+        Identity::generate([5; 32]),
+        name("b"),
+        false,
+        [6; 32],
+        bench.now,
+    );
     send(bench, &mut joiner, 1);
     let outputs = bench.outputs();
     receive(&mut joiner, &outputs, bench.now);
@@ -157,7 +184,13 @@ fn enrol(bench: &mut Bench) -> Joiner {
     let outputs = bench.outputs();
     assert!(matches!(
         outputs[..],
-        [MembershipOutput::InvitesChanged, MembershipOutput::WriteFirst { file: StateFile::Invites, .. }]
+        [
+            MembershipOutput::InvitesChanged,
+            MembershipOutput::WriteFirst {
+                file: StateFile::Invites,
+                ..
+            }
+        ]
     ));
     joiner
 }
@@ -166,8 +199,12 @@ fn enrol(bench: &mut Bench) -> Joiner {
 fn send(bench: &mut Bench, joiner: &mut Joiner, stage: u8) {
     let remote = Remote::udp(([198, 51, 100, 2], 7).into());
     for _ in 0..10 {
-        let JoinOutput::Transmit { bytes, .. } = joiner.poll_output(bench.now) else { continue };
-        let Some(Datagram::Enrolment(message)) = Datagram::parse(&bytes) else { panic!() };
+        let JoinOutput::Transmit { bytes, .. } = joiner.poll_output(bench.now) else {
+            continue;
+        };
+        let Some(Datagram::Enrolment(message)) = Datagram::parse(&bytes) else {
+            panic!()
+        };
         if message.stage == stage {
             let outcome = bench.input(|membership, context, now| {
                 membership.handle_enrolment(&message, remote, context, now)
@@ -180,7 +217,9 @@ fn send(bench: &mut Bench, joiner: &mut Joiner, stage: u8) {
 
 /// Passes the issuer's datagram, which must be its last output, to the joiner.
 fn receive(joiner: &mut Joiner, outputs: &[MembershipOutput], now: Instant) {
-    let Some(MembershipOutput::Transmit { bytes, .. }) = outputs.last() else { panic!() };
+    let Some(MembershipOutput::Transmit { bytes, .. }) = outputs.last() else {
+        panic!()
+    };
     joiner.handle_datagram(bytes, Remote::udp(([198, 51, 100, 1], 7).into()), now);
 }
 
@@ -199,7 +238,9 @@ fn a_joiner_is_admitted_when_its_invite_is_marked_on_disk() {
         ] if *joined == name("b")
     ));
     receive(&mut joiner, &outputs, bench.now);
-    assert!(matches!(joiner.poll_output(bench.now), JoinOutput::Done(network, _) if network.root.is_none()));
+    assert!(
+        matches!(joiner.poll_output(bench.now), JoinOutput::Done(network, _) if network.root.is_none())
+    );
 }
 
 #[test]
@@ -218,21 +259,36 @@ fn a_failed_write_refuses_the_joiner_and_opens_the_invite_again() {
 fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
     let mut bench = Bench::founder();
     let member = Bench::member_of(&mut bench, "b").identity.node();
-    let selected = bench.input(|membership, context, _| membership.select_revocable("b", context.naming));
+    let selected =
+        bench.input(|membership, context, _| membership.select_revocable("b", context.naming));
     let node = selected.unwrap().node;
-    bench.input(|membership, context, _| membership.revoke(node, context)).unwrap();
+    bench
+        .input(|membership, context, _| membership.revoke(node, context))
+        .unwrap();
     let outputs = bench.outputs();
-    let [MembershipOutput::Publish { key, .. }, MembershipOutput::Continue(step)] = &outputs[..] else {
+    let [
+        MembershipOutput::Publish { key, .. },
+        MembershipOutput::Continue(step),
+    ] = &outputs[..]
+    else {
         panic!()
     };
     assert_eq!((&key.name, *step), (&member.to_string(), Step::BeginEpoch));
-    bench.membership.handle_revocation(member, bench.identity.node(), 0, false);
+    bench
+        .membership
+        .handle_revocation(member, bench.identity.node(), 0, false);
     bench.membership.handle_exclusion(member, bench.now);
     bench.input(|membership, context, now| membership.handle_step(Step::BeginEpoch, context, now));
     bench.outputs();
 
     let is_secret = |output: &MembershipOutput| {
-        matches!(output, MembershipOutput::WriteFirst { file: StateFile::Network, .. })
+        matches!(
+            output,
+            MembershipOutput::WriteFirst {
+                file: StateFile::Network,
+                ..
+            }
+        )
     };
     assert!(bench.run(Duration::ZERO).iter().any(is_secret));
     assert!(matches!(
@@ -241,7 +297,10 @@ fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
     ));
     assert_eq!(bench.epoch(), 1);
 
-    assert!(bench.run(HOUR).iter().any(is_secret), "the failed write must be retried");
+    assert!(
+        bench.run(HOUR).iter().any(is_secret),
+        "the failed write must be retried"
+    );
     assert!(matches!(
         bench.write(StateFile::Network, 8, true)[..],
         [
@@ -258,22 +317,40 @@ fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
 fn a_member_asks_an_admin_for_its_new_name() {
     let mut founder = Bench::founder();
     let mut member = Bench::member_of(&mut founder, "b");
-    member.input(|membership, context, now| membership.rename(None, name("desk"), context, now)).unwrap();
+    member
+        .input(|membership, context, now| membership.rename(None, name("desk"), context, now))
+        .unwrap();
     let admin = founder.identity.node();
     let mut outputs = member.run(Duration::ZERO);
-    let Some(MembershipOutput::Send { to, message: Message::Rename { name: wanted } }) = outputs.pop() else {
+    let Some(MembershipOutput::Send {
+        to,
+        message: Message::Rename { name: wanted },
+    }) = outputs.pop()
+    else {
         panic!()
     };
-    assert!(to == admin && matches!(outputs[..], [MembershipOutput::NeedSession(node)] if node == admin));
+    assert!(
+        to == admin
+            && matches!(outputs[..], [MembershipOutput::NeedSession(node)] if node == admin)
+    );
 
     let node = member.identity.node();
     founder.input(|membership, context, _| membership.handle_rename(node, wanted, context));
     let outputs = founder.outputs();
-    let [MembershipOutput::Publish { content, .. }, MembershipOutput::Event(_)] = &outputs[..] else {
+    let [
+        MembershipOutput::Publish { content, .. },
+        MembershipOutput::Event(_),
+    ] = &outputs[..]
+    else {
         panic!()
     };
-    let Content::Reissue { chain } = &**content else { panic!() };
-    assert_eq!((chain.claims().node, &chain.claims().name), (node, &name("desk")));
+    let Content::Reissue { chain } = &**content else {
+        panic!()
+    };
+    assert_eq!(
+        (chain.claims().node, &chain.claims().name),
+        (node, &name("desk"))
+    );
 }
 
 #[test]
@@ -283,12 +360,20 @@ fn a_revoked_node_is_reinstated_when_the_admin_that_revoked_it_is_revoked() {
     let admin = founder.identity.node();
     let node = member.identity.node();
     let is_new = |outputs: Vec<MembershipOutput>| {
-        matches!(outputs[..], [MembershipOutput::RoutesChanged, MembershipOutput::RevocationChanged])
+        matches!(
+            outputs[..],
+            [
+                MembershipOutput::RoutesChanged,
+                MembershipOutput::RevocationChanged
+            ]
+        )
     };
     member.membership.handle_revocation(node, admin, 0, false);
     assert!(is_new(member.outputs()) && member.membership.is_revoked());
     let refused = member.input(|membership, context, _| membership.revoke(admin, context));
     assert_eq!(refused, Err(CommandError::Revoked));
-    member.membership.handle_revocation(admin, NodeId([9; 32]), 0, true);
+    member
+        .membership
+        .handle_revocation(admin, NodeId([9; 32]), 0, true);
     assert!(is_new(member.outputs()) && !member.membership.is_revoked());
 }

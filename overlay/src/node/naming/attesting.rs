@@ -97,12 +97,20 @@ impl Naming {
         }
     }
 
-    fn withdraw_attestations(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
+    fn withdraw_attestations(
+        &mut self,
+        context: Context<'_>,
+        facts: NamingInputs<'_>,
+        now: Instant,
+    ) {
         let own = context.own().node;
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
         let notified = std::mem::take(&mut self.attestations.notified);
         // Skip names whose records other nodes hold: we cannot tell whether those claims still exist.
-        for (name, node) in attestations(context).into_iter().filter(|(name, _)| facts.knows(name)) {
+        for (name, node) in attestations(context)
+            .into_iter()
+            .filter(|(name, _)| facts.knows(name))
+        {
             let is_claimed =
                 self.services.is_claimed_by(&name, &node) || self.services.has_guest(&name, &node);
             let is_living = is_claimed && context.credentials(&node).is_some();
@@ -124,7 +132,8 @@ impl Naming {
                 now >= over
             };
             if is_over {
-                self.outputs.push_back(NamingOutput::Withdraw(key_of_attestation(own, &name)));
+                self.outputs
+                    .push_back(NamingOutput::Withdraw(key_of_attestation(own, &name)));
             }
         }
     }
@@ -133,20 +142,32 @@ impl Naming {
     fn others_attest(&self, name: &Name, node: NodeId, context: Context<'_>) -> bool {
         let own = context.own().node;
         let others = |of: &NodeId| context.credentials(of).filter(|claims| claims.node != own);
-        let holder = self.services.ownership(name, others).map(|ownership| ownership.holder);
-        holder.is_some_and(|holder| holder.node != node && holder.basis() == OwnershipBasis::Attested)
+        let holder = self
+            .services
+            .ownership(name, others)
+            .map(|ownership| ownership.holder);
+        holder
+            .is_some_and(|holder| holder.node != node && holder.basis() == OwnershipBasis::Attested)
     }
 
     /// Attests claims that have held their names for long enough.
-    pub(super) fn attest_claims(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
+    pub(super) fn attest_claims(
+        &mut self,
+        context: Context<'_>,
+        facts: NamingInputs<'_>,
+        now: Instant,
+    ) {
         let before = std::mem::take(&mut self.attestations.waiting);
         let patience = ATTEST_AFTER + ATTEST_STEP * admins_before_us(context);
         let mut due = vec![];
         for (name, node) in self.unattested(context, facts, now) {
-            let since =
-                before.get(&name).filter(|(holder, _)| *holder == node).map_or(now, |(_, since)| *since);
+            let since = before
+                .get(&name)
+                .filter(|(holder, _)| *holder == node)
+                .map_or(now, |(_, since)| *since);
             // Review again when the attestation is due. If it is due already but there was no room, review soon.
-            self.attestations.review_by((since + patience).max(now + ATTEST_PAUSE));
+            self.attestations
+                .review_by((since + patience).max(now + ATTEST_PAUSE));
             if now >= since + patience && due.len() < ATTEST_AT_ONCE {
                 due.push((name, node));
             } else {
@@ -164,30 +185,55 @@ impl Naming {
     pub(crate) fn attest_owner(&mut self, name: Name, context: Context<'_>) {
         let by = context.own().node;
         let key = key_of_attestation(by, &name);
-        if let Some(node) = self.keeper(&name, context).filter(|_| context.has_room_for(&key)) {
+        if let Some(node) = self
+            .keeper(&name, context)
+            .filter(|_| context.has_room_for(&key))
+        {
             self.publish_record(Content::Attestation { by, node, name }, key, 0);
         }
     }
 
     /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
-    fn unattested(&self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) -> Vec<(Name, NodeId)> {
+    fn unattested(
+        &self,
+        context: Context<'_>,
+        facts: NamingInputs<'_>,
+        now: Instant,
+    ) -> Vec<(Name, NodeId)> {
         let own = context.own().node;
         let attested: BTreeMap<Name, NodeId> = attestations(context).into_iter().collect();
         let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-        attested.values().for_each(|node| *counts.entry(*node).or_default() += 1);
+        attested
+            .values()
+            .for_each(|node| *counts.entry(*node).or_default() += 1);
         let members = || context.members.iter();
-        let reserved: BTreeSet<&Name> = members().flat_map(|c| c.services.iter().chain([&c.name])).collect();
+        let reserved: BTreeSet<&Name> = members()
+            .flat_map(|c| c.services.iter().chain([&c.name]))
+            .collect();
         let mut unattested = vec![];
         let has_room = |name: &Name| context.has_room_for(&key_of_attestation(own, name));
-        for name in self.services.claimed_names().filter(|name| facts.knows(name)) {
+        for name in self
+            .services
+            .claimed_names()
+            .filter(|name| facts.knows(name))
+        {
             if self.services.reservations().in_rules.contains(name) {
-                let keeper = self.keeper(name, context).filter(|node| attested.get(name) != Some(node));
-                unattested.extend(keeper.filter(|_| has_room(name)).map(|node| (name.clone(), node)));
+                let keeper = self
+                    .keeper(name, context)
+                    .filter(|node| attested.get(name) != Some(node));
+                unattested.extend(
+                    keeper
+                        .filter(|_| has_room(name))
+                        .map(|node| (name.clone(), node)),
+                );
                 continue;
             }
-            let ownership =
-                self.ownership(name, context.members).filter(|ownership| ownership.hosts.is_none());
-            let Some(ownership) = ownership.filter(|_| !reserved.contains(name)) else { continue };
+            let ownership = self
+                .ownership(name, context.members)
+                .filter(|ownership| ownership.hosts.is_none());
+            let Some(ownership) = ownership.filter(|_| !reserved.contains(name)) else {
+                continue;
+            };
             let node = ownership.holder.node;
             // After a restart, the node that we attested may still have a claim that we have not received yet.
             let may_return = |before: &NodeId| {
@@ -215,8 +261,13 @@ impl Naming {
         if self.named_node(name, context.members).is_some() {
             return None;
         }
-        let holder = self.ownership(name, context.members).map(|ownership| ownership.holder.node);
-        let delegates = context.members.iter().filter(|claims| claims.services.contains(name));
+        let holder = self
+            .ownership(name, context.members)
+            .map(|ownership| ownership.holder.node);
+        let delegates = context
+            .members
+            .iter()
+            .filter(|claims| claims.services.contains(name));
         if let Some(delegate) = delegates.min_by_key(|claims| Some(claims.node) != holder) {
             return Some(delegate.node);
         }
@@ -225,16 +276,25 @@ impl Naming {
             return None;
         }
         // A machine with new keys has a new id and the old address.
-        let replaced = context.members.chain(&holder).filter(|_| context.credentials(&holder).is_none());
-        let successor =
-            replaced.and_then(|old| context.members.iter().find(|new| new.ipv6() == old.claims().ipv6()));
+        let replaced = context
+            .members
+            .chain(&holder)
+            .filter(|_| context.credentials(&holder).is_none());
+        let successor = replaced.and_then(|old| {
+            context
+                .members
+                .iter()
+                .find(|new| new.ipv6() == old.claims().ipv6())
+        });
         Some(successor.map_or(holder, |claims| claims.node))
     }
 }
 
 /// The names that we have attested, each with the node whose claim it is.
 fn attestations(context: Context<'_>) -> Vec<(Name, NodeId)> {
-    let own = context.registry.of_owner(Kind::Attestation, context.own().node);
+    let own = context
+        .registry
+        .of_owner(Kind::Attestation, context.own().node);
     let attested = |record: &Record| match record.content(&context.members.id()) {
         Ok(Content::Attestation { node, name, .. }) => Some((name, node)),
         _ => None,
@@ -246,13 +306,15 @@ fn attestations(context: Context<'_>) -> Vec<(Name, NodeId)> {
 fn is_given_up(name: &Name, node: NodeId, context: Context<'_>) -> bool {
     let is_out = |chain: &wire::Chain| context.members.is_revoked_itself(chain.claims());
     let keys = [key_of_claim(node, name), key_of_guest(node, name)];
-    keys.iter().any(|key| context.registry.get(key).is_some_and(Record::is_tombstone))
+    keys.iter()
+        .any(|key| context.registry.get(key).is_some_and(Record::is_tombstone))
         || context.members.chain(&node).is_some_and(is_out)
 }
 
 fn admins_before_us(context: Context<'_>) -> u32 {
     let own = context.own();
-    let comes_before = |c: &&Claims| c.roles.admin && (c.not_before_s, c.node) < (own.not_before_s, own.node);
+    let comes_before =
+        |c: &&Claims| c.roles.admin && (c.not_before_s, c.node) < (own.not_before_s, own.node);
     let admins = context.members.iter().filter(comes_before).count();
     u32::try_from(admins).map_or(ATTEST_STEPS_MAX, |admins| admins.min(ATTEST_STEPS_MAX))
 }

@@ -22,8 +22,15 @@ impl NamingCommands<'_> {
     ///
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
-    pub fn publish(&mut self, published: PublishedService, now: Instant) -> Result<(), PublishError> {
-        self.node.with_naming(|naming, context| naming.publish(published, context, now), now)?;
+    pub fn publish(
+        &mut self,
+        published: PublishedService,
+        now: Instant,
+    ) -> Result<(), PublishError> {
+        self.node.with_naming(
+            |naming, context| naming.publish(published, context, now),
+            now,
+        )?;
         self.node.tables.outdate();
         self.node.review_lease(now);
         self.node.review_certificates(now);
@@ -42,7 +49,10 @@ impl NamingCommands<'_> {
     ) -> Result<(), PublishError> {
         self.node.tables.outdate();
         self.node.review_certificates(now);
-        self.node.with_naming(|naming, context| naming.publish_configured(published, context, now), now)
+        self.node.with_naming(
+            |naming, context| naming.publish_configured(published, context, now),
+            now,
+        )
     }
 
     /// Withdraws an instance. With the last one this node gives up the name, unless other nodes publish under it
@@ -57,12 +67,23 @@ impl NamingCommands<'_> {
         now: Instant,
     ) -> Result<(), PublishError> {
         self.node.tables.outdate();
-        self.node.with_naming(|naming, context| naming.unpublish(name, version, context, now), now)
+        self.node.with_naming(
+            |naming, context| naming.unpublish(name, version, context, now),
+            now,
+        )
     }
 
     /// Sets whether an instance is healthy. Other nodes are informed at once.
-    pub fn handle_health(&mut self, name: &Name, version: Option<&Version>, is_healthy: bool, now: Instant) {
-        self.node.naming.handle_health(name, version, is_healthy, now);
+    pub fn handle_health(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+        is_healthy: bool,
+        now: Instant,
+    ) {
+        self.node
+            .naming
+            .handle_health(name, version, is_healthy, now);
     }
 
     /// Sets whether the server of an instance listens only on IPv4, so that its name gets no IPv6 address.
@@ -73,7 +94,9 @@ impl NamingCommands<'_> {
         is_ipv4_only: bool,
         now: Instant,
     ) {
-        self.node.naming.handle_ipv4_only_server(name, version, is_ipv4_only, now);
+        self.node
+            .naming
+            .handle_ipv4_only_server(name, version, is_ipv4_only, now);
     }
 }
 
@@ -101,7 +124,8 @@ impl<'a> NamingQueries<'a> {
     #[must_use]
     pub fn is_settled(self) -> bool {
         let is_only_member = self.node.transport.peers.values().next().is_none();
-        is_only_member || (self.node.naming.is_settled() && !self.node.access().policy().is_outdated)
+        is_only_member
+            || (self.node.naming.is_settled() && !self.node.access().policy().is_outdated)
     }
 }
 
@@ -113,16 +137,28 @@ impl NamingCommands<'_> {
     /// [`CommandError`]; the state is unchanged.
     pub fn add_guest(&mut self, request: GuestRequest, now: Instant) -> Result<(), CommandError> {
         self.node.must_be_invited()?;
-        self.node.with_naming(|naming, context| naming.add_guest(request, false, context), now).map(drop)
+        self.node
+            .with_naming(
+                |naming, context| naming.add_guest(request, false, context),
+                now,
+            )
+            .map(drop)
     }
 
     /// Like [`crate::NamingCommands::add_guest`], for a guest that ends with this Node. Returns its position.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn add_transient_guest(&mut self, request: GuestRequest, now: Instant) -> Result<u32, CommandError> {
+    pub fn add_transient_guest(
+        &mut self,
+        request: GuestRequest,
+        now: Instant,
+    ) -> Result<u32, CommandError> {
         self.node.must_be_invited()?;
-        self.node.with_naming(|naming, context| naming.add_guest(request, true, context), now)
+        self.node.with_naming(
+            |naming, context| naming.add_guest(request, true, context),
+            now,
+        )
     }
 
     /// Removes a guest. It loses access to the whole network at once.
@@ -130,7 +166,8 @@ impl NamingCommands<'_> {
     /// # Errors
     /// [`CommandError::NoSuchGuest`].
     pub fn remove_guest(&mut self, name: &Name, now: Instant) -> Result<(), CommandError> {
-        self.node.with_naming(|naming, context| naming.remove_guest(name, context), now)
+        self.node
+            .with_naming(|naming, context| naming.remove_guest(name, context), now)
     }
 }
 
@@ -154,12 +191,16 @@ impl NamingCommands<'_> {
     /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`], all valid, and one for
     /// each prefix.
     pub fn handle_offers(&mut self, offers: Vec<AdvertisedRoute>, now: Instant) {
-        self.node.with_naming(|naming, context| naming.handle_offers(offers, context), now);
+        self.node
+            .with_naming(|naming, context| naming.handle_offers(offers, context), now);
     }
 
     /// Sets the advertised routes that this machine cannot forward. Other nodes then prefer another router.
     pub fn handle_forwarding_faults(&mut self, faults: Vec<ForwardingFault>, now: Instant) {
-        self.node.with_naming(|naming, context| naming.handle_own_faults(faults, context), now);
+        self.node.with_naming(
+            |naming, context| naming.handle_own_faults(faults, context),
+            now,
+        );
     }
 
     /// Sets what this machine reaches without the mesh, and `routes.accept` if its owner has set it.
@@ -175,7 +216,9 @@ impl NamingCommands<'_> {
     /// the network's range and the subnets that are approved now: the machine could otherwise lose its address, or send
     /// packets unencrypted. Returns the list for the next start.
     pub fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>) -> Vec<IpNet> {
-        self.node.naming.inherit_subnets(saved, self.node.membership.members())
+        self.node
+            .naming
+            .inherit_subnets(saved, self.node.membership.members())
     }
 
     /// Sets the exit for this machine's internet traffic; `None` uses no exit.

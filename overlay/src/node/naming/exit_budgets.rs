@@ -39,7 +39,13 @@ pub(super) struct ExitBudgets {
 impl ExitBudgets {
     pub(super) fn new(params: ExitParams) -> Self {
         let [sent, got] = [(); 2].map(|()| Budgets::new(params.rate_max));
-        Self { params, users: BTreeMap::new(), sent, got, next_refill: None }
+        Self {
+            params,
+            users: BTreeMap::new(),
+            sent,
+            got,
+            next_refill: None,
+        }
     }
 
     /// Adds the budgets of all users to the workers' routes, if we are an exit with a rate limit.
@@ -98,7 +104,13 @@ impl Naming {
 
     /// Adds a node's exhausted budgets to the regular refills, after a worker's notice.
     pub(crate) fn handle_exhausted_budget(&mut self, node: NodeId, now: Instant) {
-        let ExitBudgets { users, sent, got, next_refill, .. } = &mut self.exit_budgets;
+        let ExitBudgets {
+            users,
+            sent,
+            got,
+            next_refill,
+            ..
+        } = &mut self.exit_budgets;
         let Some(user) = users.get(&node) else { return };
         for (budgets, budget) in [(sent, &user.sent), (got, &user.got)] {
             if budget.left() <= 0 {
@@ -112,6 +124,8 @@ impl Naming {
     /// full.
     pub(crate) fn find_exhausted_budgets(&mut self, now: Instant) {
         let users: Vec<NodeId> = self.exit_budgets.users.keys().copied().collect();
-        users.into_iter().for_each(|node| self.handle_exhausted_budget(node, now));
+        users
+            .into_iter()
+            .for_each(|node| self.handle_exhausted_budget(node, now));
     }
 }

@@ -25,7 +25,12 @@ impl NamingCommands<'_> {
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn rename_guest(&mut self, selector: &str, name: Name, now: Instant) -> Result<Name, CommandError> {
+    pub fn rename_guest(
+        &mut self,
+        selector: &str,
+        name: Name,
+        now: Instant,
+    ) -> Result<Name, CommandError> {
         let guest = self.node.naming().select_guest(selector)?;
         if guest.name == name {
             return Ok(name);
@@ -33,7 +38,13 @@ impl NamingCommands<'_> {
         if guest.host != self.node.identity.node() {
             return Err(CommandError::GuestElsewhere(guest.name, guest.host_name));
         }
-        let files = self.node.access().policy().files.clone().unwrap_or_default();
+        let files = self
+            .node
+            .access()
+            .policy()
+            .files
+            .clone()
+            .unwrap_or_default();
         let has_tags = !guest_tags(&files, &guest.name, &guest.addresses()).is_empty();
         if has_tags
             || self
@@ -44,7 +55,10 @@ impl NamingCommands<'_> {
         {
             return Err(CommandError::GuestNameInUse(guest.name));
         }
-        self.node.with_naming(|naming, context| naming.rename_guest(&guest.name, name, context), now)?;
+        self.node.with_naming(
+            |naming, context| naming.rename_guest(&guest.name, name, context),
+            now,
+        )?;
         Ok(guest.name)
     }
 
@@ -52,35 +66,69 @@ impl NamingCommands<'_> {
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn revoke_guest(&mut self, selector: &str, now: Instant) -> Result<GuestRevocation, CommandError> {
+    pub fn revoke_guest(
+        &mut self,
+        selector: &str,
+        now: Instant,
+    ) -> Result<GuestRevocation, CommandError> {
         let guest = self.node.naming().select_guest(selector)?;
         let own = self.node.identity.node();
         if guest.host == own {
             self.remove_guest(&guest.name, now)?;
-            return Ok(GuestRevocation { guest, outdated: vec![] });
+            return Ok(GuestRevocation {
+                guest,
+                outdated: vec![],
+            });
         }
-        let host =
-            self.node.members().credentials(&guest.host).filter(|_| self.node.members().is_admin(&own));
+        let host = self
+            .node
+            .members()
+            .credentials(&guest.host)
+            .filter(|_| self.node.members().is_admin(&own));
         let Some(host) = host.map(Claims::ipv6) else {
             return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
         };
-        if !self.node.directory.registry().has_room(Kind::GuestRemoval, own) {
+        if !self
+            .node
+            .directory
+            .registry()
+            .has_room(Kind::GuestRemoval, own)
+        {
             return Err(CommandError::TooManyRemovals(guest.host_name));
         }
-        let removed = RemovedGuest { name: guest.name.clone(), host, key: guest.key, ipv4: guest.v4 };
+        let removed = RemovedGuest {
+            name: guest.name.clone(),
+            host,
+            key: guest.key,
+            ipv4: guest.v4,
+        };
         self.publish_guest_removal(removed, now);
-        self.node.log_action(Verb::RemovedGuest.of(guest.name.as_str()).with("host", &guest.host_name), now);
+        self.node.log_action(
+            Verb::RemovedGuest
+                .of(guest.name.as_str())
+                .with("host", &guest.host_name),
+            now,
+        );
         // All packets of a guest pass its host, so an up-to-date host also protects the older machines.
         let outdated = self.node.peering().machines_before(Revision::SIXTH);
-        let outdated = if outdated.contains(&guest.host_name) { outdated } else { vec![] };
+        let outdated = if outdated.contains(&guest.host_name) {
+            outdated
+        } else {
+            vec![]
+        };
         Ok(GuestRevocation { guest, outdated })
     }
 
     pub(crate) fn publish_guest_removal(&mut self, guest: RemovedGuest, now: Instant) {
         let name = guest.record_name(&self.node.members().id());
-        let key = Key { kind: Kind::GuestRemoval, owner: self.node.identity.node(), name };
+        let key = Key {
+            kind: Kind::GuestRemoval,
+            owner: self.node.identity.node(),
+            name,
+        };
         let by = Box::new(self.node.members().own().clone());
-        self.node.publish_record(&Content::GuestRemoval { guest, by }, &key, None, now);
+        self.node
+            .publish_record(&Content::GuestRemoval { guest, by }, &key, None, now);
     }
 }
 
@@ -91,7 +139,9 @@ impl NamingQueries<'_> {
     /// # Errors
     /// [`CommandError::UnknownGuest`] and [`CommandError::AmbiguousGuest`].
     pub fn select_guest(self, selector: &str) -> Result<ZoneGuest, CommandError> {
-        self.node.membership.select_guest(selector, &self.node.naming)
+        self.node
+            .membership
+            .select_guest(selector, &self.node.naming)
     }
 
     /// Whether a selector refers to a guest, and to no node.

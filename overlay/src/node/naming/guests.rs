@@ -36,7 +36,10 @@ pub(super) struct Hosting {
 impl Hosting {
     /// Starts with the guests from the state file.
     pub(super) fn new(guests: Vec<Guest>) -> Self {
-        Self { own: (0..).zip(guests.into_iter().take(GUESTS_MAX)).collect(), ..Self::default() }
+        Self {
+            own: (0..).zip(guests.into_iter().take(GUESTS_MAX)).collect(),
+            ..Self::default()
+        }
     }
 }
 
@@ -55,31 +58,55 @@ impl Naming {
         if self.is_removed(context.own().ipv6(), key) {
             return Err(CommandError::GuestKeyRemoved);
         }
-        let position = (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
+        let position =
+            (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
         let position = position.ok_or(CommandError::TooManyGuests)?;
         // A replica that moves has the same name on two hosts for a while.
         let is_moving = is_transient
             && policy::is_replica(&name)
             && self.hosting.own.values().all(|own| own.name != name)
             && self.named_node(&name, context.members).is_none()
-            && self.ownership(&name, context.members).is_none_or(|ownership| ownership.is_guest);
+            && self
+                .ownership(&name, context.members)
+                .is_none_or(|ownership| ownership.is_guest);
         if !is_moving {
             self.must_be_free_for_guest(&name, context)?;
         }
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
         }
-        let requested = address.map(|address| self.requested_guest_address(address, context)).transpose()?;
-        self.hosting.own.insert(position, Guest { name, key, ipv4: requested.map(u32::from) });
-        self.hosting.transient.extend(is_transient.then_some(position));
+        let requested = address
+            .map(|address| self.requested_guest_address(address, context))
+            .transpose()?;
+        self.hosting.own.insert(
+            position,
+            Guest {
+                name,
+                key,
+                ipv4: requested.map(u32::from),
+            },
+        );
+        self.hosting
+            .transient
+            .extend(is_transient.then_some(position));
         self.guests_changed(!is_transient, context);
         Ok(position)
     }
 
-    fn must_be_free_for_guest(&self, name: &Name, context: Context<'_>) -> Result<(), CommandError> {
+    fn must_be_free_for_guest(
+        &self,
+        name: &Name,
+        context: Context<'_>,
+    ) -> Result<(), CommandError> {
         self.must_be_free(name, context.members, context.invites)?;
-        let is_reserved = self.services.excludes(name, &context.own().node, |node| context.credentials(node));
-        if is_reserved { Err(CommandError::NameTaken(name.clone())) } else { Ok(()) }
+        let is_reserved = self
+            .services
+            .excludes(name, &context.own().node, |node| context.credentials(node));
+        if is_reserved {
+            Err(CommandError::NameTaken(name.clone()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Renames one of our guests, unless it is transient: its program has chosen that name.
@@ -91,18 +118,31 @@ impl Naming {
     ) -> Result<(), CommandError> {
         self.must_be_free_for_guest(&new, context)?;
         let Hosting { own, transient, .. } = &mut self.hosting;
-        let stored =
-            own.iter_mut().find(|(position, guest)| guest.name == *old && !transient.contains(*position));
+        let stored = own
+            .iter_mut()
+            .find(|(position, guest)| guest.name == *old && !transient.contains(*position));
         let (_, guest) = stored.ok_or_else(|| CommandError::TransientGuest(old.clone()))?;
         guest.name = new;
         self.guests_changed(true, context);
         Ok(())
     }
 
-    pub(crate) fn remove_guest(&mut self, name: &Name, context: Context<'_>) -> Result<(), CommandError> {
-        let guest = self.hosting.own.iter().find(|(_, guest)| guest.name == *name);
+    pub(crate) fn remove_guest(
+        &mut self,
+        name: &Name,
+        context: Context<'_>,
+    ) -> Result<(), CommandError> {
+        let guest = self
+            .hosting
+            .own
+            .iter()
+            .find(|(_, guest)| guest.name == *name);
         let Some(position) = guest.map(|(position, _)| *position) else {
-            let host = self.guests.iter().find(|(_, known, _)| *known == name).map(|(host, ..)| host);
+            let host = self
+                .guests
+                .iter()
+                .find(|(_, known, _)| *known == name)
+                .map(|(host, ..)| host);
             let host = host.map(|host| context.members.name_of(&host));
             return Err(CommandError::NoSuchGuest(name.clone(), host));
         };
@@ -115,7 +155,11 @@ impl Naming {
     /// Deletes our guests that an admin has removed. A transient one keeps its position until its program closes it.
     pub(super) fn drop_removed_guests(&mut self, context: Context<'_>) {
         let own = context.own().ipv6();
-        let removed = self.hosting.own.iter().filter(|(_, guest)| self.is_removed(own, guest.key));
+        let removed = self
+            .hosting
+            .own
+            .iter()
+            .filter(|(_, guest)| self.is_removed(own, guest.key));
         let positions: Vec<u32> = removed.map(|(position, _)| *position).collect();
         if !positions.is_empty() {
             let Hosting { own, transient, .. } = &mut self.hosting;
@@ -136,23 +180,39 @@ impl Naming {
             v6: guest_ipv6_address(&claims.network, claims.ipv6(), &guest.key),
             is_transient: self.hosting.transient.contains(position),
         };
-        let guests = self.hosting.own.iter().filter(|(_, guest)| !self.is_removed(claims.ipv6(), guest.key));
-        guests.map(|(position, guest)| (*position, hosted(position, guest))).collect()
+        let guests = self
+            .hosting
+            .own
+            .iter()
+            .filter(|(_, guest)| !self.is_removed(claims.ipv6(), guest.key));
+        guests
+            .map(|(position, guest)| (*position, hosted(position, guest)))
+            .collect()
     }
 
     /// Whether one of our guests is a private replica.
     pub(crate) fn hosts_private_replica(&self) -> bool {
-        self.hosting.own.values().any(|guest| policy::is_private_replica(&guest.name))
+        self.hosting
+            .own
+            .values()
+            .any(|guest| policy::is_private_replica(&guest.name))
     }
 
     pub(crate) fn guests(&self, members: &Members) -> Vec<ZoneGuest> {
-        self.guests.by_name(|node| members.credentials(node)).into_values().flatten().collect()
+        self.guests
+            .by_name(|node| members.credentials(node))
+            .into_values()
+            .flatten()
+            .collect()
     }
 
     /// The content of [`StateFile::Guests`].
     pub(crate) fn encode_guests(&self) -> Zeroizing<Vec<u8>> {
-        let stored =
-            self.hosting.own.iter().filter(|(position, _)| !self.hosting.transient.contains(position));
+        let stored = self
+            .hosting
+            .own
+            .iter()
+            .filter(|(position, _)| !self.hosting.transient.contains(position));
         state::encode(&stored.map(|(_, guest)| guest.clone()).collect::<Vec<_>>())
     }
 
@@ -160,8 +220,10 @@ impl Naming {
     fn guests_changed(&mut self, must_store: bool, context: Context<'_>) {
         self.give_addresses(context.own());
         self.outdate_routes();
-        self.outputs.extend(must_store.then_some(NamingOutput::Write(StateFile::Guests)));
-        self.outputs.push_back(NamingOutput::Guests(self.hosted_guests(context)));
+        self.outputs
+            .extend(must_store.then_some(NamingOutput::Write(StateFile::Guests)));
+        self.outputs
+            .push_back(NamingOutput::Guests(self.hosted_guests(context)));
         self.publish_guest_records(context);
     }
 
@@ -171,14 +233,28 @@ impl Naming {
             return;
         }
         let host = context.own().node;
-        let is_hosted = |name: &str| self.hosting.own.values().any(|own| own.name.as_str() == name);
-        let published = context.registry.of_owner(Kind::Guest, host).filter(|record| !record.is_tombstone());
+        let is_hosted = |name: &str| {
+            self.hosting
+                .own
+                .values()
+                .any(|own| own.name.as_str() == name)
+        };
+        let published = context
+            .registry
+            .of_owner(Kind::Guest, host)
+            .filter(|record| !record.is_tombstone());
         let gone = published.filter(|record| !is_hosted(&record.body().name));
-        self.outputs.extend(gone.map(|record| NamingOutput::Withdraw(record.key())));
+        self.outputs
+            .extend(gone.map(|record| NamingOutput::Withdraw(record.key())));
         let own: Vec<Guest> = self.hosting.own.values().cloned().collect();
         for Guest { name, key, ipv4 } in own {
             let record = key_of_guest(host, &name);
-            let content = Content::Guest { host, name, key, ipv4: ipv4.map(Ipv4Addr::from) };
+            let content = Content::Guest {
+                host,
+                name,
+                key,
+                ipv4: ipv4.map(Ipv4Addr::from),
+            };
             if context.content_of(&record).as_ref() != Some(&content) {
                 self.publish_record(content, record, 0);
             }
@@ -194,7 +270,12 @@ impl Naming {
 
     fn give_addresses(&mut self, claims: &Claims) {
         let mut free = free_in_blocks(claims, self.hosting.own.values().filter_map(Guest::address));
-        for guest in self.hosting.own.values_mut().filter(|guest| guest.ipv4.is_none()) {
+        for guest in self
+            .hosting
+            .own
+            .values_mut()
+            .filter(|guest| guest.ipv4.is_none())
+        {
             guest.ipv4 = free.pop_first().map(u32::from);
         }
     }
@@ -209,8 +290,15 @@ impl Naming {
             return Err(CommandError::Ipv6(address, context.members.range()));
         };
         let claims = context.own();
-        let is_taken = self.hosting.own.values().any(|guest| guest.address() == Some(requested));
-        if is_given(claims, &requested) && !is_taken && routing::range::is_host(claims.ipv4, requested) {
+        let is_taken = self
+            .hosting
+            .own
+            .values()
+            .any(|guest| guest.address() == Some(requested));
+        if is_given(claims, &requested)
+            && !is_taken
+            && routing::range::is_host(claims.ipv4, requested)
+        {
             return Ok(requested);
         }
         Ok(allocate_ipv4(
@@ -227,11 +315,19 @@ impl Naming {
             self.hosting.reviews.clear();
             return;
         }
-        let wanting: BTreeSet<NodeId> =
-            self.guests.hosts().filter(|host| self.wants_block(host, context)).collect();
-        self.hosting.reviews.retain(|host, _| wanting.contains(host));
+        let wanting: BTreeSet<NodeId> = self
+            .guests
+            .hosts()
+            .filter(|host| self.wants_block(host, context))
+            .collect();
+        self.hosting
+            .reviews
+            .retain(|host, _| wanting.contains(host));
         for host in wanting {
-            let is_ours = context.members.chain(&host).is_some_and(|chain| context.members.signs(chain));
+            let is_ours = context
+                .members
+                .chain(&host)
+                .is_some_and(|chain| context.members.signs(chain));
             let wait = Duration::from_secs(if is_ours { 0 } else { GRANT_DELAY_S });
             self.hosting.reviews.entry(host).or_insert(now + wait);
         }
@@ -239,15 +335,24 @@ impl Naming {
 
     /// Begins to assign addresses to the hosts that are due.
     pub(super) fn begin_grants(&mut self, now: Instant) {
-        let due = self.hosting.reviews.iter().filter(|(_, at)| **at <= now).map(|(host, _)| *host);
-        let steps: Vec<Step> = due.flat_map(|host| [Step::Grant(host), Step::Hosts]).collect();
+        let due = self
+            .hosting
+            .reviews
+            .iter()
+            .filter(|(_, at)| **at <= now)
+            .map(|(host, _)| *host);
+        let steps: Vec<Step> = due
+            .flat_map(|host| [Step::Grant(host), Step::Hosts])
+            .collect();
         self.do_next(steps);
     }
 
     /// Grants a host addresses for its guests, if we may and there are any.
     pub(super) fn grant(&mut self, host: NodeId, context: Context<'_>, now: Instant) {
         self.hosting.reviews.insert(host, now + GRANT_PAUSE);
-        let Some(mut claims) = context.credentials(&host).cloned() else { return };
+        let Some(mut claims) = context.credentials(&host).cloned() else {
+            return;
+        };
         let mut taken = taken(context.members, context.invites, None);
         let mut given: Vec<Ipv4Net> = vec![];
         for requested in self.requested_addresses(&claims) {
@@ -258,26 +363,43 @@ impl Naming {
         }
         let own: Vec<Ipv4Net> = claims.guest_blocks().chain(given.iter().copied()).collect();
         if self.lacks_addresses(&claims) {
-            given.extend(allocate_block(context.members.range(), &own, &taken, GUESTS_MAX as u32));
+            given.extend(allocate_block(
+                context.members.range(),
+                &own,
+                &taken,
+                GUESTS_MAX as u32,
+            ));
         }
         given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
         if !given.is_empty() {
             claims.prefixes.extend(given.into_iter().map(IpNet::V4));
-            self.outputs.push_back(NamingOutput::Reissue(Box::new(claims)));
+            self.outputs
+                .push_back(NamingOutput::Reissue(Box::new(claims)));
         }
     }
 
     fn wants_block(&self, host: &NodeId, context: Context<'_>) -> bool {
-        let Some(claims) = context.credentials(host) else { return false };
+        let Some(claims) = context.credentials(host) else {
+            return false;
+        };
         let taken = taken(context.members, context.invites, None);
         self.lacks_addresses(claims)
-            || self.requested_addresses(claims).any(|requested| !taken.holds(&requested))
+            || self
+                .requested_addresses(claims)
+                .any(|requested| !taken.holds(&requested))
     }
 
     /// Addresses that a host's guests request, but that the host may not give yet.
-    fn requested_addresses<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = Ipv4Addr> + 'a {
-        let requested = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
-        requested.filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
+    fn requested_addresses<'a>(
+        &'a self,
+        claims: &'a Claims,
+    ) -> impl Iterator<Item = Ipv4Addr> + 'a {
+        let requested = self
+            .guests
+            .of_host(&claims.node)
+            .filter_map(|(_, guest)| guest.ipv4);
+        requested
+            .filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
     }
 
     /// Whether a host has more guests without an address than free addresses.
@@ -295,9 +417,9 @@ fn is_given(claims: &Claims, address: &Ipv4Addr) -> bool {
 
 /// Addresses in a host's blocks that none of its guests uses.
 fn free_in_blocks(claims: &Claims, used: impl Iterator<Item = Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
-    let all = claims
-        .guest_blocks()
-        .flat_map(|block| (u32::from(block.network())..=u32::from(block.broadcast())).map(Ipv4Addr::from));
+    let all = claims.guest_blocks().flat_map(|block| {
+        (u32::from(block.network())..=u32::from(block.broadcast())).map(Ipv4Addr::from)
+    });
     let hosts = all.filter(|address| routing::range::is_host(claims.ipv4, *address));
     // Admins never grant more. If a credential contains more anyway, this limits the memory for it.
     let mut free: BTreeSet<Ipv4Addr> = hosts.take(GUESTS_MAX).collect();

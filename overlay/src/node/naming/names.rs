@@ -17,17 +17,22 @@ impl Naming {
     pub(crate) fn named_node(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let node = members.holder_of_name(name)?;
         let claims = members.credentials(&node)?;
-        (!self.services.outranks_node(claims, |node| members.credentials(node))).then_some(node)
+        (!self
+            .services
+            .outranks_node(claims, |node| members.credentials(node)))
+        .then_some(node)
     }
 
     /// The owner of a name among services and guests.
     pub(crate) fn ownership<'a>(&'a self, name: &Name, members: &Members) -> Option<Ownership<'a>> {
-        self.services.ownership(name, |node| members.credentials(node))
+        self.services
+            .ownership(name, |node| members.credentials(node))
     }
 
     /// The reservation of this name for some hosts.
     pub(super) fn reserved(&self, name: &Name, members: &Members) -> Option<&ReservedName> {
-        self.services.reserved(name, |node| members.credentials(node))
+        self.services
+            .reserved(name, |node| members.credentials(node))
     }
 
     /// Replaces the reserved names. After a change, the reviews of names are due at once.
@@ -47,9 +52,15 @@ impl Naming {
         };
         self.named_node(name, members)
             .or_else(former)
-            .or_else(|| self.ownership(name, members).map(|ownership| ownership.holder.node))
+            .or_else(|| {
+                self.ownership(name, members)
+                    .map(|ownership| ownership.holder.node)
+            })
             .or_else(|| delegated().map(|claims| claims.node))
-            .or_else(|| self.reserved(name, members).map(|reserved| reserved.publisher))
+            .or_else(|| {
+                self.reserved(name, members)
+                    .map(|reserved| reserved.publisher)
+            })
     }
 
     /// Fails if a name cannot be given to a node or a guest, because it is in use or an open invite
@@ -60,7 +71,12 @@ impl Naming {
         members: &Members,
         invites: &[IssuedInvite],
     ) -> Result<(), CommandError> {
-        let is_taken = self.user_of_name(name, members).is_some() || is_promised(name, members, invites);
-        if is_taken { Err(CommandError::NameTaken(name.clone())) } else { Ok(()) }
+        let is_taken =
+            self.user_of_name(name, members).is_some() || is_promised(name, members, invites);
+        if is_taken {
+            Err(CommandError::NameTaken(name.clone()))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -83,26 +83,46 @@ impl PublishedServices {
     }
 
     /// Our instances under a name, by version.
-    fn instances_of(&mut self, name: &Name) -> impl Iterator<Item = (Option<&Version>, &mut LocalInstance)> {
-        let of_name = self.offered.iter_mut().filter(move |((offered, _), _)| offered == name);
+    fn instances_of(
+        &mut self,
+        name: &Name,
+    ) -> impl Iterator<Item = (Option<&Version>, &mut LocalInstance)> {
+        let of_name = self
+            .offered
+            .iter_mut()
+            .filter(move |((offered, _), _)| offered == name);
         of_name.map(|((_, version), offered)| (version.as_ref(), offered))
     }
 }
 
 impl Naming {
     pub(crate) fn name_status(&self, name: &Name) -> NameStatus {
-        self.publishing.name_statuses.get(name).copied().unwrap_or(NameStatus::Waiting)
+        self.publishing
+            .name_statuses
+            .get(name)
+            .copied()
+            .unwrap_or(NameStatus::Waiting)
     }
 
     /// Status of all service names that we publish under.
     pub(crate) fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
-        self.publishing.name_statuses.iter().map(|(name, name_status)| (name, *name_status))
+        self.publishing
+            .name_statuses
+            .iter()
+            .map(|(name, name_status)| (name, *name_status))
     }
 
     /// Service names that this node publishes under or claims.
     pub(crate) fn own_names(&self) -> BTreeSet<Name> {
-        let PublishedServices { offered, claimed, .. } = &self.publishing;
-        offered.keys().map(|(name, _)| name).chain(claimed.keys()).cloned().collect()
+        let PublishedServices {
+            offered, claimed, ..
+        } = &self.publishing;
+        offered
+            .keys()
+            .map(|(name, _)| name)
+            .chain(claimed.keys())
+            .cloned()
+            .collect()
     }
 
     /// Schedules a review of all our names.
@@ -119,8 +139,14 @@ impl Naming {
 
     /// Renews the records of our services, because others may have outdated ones.
     pub(crate) fn renew_services(&mut self, now: Instant) {
-        self.publishing.offered.values_mut().for_each(|offered| offered.renewal = None);
-        self.publishing.claimed.values_mut().for_each(|claimed| claimed.renewal = now);
+        self.publishing
+            .offered
+            .values_mut()
+            .for_each(|offered| offered.renewal = None);
+        self.publishing
+            .claimed
+            .values_mut()
+            .for_each(|claimed| claimed.renewal = now);
         self.review_services(now);
     }
 
@@ -134,7 +160,12 @@ impl Naming {
     }
 
     /// Begins a review of all names that we publish under or claim, if it is due.
-    pub(super) fn refresh_services(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
+    pub(super) fn refresh_services(
+        &mut self,
+        context: Context<'_>,
+        facts: NamingInputs<'_>,
+        now: Instant,
+    ) {
         if self.publishing.next.is_none_or(|at| now < at) {
             return;
         }
@@ -148,8 +179,9 @@ impl Naming {
             || context.members.iter().nth(1).is_none()
             || (facts.has_agreement)();
         let names = self.own_names().into_iter();
-        let mut steps: Vec<Step> =
-            names.flat_map(|name| [Step::LookUp(name.clone()), Step::Claim(name)]).collect();
+        let mut steps: Vec<Step> = names
+            .flat_map(|name| [Step::LookUp(name.clone()), Step::Claim(name)])
+            .collect();
         steps.extend([Step::WithdrawUnwanted, Step::ScheduleRefresh]);
         self.do_next(steps);
     }
@@ -160,7 +192,9 @@ impl Naming {
             return NameStatus::NodeName(node);
         }
         let own = context.own();
-        let Some(ownership) = self.ownership(name, context.members) else { return NameStatus::Waiting };
+        let Some(ownership) = self.ownership(name, context.members) else {
+            return NameStatus::Waiting;
+        };
         let holder = ownership.holder.node;
         if ownership.is_guest {
             NameStatus::Taken(holder)
@@ -189,7 +223,9 @@ impl Naming {
         let status = self.name_status_of(&name, context);
         let claims = match status {
             NameStatus::Waiting if context.own().roles.is_public() => false,
-            NameStatus::Waiting => is_offered && self.publishing.knows_taken_names && facts.may_judge(&name),
+            NameStatus::Waiting => {
+                is_offered && self.publishing.knows_taken_names && facts.may_judge(&name)
+            }
             NameStatus::Held => is_offered || self.others_publish_under(&name, context),
             NameStatus::Taken(_) | NameStatus::Shared(_) => {
                 is_offered && self.services.is_claimed_by(&name, &context.own().node)
@@ -206,8 +242,10 @@ impl Naming {
     }
 
     fn others_publish_under(&self, name: &Name, context: Context<'_>) -> bool {
-        let others =
-            |ownership| self.services.has_other_publishers(name, ownership, |node| context.credentials(node));
+        let others = |ownership| {
+            self.services
+                .has_other_publishers(name, ownership, |node| context.credentials(node))
+        };
         self.ownership(name, context.members).is_some_and(others)
     }
 
@@ -226,10 +264,16 @@ impl Naming {
             return;
         }
         let name_status = status.unwrap_or_else(|| self.name_status_of(name, context));
-        match (self.publishing.name_statuses.insert(name.clone(), name_status), name_status) {
+        match (
+            self.publishing
+                .name_statuses
+                .insert(name.clone(), name_status),
+            name_status,
+        ) {
             (before, _) if before == Some(name_status) => {}
             (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {
-                self.outputs.push_back(NamingOutput::Event(Event::NameWon(name.clone())));
+                self.outputs
+                    .push_back(NamingOutput::Event(Event::NameWon(name.clone())));
             }
             (_, NameStatus::Taken(holder) | NameStatus::NodeName(holder)) => {
                 let event = Event::NameLost(name.clone(), holder, context.members.name_of(&holder));
@@ -240,14 +284,26 @@ impl Naming {
         if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
             self.renew_instances(name, context, random, now);
         } else {
-            self.publishing.instances_of(name).for_each(|(_, offered)| offered.renewal = None);
+            self.publishing
+                .instances_of(name)
+                .for_each(|(_, offered)| offered.renewal = None);
         }
     }
 
     /// Signs our claim to a name if there is none, its content has changed, or its renewal is due.
-    fn renew_claim(&mut self, name: &Name, context: Context<'_>, random: &mut Random, now: Instant) {
+    fn renew_claim(
+        &mut self,
+        name: &Name,
+        context: Context<'_>,
+        random: &mut Random,
+        now: Instant,
+    ) {
         let node = context.own().node;
-        let offered = self.publishing.offered.values().find(|o| o.published.name == *name);
+        let offered = self
+            .publishing
+            .offered
+            .values()
+            .find(|o| o.published.name == *name);
         let sharing = match (offered, self.publishing.claimed.get(name)) {
             (Some(offered), _) => offered.published.sharing.clone(),
             (None, Some(claimed)) => claimed.sharing.clone(),
@@ -255,23 +311,47 @@ impl Naming {
             (None, None) => return,
         };
         let is_held = self.services.is_claimed_by(name, &node);
-        let is_unchanged = |claimed: &Claimed| is_held && claimed.sharing == sharing && now < claimed.renewal;
+        let is_unchanged =
+            |claimed: &Claimed| is_held && claimed.sharing == sharing && now < claimed.renewal;
         if self.publishing.claimed.get(name).is_some_and(is_unchanged) {
             return;
         }
         let renewal = now + renewal_pause(TTL_S_MAX, random);
-        self.publishing.claimed.insert(name.clone(), Claimed { sharing: sharing.clone(), renewal });
-        let content = Content::Claim { node, name: name.clone(), sharing };
+        self.publishing.claimed.insert(
+            name.clone(),
+            Claimed {
+                sharing: sharing.clone(),
+                renewal,
+            },
+        );
+        let content = Content::Claim {
+            node,
+            name: name.clone(),
+            sharing,
+        };
         self.publish_record(content, key_of_claim(node, name), TTL_S_MAX);
     }
 
     /// Signs our instances under a name that are missing, have changed, or are due for renewal.
-    fn renew_instances(&mut self, name: &Name, context: Context<'_>, random: &mut Random, now: Instant) {
+    fn renew_instances(
+        &mut self,
+        name: &Name,
+        context: Context<'_>,
+        random: &mut Random,
+        now: Instant,
+    ) {
         let node = context.own().node;
         if !context.members.is_listed(&node) {
-            return self.publishing.instances_of(name).for_each(|(_, offered)| offered.renewal = None);
+            return self
+                .publishing
+                .instances_of(name)
+                .for_each(|(_, offered)| offered.renewal = None);
         }
-        let ttl_s_min = if context.own().roles.is_public() { PUBLIC_TTL_S_MIN } else { 0 };
+        let ttl_s_min = if context.own().roles.is_public() {
+            PUBLIC_TTL_S_MIN
+        } else {
+            0
+        };
         for (version, offered) in self.publishing.instances_of(name) {
             let published = &offered.published;
             let ttl_s = offered.published.ttl_s.max(ttl_s_min);
@@ -292,7 +372,12 @@ impl Naming {
                 self.zone.end_pause();
             }
             offered.renewal = Some(now + renewal_pause(ttl_s, random));
-            let publish = NamingOutput::Publish { content: Box::new(content), key, ttl_s, labels };
+            let publish = NamingOutput::Publish {
+                content: Box::new(content),
+                key,
+                ttl_s,
+                labels,
+            };
             self.outputs.push_back(publish);
         }
     }
@@ -310,24 +395,33 @@ impl Naming {
         };
         let leases = [Kind::Service, Kind::Claim].map(|kind| context.registry.of_owner(kind, own));
         let unwanted = leases.into_iter().flatten().filter(|record| !wants(record));
-        self.outputs.extend(unwanted.map(|record| NamingOutput::Withdraw(record.key())));
+        self.outputs
+            .extend(unwanted.map(|record| NamingOutput::Withdraw(record.key())));
     }
 
     /// Decides when to review all names again.
     pub(super) fn schedule_refresh(&mut self, facts: NamingInputs<'_>, now: Instant) {
-        let PublishedServices { offered, claimed, knows_taken_names, .. } = &self.publishing;
+        let PublishedServices {
+            offered,
+            claimed,
+            knows_taken_names,
+            ..
+        } = &self.publishing;
         let renewals = offered.values().filter_map(|offered| offered.renewal);
         let renewals = renewals.chain(claimed.values().map(|claimed| claimed.renewal));
         let waits = offered.keys().any(|(name, _)| !facts.may_judge(name))
             || (!knows_taken_names && !offered.is_empty());
-        self.publishing.next = renewals.chain(waits.then(|| now + CLAIM_CHECK_INTERVAL)).min();
+        self.publishing.next = renewals
+            .chain(waits.then(|| now + CLAIM_CHECK_INTERVAL))
+            .min();
     }
 
     /// Withdraws all our instances at shutdown. We keep the names until the claims expire.
     pub(crate) fn withdraw_instances(&mut self, context: Context<'_>) {
         let own = context.registry.of_owner(Kind::Service, context.own().node);
         let live = own.filter(|record| !record.is_tombstone());
-        self.outputs.extend(live.map(|record| NamingOutput::Withdraw(record.key())));
+        self.outputs
+            .extend(live.map(|record| NamingOutput::Withdraw(record.key())));
     }
 
     /// Cancels the next review, which would publish the instances again.
@@ -343,12 +437,28 @@ fn renewal_pause(ttl_s: u32, random: &mut Random) -> Duration {
 
 /// The content of an instance's record.
 pub(super) fn content_of(node: NodeId, published: &PublishedService, is_healthy: bool) -> Content {
-    let PublishedService { name, version, protocol, port, .. } = published.clone();
-    Content::Service { node, name, version, protocol, port, is_healthy }
+    let PublishedService {
+        name,
+        version,
+        protocol,
+        port,
+        ..
+    } = published.clone();
+    Content::Service {
+        node,
+        name,
+        version,
+        protocol,
+        port,
+        is_healthy,
+    }
 }
 
 /// The labels of an instance's record.
-pub(super) fn labels_of(published: &PublishedService, is_ipv4_only: bool) -> BTreeMap<String, String> {
+pub(super) fn labels_of(
+    published: &PublishedService,
+    is_ipv4_only: bool,
+) -> BTreeMap<String, String> {
     let mut labels = published.labels.clone();
     labels.extend(is_ipv4_only.then(|| (IPV4_ONLY_LABEL.to_owned(), true.to_string())));
     labels

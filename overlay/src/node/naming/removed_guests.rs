@@ -13,8 +13,13 @@ use wire::{Claims, GuestKey, Kind, Record};
 impl Naming {
     /// Applies the removals in the registry, after they have changed.
     pub(crate) fn handle_guest_removals(&mut self, context: Context<'_>, now: Instant) {
-        let removed = context.registry.of_kind(Kind::GuestRemoval).filter_map(Record::removed_guest);
-        self.removed_guests = removed.map(|guest| ((guest.host, guest.key), guest.ipv4)).collect();
+        let removed = context
+            .registry
+            .of_kind(Kind::GuestRemoval)
+            .filter_map(Record::removed_guest);
+        self.removed_guests = removed
+            .map(|guest| ((guest.host, guest.key), guest.ipv4))
+            .collect();
         for record in context.registry.of_kind(Kind::Guest) {
             if let Ok(content) = record.content(&context.members.id()) {
                 self.handle_record(record, &content, context, now);
@@ -31,8 +36,13 @@ impl Naming {
 
     /// Whether a record describes a guest that an admin has removed.
     pub(super) fn is_of_removed_guest(&self, content: &Content, context: Context<'_>) -> bool {
-        let Content::Guest { host, key, .. } = content else { return false };
-        context.members.chain(host).is_some_and(|chain| self.is_removed(chain.claims().ipv6(), *key))
+        let Content::Guest { host, key, .. } = content else {
+            return false;
+        };
+        context
+            .members
+            .chain(host)
+            .is_some_and(|chain| self.is_removed(chain.claims().ipv6(), *key))
     }
 
     /// The parts of a host's prefix that remain without the addresses of its removed guests. An address is routed again
@@ -44,10 +54,20 @@ impl Naming {
         }
         let host_ipv6 = host.ipv6();
         let of_host = (host_ipv6, GuestKey([0; 32]))..=(host_ipv6, GuestKey([u8::MAX; 32]));
-        for address in self.removed_guests.range(of_host).filter_map(|(_, ipv4)| *ipv4) {
-            let is_reused = self.guests.of_host(&host.node).any(|(_, guest)| guest.ipv4 == Some(address));
+        for address in self
+            .removed_guests
+            .range(of_host)
+            .filter_map(|(_, ipv4)| *ipv4)
+        {
+            let is_reused = self
+                .guests
+                .of_host(&host.node)
+                .any(|(_, guest)| guest.ipv4 == Some(address));
             if !is_reused && address != host.ipv4.addr() {
-                parts = parts.into_iter().flat_map(|part| without(part, address.into())).collect();
+                parts = parts
+                    .into_iter()
+                    .flat_map(|part| without(part, address.into()))
+                    .collect();
             }
         }
         parts
@@ -60,7 +80,10 @@ fn without(prefix: IpNet, address: IpAddr) -> Vec<IpNet> {
         return vec![prefix];
     }
     // A single address has no halves.
-    let halves = prefix.subnets(prefix.prefix_len() + 1).into_iter().flatten();
+    let halves = prefix
+        .subnets(prefix.prefix_len() + 1)
+        .into_iter()
+        .flatten();
     halves.flat_map(|half| without(half, address)).collect()
 }
 
@@ -71,8 +94,8 @@ mod tests {
     #[test]
     fn a_prefix_is_split_around_an_address() {
         let parts = |prefix: &str| without(prefix.parse().unwrap(), [10, 0, 0, 5].into());
-        let expected =
-            ["10.0.0.0/30", "10.0.0.4/32", "10.0.0.6/31"].map(|part| part.parse::<IpNet>().unwrap());
+        let expected = ["10.0.0.0/30", "10.0.0.4/32", "10.0.0.6/31"]
+            .map(|part| part.parse::<IpNet>().unwrap());
         assert_eq!(parts("10.0.0.0/29"), expected);
         assert!(parts("10.0.0.5/32").is_empty());
         assert_eq!(parts("10.0.0.0/30"), expected[..1]);

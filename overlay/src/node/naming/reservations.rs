@@ -39,7 +39,10 @@ impl NamingCommands<'_> {
     /// Replaces the requests of all nodes for reserved names.
     pub fn handle_reserved_names(&mut self, requests: Vec<NameReservation>) {
         if requests != self.node.naming.reserved.requests {
-            self.node.naming.reserved = Inputs { requests, ..Inputs::default() };
+            self.node.naming.reserved = Inputs {
+                requests,
+                ..Inputs::default()
+            };
             self.node.access.require_table();
             self.node.access.outdate_inventory();
         }
@@ -53,10 +56,14 @@ impl NamingCommands<'_> {
 
     /// Updates the reservations if grants, requests or DNS entries have changed.
     pub(crate) fn reserve_names(&mut self) {
-        let Some(table) = self.node.access.table() else { return };
+        let Some(table) = self.node.access.table() else {
+            return;
+        };
         let dns = &self.node.access.policy().dns;
-        let has_same_dns =
-            Arc::ptr_eq(&std::mem::replace(&mut self.node.naming.reserved.dns, dns.clone()), dns);
+        let has_same_dns = Arc::ptr_eq(
+            &std::mem::replace(&mut self.node.naming.reserved.dns, dns.clone()),
+            dns,
+        );
         let has_same_grants = self
             .node
             .naming
@@ -68,7 +75,11 @@ impl NamingCommands<'_> {
             return;
         }
         let document = &self.node.access.policy().document;
-        let in_rules = document.services().cloned().chain(dns.alias_targets()).collect();
+        let in_rules = document
+            .services()
+            .cloned()
+            .chain(dns.alias_targets())
+            .collect();
         let mut for_hosts = reserved_names(&self.node.naming.reserved.requests, table, &in_rules);
         for name in dns.reserved_names() {
             for_hosts.entry(name).or_insert_with(name_of_record);
@@ -81,9 +92,15 @@ impl NamingCommands<'_> {
             &self.node.transport.peers,
         );
         let alias_targets = dns.alias_targets().collect();
-        self.node
-            .naming
-            .handle_reservations(Reservations { in_rules, alias_targets, lacks_policy, for_hosts }, context);
+        self.node.naming.handle_reservations(
+            Reservations {
+                in_rules,
+                alias_targets,
+                lacks_policy,
+                for_hosts,
+            },
+            context,
+        );
     }
 }
 
@@ -102,9 +119,19 @@ struct Grants(BTreeMap<NodeId, Vec<Grant>>);
 
 impl Grants {
     fn new(table: &Table) -> Self {
-        let nodes =
-            table.inventory().machines.iter().enumerate().filter(|(_, machine)| machine.host.is_none());
-        let of_node = |at| table.grants(at).into_iter().filter(Grant::is_for_workloads).collect::<Vec<_>>();
+        let nodes = table
+            .inventory()
+            .machines
+            .iter()
+            .enumerate()
+            .filter(|(_, machine)| machine.host.is_none());
+        let of_node = |at| {
+            table
+                .grants(at)
+                .into_iter()
+                .filter(Grant::is_for_workloads)
+                .collect::<Vec<_>>()
+        };
         let all = nodes.map(|(at, machine)| (machine.node, of_node(at)));
         Self(all.filter(|(_, grants)| !grants.is_empty()).collect())
     }
@@ -120,7 +147,11 @@ impl Grants {
     /// A name without replicas of its own can lead to those of any set, so every host counts.
     fn may_host(&self, node: &NodeId, request: &NameReservation) -> bool {
         self.0.get(node).into_iter().flatten().any(|grant| {
-            let name = if request.has_replicas { request.name.as_str() } else { &grant.pattern };
+            let name = if request.has_replicas {
+                request.name.as_str()
+            } else {
+                &grant.pattern
+            };
             grant.allows("host", name, None)
         })
     }
@@ -137,8 +168,9 @@ fn reserved_names(
         return names;
     }
     let grants = Grants::new(table);
-    let (deployed, mut reported): (Vec<_>, Vec<_>) =
-        requests.iter().partition(|request| grants.may_deploy(&request.publisher, request));
+    let (deployed, mut reported): (Vec<_>, Vec<_>) = requests
+        .iter()
+        .partition(|request| grants.may_deploy(&request.publisher, request));
     // Hosts repeat the requests whose deployers are gone.
     reported.retain(|request| !request.is_deleted && grants.may_host(&request.publisher, request));
     // Later entries replace earlier ones.
@@ -147,7 +179,12 @@ fn reserved_names(
     for (request, is_deployed) in
         all.filter(|(request, _)| !request.is_deleted || in_rules.contains(&request.name))
     {
-        let hosts = grants.0.keys().filter(|node| grants.may_host(node, request)).copied().collect();
+        let hosts = grants
+            .0
+            .keys()
+            .filter(|node| grants.may_host(node, request))
+            .copied()
+            .collect();
         let name = ReservedName {
             publisher: request.publisher,
             is_deployed,
@@ -167,7 +204,12 @@ fn reserved_names(
 /// The latest request for each name: deletions first, and sets of replicas last.
 fn latest(mut requests: Vec<&NameReservation>) -> Vec<&NameReservation> {
     requests.sort_by_key(|request| {
-        std::cmp::Reverse((&request.name, !request.has_replicas, request.generation, request.is_deleted))
+        std::cmp::Reverse((
+            &request.name,
+            !request.has_replicas,
+            request.generation,
+            request.is_deleted,
+        ))
     });
     requests.dedup_by_key(|request| (&request.name, !request.has_replicas));
     requests.sort_by_key(|request| (!request.is_deleted, request.has_replicas));

@@ -133,15 +133,27 @@ impl Subnets {
     /// Prefixes that this machine reaches without the mesh: those of its own networks, and those that it is a router
     /// for.
     fn reached(&self) -> impl Iterator<Item = IpNet> {
-        let offered = self.own.iter().filter(|offer| !offer.is_exit()).map(AdvertisedRoute::subnet);
-        self.consent.networks.attached.iter().copied().chain(offered)
+        let offered = self
+            .own
+            .iter()
+            .filter(|offer| !offer.is_exit())
+            .map(AdvertisedRoute::subnet);
+        self.consent
+            .networks
+            .attached
+            .iter()
+            .copied()
+            .chain(offered)
     }
 
     /// The networks of this machine that take precedence over a subnet, or over a part of it. A wider LAN or VPN does
     /// not, unless the machine's own address is in the subnet. Its router always does, or the machine would lose the internet.
     fn rivals_of(&self, subnet: IpNet) -> impl Iterator<Item = IpNet> {
         let networks = &self.consent.networks;
-        let is_inside = networks.local_addresses.iter().any(|own| subnet.contains(own));
+        let is_inside = networks
+            .local_addresses
+            .iter()
+            .any(|own| subnet.contains(own));
         let may_yield = !is_inside && !self.consent.is_public;
         let yields = move |other: &IpNet| {
             let is_wider = other.prefix_len() < subnet.prefix_len();
@@ -149,8 +161,15 @@ impl Subnets {
         };
         // A DHCP server can name a router anywhere.
         let is_on_link = |router: &&IpNet| self.reached().any(|other| other.contains(*router));
-        let routers = networks.local.iter().filter(|it| !networks.attached.contains(it)).filter(is_on_link);
-        let rivals = self.reached().filter(move |other| !yields(other)).chain(routers.copied());
+        let routers = networks
+            .local
+            .iter()
+            .filter(|it| !networks.attached.contains(it))
+            .filter(is_on_link);
+        let rivals = self
+            .reached()
+            .filter(move |other| !yields(other))
+            .chain(routers.copied());
         rivals.filter(move |other| host::overlap(&subnet, other).is_some())
     }
 
@@ -162,26 +181,36 @@ impl Subnets {
     /// Whether this machine is in a local network that overlaps with a subnet.
     fn is_nearby(&self, subnet: &IpNet) -> bool {
         let networks = &self.consent.networks;
-        let mut lans = networks.attached.iter().filter(|it| networks.local.contains(it));
+        let mut lans = networks
+            .attached
+            .iter()
+            .filter(|it| networks.local.contains(it));
         lans.any(|lan| host::overlap(subnet, lan).is_some())
     }
 
     /// A node's advertised route to a prefix.
     fn offer(&self, node: &NodeId, prefix: &IpNet) -> Option<AdvertisedRoute> {
-        self.offers.get(node)?.iter().find(|offer| offer.prefix == *prefix).copied()
+        self.offers
+            .get(node)?
+            .iter()
+            .find(|offer| offer.prefix == *prefix)
+            .copied()
     }
 
     /// Why this machine does not accept a prefix.
     fn refusal_of(&self, prefix: &IpNet) -> Option<RouteRefusal> {
         if !self.consent.accepts(prefix) {
-            return Some(match (self.consent.accept.is_some(), self.consent.is_public) {
-                (true, _) => RouteRefusal::NotAccepted,
-                (false, true) => RouteRefusal::PublicMember,
-                (false, false) => RouteRefusal::PublicAddresses,
-            });
+            return Some(
+                match (self.consent.accept.is_some(), self.consent.is_public) {
+                    (true, _) => RouteRefusal::NotAccepted,
+                    (false, true) => RouteRefusal::PublicMember,
+                    (false, false) => RouteRefusal::PublicAddresses,
+                },
+            );
         }
         // Two meshes never share a subnet, or an admin of one could take addresses from the other.
-        let is_mesh = |other: &IpNet| !self.consent.networks.local.contains(other) && !self.is_offered(other);
+        let is_mesh =
+            |other: &IpNet| !self.consent.networks.local.contains(other) && !self.is_offered(other);
         self.rivals_of(*prefix)
             .find(|other| other.contains(prefix) || is_mesh(other))
             .map(RouteRefusal::Local)
@@ -212,10 +241,19 @@ impl Naming {
         &self.subnets.consent
     }
 
-    pub(crate) fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>, members: &Members) -> Vec<IpNet> {
-        let approved = members.routers().into_keys().filter(|it| !wire::address::is_private_range(it));
+    pub(crate) fn inherit_subnets(
+        &mut self,
+        saved: Option<Vec<IpNet>>,
+        members: &Members,
+    ) -> Vec<IpNet> {
+        let approved = members
+            .routers()
+            .into_keys()
+            .filter(|it| !wire::address::is_private_range(it));
         let used = approved.chain(members.own().claims().network_prefixes());
-        self.subnets.consent.inherit(saved.unwrap_or_else(|| used.collect()));
+        self.subnets
+            .consent
+            .inherit(saved.unwrap_or_else(|| used.collect()));
         self.outdate_routes();
         self.subnets.consent.inherited.clone()
     }
@@ -231,10 +269,21 @@ impl Naming {
     /// Publishes our advertised routes if they have changed. A node that has never advertised any publishes no record.
     pub(crate) fn announce_offers(&mut self, context: Context<'_>) {
         let node = context.own().node;
-        let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
-        let content = Content::Routes { node, offers: self.subnets.own.clone() };
-        let is_equivalent = |record: &Record| record.content(&context.members.id()).as_ref() == Ok(&content);
-        let is_published = context.registry.get(&key).map_or(self.subnets.own.is_empty(), is_equivalent);
+        let key = Key {
+            kind: Kind::Routes,
+            owner: node,
+            name: String::new(),
+        };
+        let content = Content::Routes {
+            node,
+            offers: self.subnets.own.clone(),
+        };
+        let is_equivalent =
+            |record: &Record| record.content(&context.members.id()).as_ref() == Ok(&content);
+        let is_published = context
+            .registry
+            .get(&key)
+            .map_or(self.subnets.own.is_empty(), is_equivalent);
         if !is_published && !context.is_revoked {
             self.publish_record(content, key, 0);
         }
@@ -249,11 +298,16 @@ impl Naming {
     ) {
         let claims = members.chain(&node).map(|chain| chain.claims());
         let approved = |offers: &[AdvertisedRoute]| -> Vec<AdvertisedRoute> {
-            let is_approved =
-                |offer: &&AdvertisedRoute| claims.is_some_and(|c| c.prefixes.contains(&offer.prefix));
+            let is_approved = |offer: &&AdvertisedRoute| {
+                claims.is_some_and(|c| c.prefixes.contains(&offer.prefix))
+            };
             offers.iter().filter(is_approved).copied().collect()
         };
-        let before = self.subnets.offers.get(&node).map_or(&[][..], Vec::as_slice);
+        let before = self
+            .subnets
+            .offers
+            .get(&node)
+            .map_or(&[][..], Vec::as_slice);
         let is_chosen = self.subnets.exit == Some(node);
         self.routes_are_old |= is_chosen || approved(before) != approved(&offers);
         self.subnets.offers.insert(node, offers);
@@ -268,12 +322,18 @@ impl Naming {
 
     /// A node has become reachable or unreachable. If it is one of several routers, another one may now be the best.
     pub(crate) fn handle_reachability(&mut self, node: &NodeId) {
-        self.routes_are_old |= self.subnets.offers.get(node).is_some_and(|offers| !offers.is_empty());
+        self.routes_are_old |= self
+            .subnets
+            .offers
+            .get(node)
+            .is_some_and(|offers| !offers.is_empty());
     }
 
     /// When to look for nearer routers.
     pub(super) fn routers_deadline(&self) -> Option<Instant> {
-        self.subnets.has_choice.then(|| self.subnets.next_review.unwrap_or(self.started))
+        self.subnets
+            .has_choice
+            .then(|| self.subnets.next_review.unwrap_or(self.started))
     }
 
     /// Checks which router is nearest, for prefixes with several.
@@ -284,7 +344,9 @@ impl Naming {
                 RouteState::Active(current) => {
                     self.nearest(prefix, Some(*current), context) != Some(*current)
                 }
-                RouteState::Serving | RouteState::PendingApproval | RouteState::Rejected(_) => false,
+                RouteState::Serving | RouteState::PendingApproval | RouteState::Rejected(_) => {
+                    false
+                }
             };
             self.routes_are_old |= self.subnets.states.iter().any(choice);
             self.wake_standbys(context);
@@ -295,20 +357,35 @@ impl Naming {
     fn wake_standbys(&mut self, context: Context<'_>) {
         let mut standbys = BTreeSet::new();
         for (prefix, state) in &self.subnets.states {
-            if !matches!(state, RouteState::Active(current) if self.fault(current, prefix).is_some()) {
+            if !matches!(state, RouteState::Active(current) if self.fault(current, prefix).is_some())
+            {
                 continue;
             }
-            let routers = self.subnets.offers.keys().filter_map(|node| self.router(node, prefix, context));
+            let routers = self
+                .subnets
+                .offers
+                .keys()
+                .filter_map(|node| self.router(node, prefix, context));
             let idle = routers.filter(|peer| peer.connect_state == ConnectState::Idle);
-            standbys.extend(idle.map(|peer| peer.node).filter(|node| self.fault(node, prefix).is_none()));
+            standbys.extend(
+                idle.map(|peer| peer.node)
+                    .filter(|node| self.fault(node, prefix).is_none()),
+            );
         }
-        self.outputs.extend(standbys.into_iter().map(NamingOutput::NeedSession));
+        self.outputs
+            .extend(standbys.into_iter().map(NamingOutput::NeedSession));
     }
 
     /// The peer, if it is approved for the prefix and advertises it.
     fn router<'a>(&self, node: &NodeId, prefix: &IpNet, context: Context<'a>) -> Option<&'a Peer> {
-        let is_approved = context.members.chain(node)?.claims().prefixes.contains(prefix);
-        (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| context.peers.get(node))?
+        let is_approved = context
+            .members
+            .chain(node)?
+            .claims()
+            .prefixes
+            .contains(prefix);
+        (is_approved && self.subnets.offer(node, prefix).is_some())
+            .then(|| context.peers.get(node))?
     }
 
     /// Sends all routes to the host again, whatever it has received before.
@@ -318,9 +395,16 @@ impl Naming {
     }
 
     /// Decides what to do with every approved prefix, and adds subnets and exits to the workers' new routes.
-    pub(crate) fn refresh_routes(&mut self, routes: &mut Routes, context: Context<'_>) -> RouteChanges {
+    pub(crate) fn refresh_routes(
+        &mut self,
+        routes: &mut Routes,
+        context: Context<'_>,
+    ) -> RouteChanges {
         self.routes_are_old = false;
-        let mut changes = RouteChanges { events: self.judge_routes(context), host: None };
+        let mut changes = RouteChanges {
+            events: self.judge_routes(context),
+            host: None,
+        };
         let host = self.host_routes(!routes.broadcast_peers.is_empty(), context);
         if host != self.subnets.emitted {
             self.subnets.emitted = host.clone();
@@ -335,7 +419,11 @@ impl Naming {
     }
 
     fn judge_routes(&mut self, context: Context<'_>) -> Vec<Event> {
-        let routers = if context.is_revoked { BTreeMap::new() } else { context.members.routers() };
+        let routers = if context.is_revoked {
+            BTreeMap::new()
+        } else {
+            context.members.routers()
+        };
         let before = std::mem::take(&mut self.subnets.states);
         let mut events = vec![];
         for prefix in routers.into_keys() {
@@ -356,7 +444,8 @@ impl Naming {
 
     fn judge(&self, prefix: &IpNet, current: Option<NodeId>, context: Context<'_>) -> RouteState {
         let own = context.own();
-        let is_served = own.prefixes.contains(prefix) && self.subnets.offer(&own.node, prefix).is_some();
+        let is_served =
+            own.prefixes.contains(prefix) && self.subnets.offer(&own.node, prefix).is_some();
         if context.members.overlapping_network(prefix).is_some() {
             return RouteState::Rejected(RouteRefusal::Network);
         }
@@ -366,19 +455,32 @@ impl Naming {
         let Some(nearest) = self.nearest(prefix, current, context) else {
             return RouteState::PendingApproval;
         };
-        self.subnets.refusal_of(prefix).map_or(RouteState::Active(nearest), RouteState::Rejected)
+        self.subnets
+            .refusal_of(prefix)
+            .map_or(RouteState::Active(nearest), RouteState::Rejected)
     }
 
     /// The best router among those that are approved and advertise the prefix: first by how certain it is that a router
     /// answers and forwards, then by round trip.
     /// The current one stays unless another is clearly nearer.
-    fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, context: Context<'_>) -> Option<NodeId> {
+    fn nearest(
+        &self,
+        prefix: &IpNet,
+        current: Option<NodeId>,
+        context: Context<'_>,
+    ) -> Option<NodeId> {
         let usable = |node: &NodeId| self.router(node, prefix, context);
         let nearness = |peer: &Peer| nearness(peer, self.fault(&peer.node, prefix).is_some());
-        let best =
-            self.subnets.offers.keys().filter_map(usable).min_by_key(|peer| (nearness(peer), peer.node))?;
+        let best = self
+            .subnets
+            .offers
+            .keys()
+            .filter_map(usable)
+            .min_by_key(|peer| (nearness(peer), peer.node))?;
         match current.as_ref().and_then(usable) {
-            Some(current) if !is_clearly_nearer(nearness(best), nearness(current)) => Some(current.node),
+            Some(current) if !is_clearly_nearer(nearness(best), nearness(current)) => {
+                Some(current.node)
+            }
             Some(_) | None => Some(best.node),
         }
     }
@@ -387,14 +489,28 @@ impl Naming {
         let position = |node: &NodeId| context.peers.get(node).map(|peer| peer.position);
         let routers = context.members.routers();
         let served = self.subnets.emitted.served.iter();
-        routes.served = served.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix).collect();
+        routes.served = served
+            .filter(|offer| !offer.is_exit())
+            .map(|offer| offer.prefix)
+            .collect();
         self.add_exits(routes, context);
         for (prefix, state) in &self.subnets.states {
-            let RouteState::Active(node) = state else { continue };
-            let Some(nearest) = position(node) else { continue };
+            let RouteState::Active(node) = state else {
+                continue;
+            };
+            let Some(nearest) = position(node) else {
+                continue;
+            };
             routes.table.insert(*prefix, nearest);
             routes.subnets.insert(*prefix, routes.routers.len());
-            routes.routers.push(routers.get(prefix).into_iter().flatten().filter_map(position).collect());
+            routes.routers.push(
+                routers
+                    .get(prefix)
+                    .into_iter()
+                    .flatten()
+                    .filter_map(position)
+                    .collect(),
+            );
         }
     }
 
@@ -402,7 +518,9 @@ impl Naming {
         let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
         for claims in members.iter() {
             let offers = self.subnets.offers.get(&claims.node).into_iter().flatten();
-            let offered = offers.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix);
+            let offered = offers
+                .filter(|offer| !offer.is_exit())
+                .map(|offer| offer.prefix);
             let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
             for prefix in prefixes {
                 views.entry(prefix).or_default().push(RouterView {
@@ -415,8 +533,18 @@ impl Naming {
             }
         }
         let view = |(prefix, routers)| {
-            let state = self.subnets.states.get(&prefix).cloned().unwrap_or(RouteState::PendingApproval);
-            RouteView { prefix, state, is_blocked: self.subnets.emitted.blocked.contains(&prefix), routers }
+            let state = self
+                .subnets
+                .states
+                .get(&prefix)
+                .cloned()
+                .unwrap_or(RouteState::PendingApproval);
+            RouteView {
+                prefix,
+                state,
+                is_blocked: self.subnets.emitted.blocked.contains(&prefix),
+                routers,
+            }
         };
         views.into_iter().map(view).collect()
     }
@@ -425,19 +553,25 @@ impl Naming {
     /// answers.
     pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<Problem> {
         let is_silent = |node: &NodeId| {
-            context
-                .peers
-                .get(node)
-                .is_some_and(|peer| !peer.is_connected() && peer.connect_state != ConnectState::Idle)
+            context.peers.get(node).is_some_and(|peer| {
+                !peer.is_connected() && peer.connect_state != ConnectState::Idle
+            })
         };
         let is_lost = |(prefix, state): &(&IpNet, &RouteState)| match state {
             RouteState::Active(router) => is_silent(router),
             RouteState::PendingApproval => self.subnets.emitted.blocked.contains(prefix),
             RouteState::Serving | RouteState::Rejected(_) => false,
         };
-        let is_around =
-            |prefix: &&IpNet| self.subnets.is_nearby(prefix) && self.subnets.refusal_of(prefix).is_none();
-        let lost = self.subnets.states.iter().filter(is_lost).map(|(prefix, _)| prefix).filter(is_around);
+        let is_around = |prefix: &&IpNet| {
+            self.subnets.is_nearby(prefix) && self.subnets.refusal_of(prefix).is_none()
+        };
+        let lost = self
+            .subnets
+            .states
+            .iter()
+            .filter(is_lost)
+            .map(|(prefix, _)| prefix)
+            .filter(is_around);
         let problem = |prefix: &IpNet| Problem::LocalSubnetUnreachable {
             prefix: prefix.to_string(),
             accept: self.subnets.consent.accepted_without(prefix),
@@ -447,19 +581,25 @@ impl Naming {
 
     /// One problem for each approved prefix that is rejected, unless the owner does not want it.
     pub(crate) fn refused_routes(&self) -> impl Iterator<Item = Problem> {
-        self.subnets.states.iter().filter_map(|(prefix, state)| match state {
-            RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
-            | RouteState::Active(_)
-            | RouteState::Serving
-            | RouteState::PendingApproval => None,
-            RouteState::Rejected(RouteRefusal::PublicAddresses) => Some(Problem::PublicRouteRejected {
-                prefix: prefix.to_string(),
-                accept: self.subnets.consent.accepted_with(prefix),
-            }),
-            RouteState::Rejected(refusal) => {
-                Some(Problem::RouteRejected { prefix: prefix.to_string(), reason: refusal.to_string() })
-            }
-        })
+        self.subnets
+            .states
+            .iter()
+            .filter_map(|(prefix, state)| match state {
+                RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
+                | RouteState::Active(_)
+                | RouteState::Serving
+                | RouteState::PendingApproval => None,
+                RouteState::Rejected(RouteRefusal::PublicAddresses) => {
+                    Some(Problem::PublicRouteRejected {
+                        prefix: prefix.to_string(),
+                        accept: self.subnets.consent.accepted_with(prefix),
+                    })
+                }
+                RouteState::Rejected(refusal) => Some(Problem::RouteRejected {
+                    prefix: prefix.to_string(),
+                    reason: refusal.to_string(),
+                }),
+            })
     }
 }
 

@@ -8,7 +8,8 @@ use ed25519_dalek::SigningKey;
 use registry::limits::OWNER_SERVICES_MAX;
 use std::time::Instant;
 use wire::record::{
-    LabelError, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, check_labels, key_of_claim, key_of_service,
+    LabelError, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, check_labels, key_of_claim,
+    key_of_service,
 };
 use wire::service::{Sharing, Version};
 use wire::{Name, NodeId};
@@ -32,7 +33,9 @@ pub enum PublishError {
         holder: Name,
     },
     /// The name belongs to a guest.
-    #[error("{0} is the name of a WireGuard guest in this network: choose another name for the service")]
+    #[error(
+        "{0} is the name of a WireGuard guest in this network: choose another name for the service"
+    )]
     GuestName(Name),
     /// The name belongs to a DNS record or its target, or is reserved for other hosts.
     #[error(
@@ -40,7 +43,9 @@ pub enum PublishError {
     )]
     ReservedName(Name),
     /// A public member cannot own a name.
-    #[error("a machine that joined with the public link can only publish shared services, and {0} is none")]
+    #[error(
+        "a machine that joined with the public link can only publish shared services, and {0} is none"
+    )]
     NotShared(Name),
     /// Port 0.
     #[error("port 0 is not valid: use the port on which the service listens")]
@@ -93,7 +98,8 @@ impl Naming {
         // The program that runs a guest publishes its services again after a restart.
         let is_written = published.guest().is_none();
         self.offer(published, is_written, now);
-        self.outputs.push_back(NamingOutput::Write(StateFile::Services));
+        self.outputs
+            .push_back(NamingOutput::Write(StateFile::Services));
         Ok(())
     }
 
@@ -125,11 +131,19 @@ impl Naming {
         context: Context<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
-        if self.publishing.offered.remove(&(name.clone(), version.cloned())).is_none() {
-            return Err(PublishError::NotPublished(key_of_service(context.own().node, name, version).name));
+        if self
+            .publishing
+            .offered
+            .remove(&(name.clone(), version.cloned()))
+            .is_none()
+        {
+            return Err(PublishError::NotPublished(
+                key_of_service(context.own().node, name, version).name,
+            ));
         }
         self.review_services(now);
-        self.outputs.push_back(NamingOutput::Write(StateFile::Services));
+        self.outputs
+            .push_back(NamingOutput::Write(StateFile::Services));
         Ok(())
     }
 
@@ -140,7 +154,10 @@ impl Naming {
         is_healthy: bool,
         now: Instant,
     ) {
-        if let Some(offered) = self.publishing.offered.get_mut(&(name.clone(), version.cloned()))
+        if let Some(offered) = self
+            .publishing
+            .offered
+            .get_mut(&(name.clone(), version.cloned()))
             && offered.is_healthy != is_healthy
         {
             offered.is_healthy = is_healthy;
@@ -166,13 +183,24 @@ impl Naming {
     }
 
     pub(crate) fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
-        self.publishing.offered.values().map(|offered| &offered.published)
+        self.publishing
+            .offered
+            .values()
+            .map(|offered| &offered.published)
     }
 
     /// The content of [`StateFile::Services`].
     pub(crate) fn encode_services(&self) -> Zeroizing<Vec<u8>> {
-        let written = self.publishing.offered.values().filter(|offered| offered.is_written);
-        state::encode(&written.map(|offered| offered.published.clone()).collect::<Vec<_>>())
+        let written = self
+            .publishing
+            .offered
+            .values()
+            .filter(|offered| offered.is_written);
+        state::encode(
+            &written
+                .map(|offered| offered.published.clone())
+                .collect::<Vec<_>>(),
+        )
     }
 
     fn offer(&mut self, published: PublishedService, is_written: bool, now: Instant) {
@@ -182,14 +210,35 @@ impl Naming {
             }
         }
         let key = (published.name.clone(), published.version.clone());
-        let is_healthy = self.publishing.offered.get(&key).is_none_or(|offered| offered.is_healthy);
-        let offered = LocalInstance { published, is_healthy, is_ipv4_only: false, is_written, renewal: None };
+        let is_healthy = self
+            .publishing
+            .offered
+            .get(&key)
+            .is_none_or(|offered| offered.is_healthy);
+        let offered = LocalInstance {
+            published,
+            is_healthy,
+            is_ipv4_only: false,
+            is_written,
+            renewal: None,
+        };
         self.publishing.offered.insert(key, offered);
         self.review_services(now);
     }
 
-    fn check_service(&self, published: &PublishedService, context: Context<'_>) -> Result<(), PublishError> {
-        let PublishedService { name, version, port, ttl_s, sharing, .. } = published;
+    fn check_service(
+        &self,
+        published: &PublishedService,
+        context: Context<'_>,
+    ) -> Result<(), PublishError> {
+        let PublishedService {
+            name,
+            version,
+            port,
+            ttl_s,
+            sharing,
+            ..
+        } = published;
         let own = context.own().node;
         if context.is_revoked {
             return Err(PublishError::Revoked);
@@ -205,26 +254,42 @@ impl Naming {
             return Err(PublishError::TooManyShared);
         }
         let offered = &self.publishing.offered;
-        let keys = [key_of_service(own, name, version.as_ref()), key_of_claim(own, name)];
-        let has_room = offered.len() < OWNER_SERVICES_MAX && keys.iter().all(|key| context.has_room_for(key));
+        let keys = [
+            key_of_service(own, name, version.as_ref()),
+            key_of_claim(own, name),
+        ];
+        let has_room =
+            offered.len() < OWNER_SERVICES_MAX && keys.iter().all(|key| context.has_room_for(key));
         if !has_room && !offered.contains_key(&(name.clone(), version.clone())) {
             return Err(PublishError::TooMany);
         }
-        if self.services.excludes(name, &own, |node| context.credentials(node)) {
+        if self
+            .services
+            .excludes(name, &own, |node| context.credentials(node))
+        {
             return Err(PublishError::ReservedName(name.clone()));
         }
-        if self.ownership(name, context.members).is_some_and(|ownership| ownership.is_guest) {
+        if self
+            .ownership(name, context.members)
+            .is_some_and(|ownership| ownership.is_guest)
+        {
             return Err(PublishError::GuestName(name.clone()));
         }
         match self.name_status_of(name, context) {
             NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
-                Err(PublishError::Taken { name: name.clone(), holder: context.members.name_of(&holder) })
+                Err(PublishError::Taken {
+                    name: name.clone(),
+                    holder: context.members.name_of(&holder),
+                })
             }
             NameStatus::Waiting if context.own().roles.is_public() && self.is_settled() => {
                 Err(PublishError::NotShared(name.clone()))
             }
             NameStatus::NodeName(_) => Err(PublishError::NodeName(name.clone())),
-            NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) | NameStatus::Taken(_) => Ok(()),
+            NameStatus::Waiting
+            | NameStatus::Held
+            | NameStatus::Shared(_)
+            | NameStatus::Taken(_) => Ok(()),
         }
     }
 }
@@ -236,6 +301,14 @@ fn check_record(published: &PublishedService, is_ipv4_only: bool) -> Result<(), 
     // Any key will do, because all ids and all signatures have the same length.
     let key = SigningKey::from_bytes(&[1; 32]);
     let content = content_of(NodeId(key.verifying_key().to_bytes()), published, true);
-    let lease = Lease { sequence: 0, not_before_s: 0, ttl_s: published.ttl_s, labels };
-    content.sign_lease(lease, &key).map(drop).map_err(|_| PublishError::TooLong)
+    let lease = Lease {
+        sequence: 0,
+        not_before_s: 0,
+        ttl_s: published.ttl_s,
+        labels,
+    };
+    content
+        .sign_lease(lease, &key)
+        .map(drop)
+        .map_err(|_| PublishError::TooLong)
 }

@@ -43,9 +43,15 @@ impl Naming {
             (self.zone_deadline(), WaitReason::Zone),
             (self.routers_deadline(), WaitReason::Routers),
             (self.exit_budgets.next_refill, WaitReason::Exit),
-            (self.hosting.reviews.values().min().copied(), WaitReason::Grant),
+            (
+                self.hosting.reviews.values().min().copied(),
+                WaitReason::Grant,
+            ),
         ];
-        deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
+        deadlines
+            .into_iter()
+            .filter_map(|(at, reason)| Some((at?, reason)))
+            .min_by_key(|(at, _)| *at)
     }
 
     /// Does the next step of the work that is due. Returns whether there is another one: carry out the outputs, then call
@@ -64,7 +70,9 @@ impl Naming {
             }
             Some(Step::LookUp(name)) => self.outputs.push_back(NamingOutput::LookUp(name)),
             Some(Step::Claim(name)) => self.claim(name, context, facts, random, now),
-            Some(Step::Offer(name, status)) => self.offer_instances(&name, status, context, random, now),
+            Some(Step::Offer(name, status)) => {
+                self.offer_instances(&name, status, context, random, now)
+            }
             Some(Step::WithdrawUnwanted) => self.withdraw_unwanted(context),
             Some(Step::ScheduleRefresh) => self.schedule_refresh(facts, now),
             Some(Step::Attestations) => self.refresh_attestations(context, facts, now),
@@ -82,7 +90,13 @@ impl Naming {
     }
 
     /// Inserts steps before all others.
-    pub(super) fn do_next(&mut self, steps: impl IntoIterator<Item = Step, IntoIter: DoubleEndedIterator>) {
-        steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
+    pub(super) fn do_next(
+        &mut self,
+        steps: impl IntoIterator<Item = Step, IntoIter: DoubleEndedIterator>,
+    ) {
+        steps
+            .into_iter()
+            .rev()
+            .for_each(|step| self.steps.push_front(step));
     }
 }

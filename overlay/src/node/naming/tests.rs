@@ -48,7 +48,11 @@ fn service(text: &str) -> PublishedService {
 }
 
 fn phone() -> GuestRequest {
-    GuestRequest { name: name("phone"), key: GuestKey([5; 32]), address: None }
+    GuestRequest {
+        name: name("phone"),
+        key: GuestKey([5; 32]),
+        address: None,
+    }
 }
 
 impl Naming {
@@ -69,9 +73,23 @@ struct Others {
 
 impl Others {
     fn context(&self) -> Context<'_> {
-        let Self { members, is_revoked, registry, peers, topology } = self;
+        let Self {
+            members,
+            is_revoked,
+            registry,
+            peers,
+            topology,
+        } = self;
         let is_revoked = *is_revoked;
-        Context { members, is_revoked, invites: &[], registry, peers, topology, is_ipv4_only: false }
+        Context {
+            members,
+            is_revoked,
+            invites: &[],
+            registry,
+            peers,
+            topology,
+            is_ipv4_only: false,
+        }
     }
 }
 
@@ -91,7 +109,10 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let own = Identity::generate([1; 32]);
         let range = "10.7.0.0/24".parse().unwrap();
@@ -134,7 +155,14 @@ impl Bench {
         let chain = own.extend(claims, binding, &self.own.signing).unwrap();
         assert!(self.others.members.note_chain(chain));
         let position = self.others.peers.free_position();
-        let peer = Peer::new(identity.node(), position, identity.noise_key(), 7, 1420, self.now);
+        let peer = Peer::new(
+            identity.node(),
+            position,
+            identity.noise_key(),
+            7,
+            1420,
+            self.now,
+        );
         self.others.peers.insert(identity.node(), peer);
         identity
     }
@@ -149,7 +177,12 @@ impl Bench {
         let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
         for output in outputs {
             match &output {
-                NamingOutput::Publish { content, key, ttl_s, labels } => {
+                NamingOutput::Publish {
+                    content,
+                    key,
+                    ttl_s,
+                    labels,
+                } => {
                     self.apply(&self.own.clone(), content, key, *ttl_s, labels.clone());
                 }
                 NamingOutput::Withdraw(key) => {
@@ -179,9 +212,19 @@ impl Bench {
         labels: BTreeMap<String, String>,
     ) {
         let sequence = self.others.registry.next_sequence(key);
-        let lease = Lease { sequence, not_before_s: UNIX_S, ttl_s, labels };
+        let lease = Lease {
+            sequence,
+            not_before_s: UNIX_S,
+            ttl_s,
+            labels,
+        };
         let record = content.sign_lease(lease, &owner.signing).unwrap();
-        assert!(self.others.registry.insert(record.clone(), Duration::ZERO, self.now).is_new());
+        assert!(
+            self.others
+                .registry
+                .insert(record.clone(), Duration::ZERO, self.now)
+                .is_new()
+        );
         self.enter(|naming, context, now| naming.handle_record(&record, content, context, now));
     }
 
@@ -190,7 +233,11 @@ impl Bench {
         let node = owner.node();
         let name = name(text);
         let key = key_of_claim(node, &name);
-        let content = Content::Claim { node, name, sharing: Sharing::Owner };
+        let content = Content::Claim {
+            node,
+            name,
+            sharing: Sharing::Owner,
+        };
         self.apply(owner, &content, &key, 3600, BTreeMap::new());
     }
 
@@ -213,43 +260,58 @@ impl Bench {
             was_asked: &|_| was_asked,
             has_agreement: &|| has_agreement,
         };
-        let is_more = self.naming.handle_timeout(self.others.context(), facts, &mut self.random, self.now);
+        let is_more =
+            self.naming
+                .handle_timeout(self.others.context(), facts, &mut self.random, self.now);
         self.carry_out();
         is_more
     }
 
     fn refresh_routes(&mut self) -> (Routes, RouteChanges) {
         let mut routes = Routes::default();
-        let changes = self.naming.refresh_routes(&mut routes, self.others.context());
+        let changes = self
+            .naming
+            .refresh_routes(&mut routes, self.others.context());
         (routes, changes)
     }
 
     /// The kinds of the records that were published, in order.
     fn published(&self) -> Vec<Kind> {
         let kind = |output: &NamingOutput| {
-            let NamingOutput::Publish { key, .. } = output else { return None };
+            let NamingOutput::Publish { key, .. } = output else {
+                return None;
+            };
             Some(key.kind)
         };
         self.outputs.iter().filter_map(kind).collect()
     }
 
     fn has_reported(&self, wanted: &Event) -> bool {
-        self.outputs.iter().any(|output| matches!(output, NamingOutput::Event(event) if event == wanted))
+        self.outputs
+            .iter()
+            .any(|output| matches!(output, NamingOutput::Event(event) if event == wanted))
     }
 }
 
 #[test]
 fn a_node_claims_a_name_and_then_publishes_its_instance() {
     let mut bench = Bench::new();
-    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
-    assert!(matches!(bench.outputs[..], [NamingOutput::Write(StateFile::Services)]));
+    bench
+        .enter(|naming, context, now| naming.publish(service("web"), context, now))
+        .unwrap();
+    assert!(matches!(
+        bench.outputs[..],
+        [NamingOutput::Write(StateFile::Services)]
+    ));
     bench.run(SECOND);
     assert!(matches!(&bench.outputs[1], NamingOutput::LookUp(web) if *web == name("web")));
     assert_eq!(bench.published(), [Kind::Claim, Kind::Service]);
     assert_eq!(bench.naming.name_status(&name("web")), NameStatus::Held);
     let web = &bench.naming.zone().services[&name("web")];
     assert_eq!((web.owner, web.instances.len()), (bench.own.node(), 1));
-    bench.enter(|naming, context, now| naming.unpublish(&name("web"), None, context, now)).unwrap();
+    bench
+        .enter(|naming, context, now| naming.unpublish(&name("web"), None, context, now))
+        .unwrap();
     bench.run(SECOND);
     assert!(!bench.naming.zone().services.contains_key(&name("web")));
     assert!(bench.naming.own_names().is_empty());
@@ -259,7 +321,9 @@ fn a_node_claims_a_name_and_then_publishes_its_instance() {
 fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
     let mut bench = Bench::new();
     bench.add_member(2, "b", |_| ());
-    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    bench
+        .enter(|naming, context, now| naming.publish(service("web"), context, now))
+        .unwrap();
     bench.run(SECOND);
     assert_eq!(bench.published(), []);
     // A peer has the same records, but the name belongs to another shard.
@@ -275,12 +339,17 @@ fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
 #[test]
 fn a_name_is_lost_to_its_delegate_and_regained_when_that_claim_ends() {
     let mut bench = Bench::new();
-    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    bench
+        .enter(|naming, context, now| naming.publish(service("web"), context, now))
+        .unwrap();
     bench.run(SECOND);
     let b = bench.add_member(2, "b", |claims| claims.services = vec![name("web")]);
     bench.claim(&b, "web");
     bench.run(SECOND);
-    assert_eq!(bench.naming.name_status(&name("web")), NameStatus::Taken(b.node()));
+    assert_eq!(
+        bench.naming.name_status(&name("web")),
+        NameStatus::Taken(b.node())
+    );
     assert!(bench.has_reported(&Event::NameLost(name("web"), b.node(), name("b"))));
     let ended = [key_of_claim(b.node(), &name("web"))];
     bench.enter(|naming, context, now| naming.handle_ends(&ended, context, now));
@@ -298,30 +367,55 @@ fn an_admin_attests_claims_only_after_synchronizing() {
     bench.enter(|naming, context, now| naming.handle_agreement(context, now));
     bench.run(10 * SECOND);
     assert_eq!(bench.published(), [Kind::Attestation]);
-    let ownership = bench.naming.ownership(&name("web"), &bench.others.members).unwrap();
+    let ownership = bench
+        .naming
+        .ownership(&name("web"), &bench.others.members)
+        .unwrap();
     let basis = registry::claim::OwnershipBasis::Attested;
-    assert_eq!((ownership.holder.node, ownership.holder.basis()), (b.node(), basis));
+    assert_eq!(
+        (ownership.holder.node, ownership.holder.basis()),
+        (b.node(), basis)
+    );
 }
 
 #[test]
 fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
     let mut bench = Bench::new();
-    bench.enter(|naming, context, _| naming.add_guest(phone(), false, context)).unwrap();
-    let [NamingOutput::Write(StateFile::Guests), NamingOutput::Guests(hosted), ..] = &bench.outputs[..]
+    bench
+        .enter(|naming, context, _| naming.add_guest(phone(), false, context))
+        .unwrap();
+    let [
+        NamingOutput::Write(StateFile::Guests),
+        NamingOutput::Guests(hosted),
+        ..,
+    ] = &bench.outputs[..]
     else {
         panic!("{:?}", bench.outputs);
     };
-    assert_eq!((hosted[&0].name.clone(), hosted[&0].v4), (name("phone"), None));
+    assert_eq!(
+        (hosted[&0].name.clone(), hosted[&0].v4),
+        (name("phone"), None)
+    );
     assert_eq!(bench.published(), [Kind::Guest]);
-    let refused = bench.enter(|naming, context, now| naming.publish(service("phone"), context, now));
+    let refused =
+        bench.enter(|naming, context, now| naming.publish(service("phone"), context, now));
     assert_eq!(refused, Err(PublishError::GuestName(name("phone"))));
     bench.run(SECOND);
     let reissued = |output: &NamingOutput| {
-        let NamingOutput::Reissue(claims) = output else { return None };
+        let NamingOutput::Reissue(claims) = output else {
+            return None;
+        };
         Some(claims.clone())
     };
-    let granted = bench.outputs.iter().find_map(reissued).expect("the founder grants itself a block");
-    assert_eq!((granted.node, granted.guest_blocks().count()), (bench.own.node(), 1));
+    let granted = bench
+        .outputs
+        .iter()
+        .find_map(reissued)
+        .expect("the founder grants itself a block");
+    assert_eq!(
+        (granted.node, granted.guest_blocks().count()),
+        (bench.own.node(), 1)
+    );
 }
 
 #[test]
@@ -329,23 +423,45 @@ fn an_approved_subnet_is_routed_unless_it_overlaps_another_mesh() {
     let mut bench = Bench::new();
     let b = bench.add_member(2, "b", |claims| claims.prefixes = vec![net(OFFICE)]);
     bench.refresh_routes();
-    let offer = AdvertisedRoute { prefix: net(OFFICE), behind: None, is_masqueraded: false };
-    bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
+    let offer = AdvertisedRoute {
+        prefix: net(OFFICE),
+        behind: None,
+        is_masqueraded: false,
+    };
+    bench
+        .naming
+        .handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
     assert!(bench.naming.has_new_routes());
     let (routes, changes) = bench.refresh_routes();
-    assert_eq!(changes.events, [Event::Routed(net(OFFICE), b.node(), name("b"))]);
+    assert_eq!(
+        changes.events,
+        [Event::Routed(net(OFFICE), b.node(), name("b"))]
+    );
     assert_eq!(changes.host.unwrap().taken, [net(OFFICE)]);
     let printer = "192.168.9.10".parse().unwrap();
     assert_eq!(routes.next(printer), Some(0));
     assert!(!bench.naming.has_new_routes());
     assert_eq!(bench.refresh_routes().1, RouteChanges::default());
 
-    let networks = HostNetworks { attached: vec![net("192.168.0.0/16")], ..HostNetworks::default() };
-    bench.naming.handle_consent(Consent::new(networks, None, bench.others.members.own().claims()));
+    let networks = HostNetworks {
+        attached: vec![net("192.168.0.0/16")],
+        ..HostNetworks::default()
+    };
+    bench.naming.handle_consent(Consent::new(
+        networks,
+        None,
+        bench.others.members.own().claims(),
+    ));
     let (routes, changes) = bench.refresh_routes();
-    assert_eq!((routes.next(printer), changes.host.unwrap().blocked), (None, vec![net(OFFICE)]));
+    assert_eq!(
+        (routes.next(printer), changes.host.unwrap().blocked),
+        (None, vec![net(OFFICE)])
+    );
     let refusal = RouteRefusal::Local(net("192.168.0.0/16"));
-    assert_eq!(bench.naming.routes(&bench.others.members)[0].state, RouteState::Rejected(refusal));
+    assert_eq!(
+        bench.naming.routes(&bench.others.members)[0].state,
+        RouteState::Rejected(refusal)
+    );
 }
 
 #[test]
@@ -353,7 +469,9 @@ fn an_exit_is_idle_until_we_try_to_reach_it() {
     let mut bench = Bench::new();
     let b = bench.add_member(2, "b", |_| ());
     let offer = AdvertisedRoute::exit(net("0.0.0.0/0"));
-    bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
+    bench
+        .naming
+        .handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
     let state = |bench: &Bench| bench.naming.exits(bench.others.context())[0].state;
     assert_eq!(state(&bench), ExitState::Idle);
     bench.others.peers.need_session(&b.node(), bench.now);
@@ -365,13 +483,23 @@ fn the_chosen_exit_stays_chosen_whatever_its_state() {
     let mut bench = Bench::new();
     let b = bench.add_member(2, "b", |_| ());
     bench.naming.handle_exit(Some(b.node()));
-    let state = |bench: &Bench| bench.naming.exit(bench.others.context()).map(|exit| exit.state);
+    let state = |bench: &Bench| {
+        bench
+            .naming
+            .exit(bench.others.context())
+            .map(|exit| exit.state)
+    };
     assert_eq!(state(&bench), Some(ExitState::NotOffered));
     let offer = AdvertisedRoute::exit(net("0.0.0.0/0"));
-    bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
+    bench
+        .naming
+        .handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
     assert_eq!(state(&bench), Some(ExitState::Silent));
     assert_eq!(bench.refresh_routes().0.exit.v4, Some(0));
-    bench.others.members.note_revocation(b.node(), bench.own.node(), 0, false);
+    bench
+        .others
+        .members
+        .note_revocation(b.node(), bench.own.node(), 0, false);
     bench.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
     assert_eq!(state(&bench), Some(ExitState::Gone));
 }
@@ -379,7 +507,9 @@ fn the_chosen_exit_stays_chosen_whatever_its_state() {
 #[test]
 fn a_revoked_node_publishes_nothing() {
     let mut bench = Bench::new();
-    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    bench
+        .enter(|naming, context, now| naming.publish(service("web"), context, now))
+        .unwrap();
     bench.others.is_revoked = true;
     let refused = bench.enter(|naming, context, now| naming.publish(service("db"), context, now));
     assert_eq!(refused, Err(PublishError::Revoked));

@@ -26,12 +26,20 @@ impl NamingQueries<'_> {
             return None;
         }
         let address = address.to_canonical();
-        let owners = self.node.members().owners().filter(|(prefix, _)| prefix.contains(&address));
-        let owner = owners.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, node)| node);
-        let owns_address =
-            |claims: &&Claims| [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address);
-        if let Some(claims) =
-            owner.and_then(|node| self.node.members().credentials(&node)).filter(owns_address)
+        let owners = self
+            .node
+            .members()
+            .owners()
+            .filter(|(prefix, _)| prefix.contains(&address));
+        let owner = owners
+            .max_by_key(|(prefix, _)| prefix.prefix_len())
+            .map(|(_, node)| node);
+        let owns_address = |claims: &&Claims| {
+            [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address)
+        };
+        if let Some(claims) = owner
+            .and_then(|node| self.node.members().credentials(&node))
+            .filter(owns_address)
         {
             return Some(WhoIs::Node(Box::new(claims.clone())));
         }

@@ -44,12 +44,21 @@ impl ZoneState {
     /// offline. Returns whether any has changed.
     fn measure_round_trips(&mut self, peers: &Peers, now: Instant) -> bool {
         let before = self.round_trips.clone();
-        let answers =
-            |node: &NodeId| peers.get(node).is_some_and(|peer| peer.state(now) != PeerState::Offline);
+        let answers = |node: &NodeId| {
+            peers
+                .get(node)
+                .is_some_and(|peer| peer.state(now) != PeerState::Offline)
+        };
         self.round_trips.retain(|node, _| answers(node));
         for peer in peers.values().filter(|peer| peer.is_connected()) {
-            let Some(measured) = peer.paths.round_trip() else { continue };
-            if self.round_trips.get(&peer.node).is_none_or(|shown| differs(*shown, measured)) {
+            let Some(measured) = peer.paths.round_trip() else {
+                continue;
+            };
+            if self
+                .round_trips
+                .get(&peer.node)
+                .is_none_or(|shown| differs(*shown, measured))
+            {
                 self.round_trips.insert(peer.node, measured);
             }
         }
@@ -59,7 +68,12 @@ impl ZoneState {
 
 impl Naming {
     /// Measures round trips and rebuilds the zone, if either is due.
-    pub(super) fn refresh_zone(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
+    pub(super) fn refresh_zone(
+        &mut self,
+        context: Context<'_>,
+        facts: NamingInputs<'_>,
+        now: Instant,
+    ) {
         if self.zone_deadline().is_none_or(|at| now < at) {
             return;
         }
@@ -75,7 +89,10 @@ impl Naming {
 
     pub(super) fn zone_deadline(&self) -> Option<Instant> {
         let look = (!self.services.is_empty()).then_some(self.zone.next_round_trips);
-        let made = self.zone.is_old.then(|| self.zone_pause_ends().unwrap_or(self.started));
+        let made = self
+            .zone
+            .is_old
+            .then(|| self.zone_pause_ends().unwrap_or(self.started));
         look.into_iter().chain(made).min()
     }
 
@@ -88,7 +105,8 @@ impl Naming {
     pub(crate) fn make_zone(&mut self, context: Context<'_>, known: Shard, unix_s: u64) {
         self.zone.is_old = false;
         let members = context.members.iter().filter(|_| !context.is_revoked);
-        let members: BTreeMap<NodeId, &Claims> = members.map(|claims| (claims.node, claims)).collect();
+        let members: BTreeMap<NodeId, &Claims> =
+            members.map(|claims| (claims.node, claims)).collect();
         let mut zone = self.services.zone(ZoneInputs {
             network: &context.members.network.name,
             own: context.own().node,
@@ -99,12 +117,14 @@ impl Naming {
         zone.known = known;
         zone.ipv4_only = ipv4_only(context);
         zone.former_names = former_names(context.members, unix_s);
-        zone.former_names.retain(|name, _| self.reserved(name, context.members).is_none());
+        zone.former_names
+            .retain(|name, _| self.reserved(name, context.members).is_none());
         zone.serial = self.zone.current.serial;
         if zone != *self.zone.current {
             zone.serial = zone.serial.wrapping_add(1);
             self.zone.current = Arc::new(zone);
-            self.outputs.push_back(NamingOutput::Zone(self.zone.current.clone()));
+            self.outputs
+                .push_back(NamingOutput::Zone(self.zone.current.clone()));
         }
     }
 
@@ -113,8 +133,9 @@ impl Naming {
         // Include our own node, which serves the zone.
         let own = context.own().node;
         let nodes = self.services.nodes_of(name).chain([own]);
-        let members: BTreeMap<NodeId, &Claims> =
-            nodes.filter_map(|node| Some((node, context.credentials(&node)?))).collect();
+        let members: BTreeMap<NodeId, &Claims> = nodes
+            .filter_map(|node| Some((node, context.credentials(&node)?)))
+            .collect();
         let is_of_node = self.named_node(name, context.members).is_some();
         let inputs = ZoneInputs {
             network: &context.members.network.name,
@@ -133,14 +154,21 @@ impl Naming {
 /// Members without IPv6, possibly including this node.
 fn ipv4_only(context: Context<'_>) -> BTreeSet<NodeId> {
     let own = context.is_ipv4_only.then(|| context.own().node);
-    let others = context.topology.states().filter(|(_, state)| state.is_ipv4_only).map(|(node, _)| *node);
+    let others = context
+        .topology
+        .states()
+        .filter(|(_, state)| state.is_ipv4_only)
+        .map(|(node, _)| *node);
     others.chain(own).collect()
 }
 
 /// Former names of members, with their current names.
 fn former_names(members: &Members, unix_s: u64) -> BTreeMap<Name, Name> {
     let former = |claims: &Claims| {
-        let former = claims.former_name.as_ref().filter(|former| unix_s < former.until_s)?;
+        let former = claims
+            .former_name
+            .as_ref()
+            .filter(|former| unix_s < former.until_s)?;
         Some((former.name.clone(), claims.name.clone()))
     };
     members.iter().filter_map(former).collect()

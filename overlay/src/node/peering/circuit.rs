@@ -18,7 +18,9 @@ pub(super) mod table;
 
 use super::{Context, LinkStates, PeeringOutput, Reachability, Transport};
 use crate::drops::DropReason;
-use crate::limits::{CIRCUIT_OPEN_TIME, CIRCUIT_OPEN_TIME_MIN, CIRCUITS_PER_PEER_MAX, STRANGER_CIRCUITS_MAX};
+use crate::limits::{
+    CIRCUIT_OPEN_TIME, CIRCUIT_OPEN_TIME_MIN, CIRCUITS_PER_PEER_MAX, STRANGER_CIRCUITS_MAX,
+};
 use nat::{Remote, Route};
 use relay::{Relay, RelayedCircuit};
 use std::collections::{BTreeSet, VecDeque};
@@ -54,8 +56,17 @@ impl CircuitRequest {
         if self.passed.len() + self.route.len() > ROUTE_MAX {
             return false;
         }
-        let all: Vec<NodeId> = self.passed.iter().chain(&self.route).copied().chain([self.origin]).collect();
-        let twice = all.iter().enumerate().any(|(i, node)| all[..i].contains(node));
+        let all: Vec<NodeId> = self
+            .passed
+            .iter()
+            .chain(&self.route)
+            .copied()
+            .chain([self.origin])
+            .collect();
+        let twice = all
+            .iter()
+            .enumerate()
+            .any(|(i, node)| all[..i].contains(node));
         // The sender must be the last hop so far, or the origin itself.
         let asks = self.passed.last().copied().unwrap_or(self.origin) == from;
         asks && !twice && !all.contains(&own)
@@ -64,14 +75,33 @@ impl CircuitRequest {
 
 impl Circuits {
     /// Requests a circuit to a peer from the first hop of a route.
-    pub(super) fn open(&mut self, peer: NodeId, route: Route, context: &mut Context<'_>, now: Instant) {
-        let Some((hop, others)) = route.hops.split_first() else { return };
+    pub(super) fn open(
+        &mut self,
+        peer: NodeId,
+        route: Route,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let Some((hop, others)) = route.hops.split_first() else {
+            return;
+        };
         make_room(&peer, context.transport, now);
         // A lost `CircuitOpen` is not sent again. A new circuit replaces it, sooner if the route is short.
         let usual = Duration::from_millis(u64::from(route.cost_ms)) * 3;
         let late = now + usual.clamp(CIRCUIT_OPEN_TIME_MIN, CIRCUIT_OPEN_TIME);
-        let end = End { peer, hop: *hop, forward: None, hops: route.hops.clone(), since: now, late };
-        let Some(label) = context.transport.circuits.insert(Circuit::End(end), context.random.u64()) else {
+        let end = End {
+            peer,
+            hop: *hop,
+            forward: None,
+            hops: route.hops.clone(),
+            since: now,
+            late,
+        };
+        let Some(label) = context
+            .transport
+            .circuits
+            .insert(Circuit::End(end), context.random.u64())
+        else {
             return;
         };
         self.opening.insert((late, label));
@@ -80,7 +110,16 @@ impl Circuits {
         }
         let route = others.iter().copied().chain([peer]).collect();
         let origin = context.own;
-        context.transport.send(hop, &Message::CircuitOpen { label, route, origin, passed: vec![] }, None);
+        context.transport.send(
+            hop,
+            &Message::CircuitOpen {
+                label,
+                route,
+                origin,
+                passed: vec![],
+            },
+            None,
+        );
     }
 
     /// Handles a neighbour's request for a circuit to us or through us. `is_open_network` admits circuits from unknown
@@ -102,7 +141,14 @@ impl Circuits {
             Some(next) => relay.extend(from, *next, request, context, now),
         };
         if let Err(reason) = outcome {
-            context.transport.send(&from, &Message::CircuitClosed { label: request.label, reason }, None);
+            context.transport.send(
+                &from,
+                &Message::CircuitClosed {
+                    label: request.label,
+                    reason,
+                },
+                None,
+            );
         }
     }
 
@@ -114,7 +160,12 @@ impl Circuits {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), CircuitEnd> {
-        let CircuitRequest { label, ref origin, ref passed, .. } = *request;
+        let CircuitRequest {
+            label,
+            ref origin,
+            ref passed,
+            ..
+        } = *request;
         // Accept only peers whose record we have. Other nodes can connect when their record has arrived.
         // Unlisted members of an open network have no record.
         let is_stranger = !context.transport.peers.contains_key(origin);
@@ -123,15 +174,32 @@ impl Circuits {
         }
         make_room(origin, context.transport, now);
         let hops = passed.iter().rev().copied().collect();
-        let end = End { peer: *origin, hop: from, forward: Some(label), hops, since: now, late: now };
-        let own = context.transport.circuits.insert(Circuit::End(end), context.random.u64());
+        let end = End {
+            peer: *origin,
+            hop: from,
+            forward: Some(label),
+            hops,
+            since: now,
+            late: now,
+        };
+        let own = context
+            .transport
+            .circuits
+            .insert(Circuit::End(end), context.random.u64());
         let own = own.ok_or(CircuitEnd::Refused)?;
         if is_stranger {
             self.note_stranger(own, context.transport, now);
         }
         // Workers must know the label before the first datagram arrives.
         context.transport.push(PeeringOutput::PublishTables);
-        context.transport.send(&from, &Message::CircuitOpened { label, forward: own }, None);
+        context.transport.send(
+            &from,
+            &Message::CircuitOpened {
+                label,
+                forward: own,
+            },
+            None,
+        );
         Ok(())
     }
 
@@ -140,7 +208,10 @@ impl Circuits {
         self.strangers.push_back((label, vec![]));
         if self.strangers.len() > STRANGER_CIRCUITS_MAX
             && let Some((oldest, _)) = self.strangers.pop_front()
-            && transport.circuits.end(oldest).is_some_and(|end| !transport.peers.contains_key(&end.peer))
+            && transport
+                .circuits
+                .end(oldest)
+                .is_some_and(|end| !transport.peers.contains_key(&end.peer))
         {
             close(oldest, CircuitEnd::Refused, transport, now);
         }
@@ -148,7 +219,10 @@ impl Circuits {
 
     /// The reported addresses of a node that has proved its membership over this circuit.
     pub(super) fn take_stranger(&mut self, remote: Remote) -> Option<Vec<Candidate>> {
-        let at = self.strangers.iter().position(|(label, _)| Remote::Circuit(*label) == remote)?;
+        let at = self
+            .strangers
+            .iter()
+            .position(|(label, _)| Remote::Circuit(*label) == remote)?;
         self.strangers.remove(at).map(|(_, observed)| observed)
     }
 
@@ -176,7 +250,14 @@ impl Circuits {
             Some(_) => transport.count_drop(DropReason::Control),
             None => {
                 let reason = CircuitEnd::Unknown;
-                transport.send(&from, &Message::CircuitClosed { label: forward, reason }, None);
+                transport.send(
+                    &from,
+                    &Message::CircuitClosed {
+                        label: forward,
+                        reason,
+                    },
+                    None,
+                );
             }
         }
     }
@@ -200,9 +281,12 @@ impl Circuits {
                     *observed = addresses;
                 }
             }
-            Some(Circuit::Relayed(RelayedCircuit { from: sender, next, forward: Some(label), .. }))
-                if *sender == from =>
-            {
+            Some(Circuit::Relayed(RelayedCircuit {
+                from: sender,
+                next,
+                forward: Some(label),
+                ..
+            })) if *sender == from => {
                 relay::send_observed(*next, *label, addresses, transport);
             }
             Some(_) | None => transport.count_drop(DropReason::Control),
@@ -216,7 +300,12 @@ impl Circuits {
         transport: &mut Transport,
         now: Instant,
     ) {
-        while let Some((_, label)) = self.opening.first().copied().filter(|(late, _)| now >= *late) {
+        while let Some((_, label)) = self
+            .opening
+            .first()
+            .copied()
+            .filter(|(late, _)| now >= *late)
+        {
             self.opening.pop_first();
             abandon(label, link_states, transport, now);
         }
@@ -231,7 +320,10 @@ impl Circuits {
 /// Closes the oldest circuits to a peer, so that one more is within [`CIRCUITS_PER_PEER_MAX`]. Those that either
 /// side uses, at most four, stay open even beyond that: they may recover before the new one works.
 fn make_room(peer: &NodeId, transport: &mut Transport, now: Instant) {
-    let to_peer = transport.circuits.ends().filter(|(_, end)| end.peer == *peer);
+    let to_peer = transport
+        .circuits
+        .ends()
+        .filter(|(_, end)| end.peer == *peer);
     let mut ends: Vec<(Instant, u64)> = to_peer.map(|(label, end)| (end.since, label)).collect();
     let excess = (ends.len() + 1).saturating_sub(CIRCUITS_PER_PEER_MAX);
     let paths = transport.peers.get(peer).map(|peer| &peer.paths);
@@ -243,8 +335,13 @@ fn make_room(peer: &NodeId, transport: &mut Transport, now: Instant) {
 }
 
 fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant) {
-    let first_link = transport.circuits.end(label).and_then(|end| transport.peers.direct_remote(&end.hop));
-    let Some(peer) = transport.peers.get_mut(&node) else { return };
+    let first_link = transport
+        .circuits
+        .end(label)
+        .and_then(|end| transport.peers.direct_remote(&end.hop));
+    let Some(peer) = transport.peers.get_mut(&node) else {
+        return;
+    };
     peer.circuit_search.forget_failures();
     peer.paths.handle_circuit(Remote::Circuit(label));
     if peer.is_connected() {
@@ -254,7 +351,10 @@ fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant)
     if is_over_tcp {
         peer.untried_fallback = Some(Remote::Circuit(label));
     }
-    let pending = peer.attempts.back().map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref()));
+    let pending = peer
+        .attempts
+        .back()
+        .map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref()));
     if is_over_tcp || pending.is_none() {
         // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried as well.
         peer.retry_now(now);
@@ -273,7 +373,12 @@ pub(super) fn handle_closed(
     transport: &mut Transport,
     now: Instant,
 ) {
-    if transport.circuits.entries.get(label).is_some_and(|circuit| circuit.neighbour() != from) {
+    if transport
+        .circuits
+        .entries
+        .get(label)
+        .is_some_and(|circuit| circuit.neighbour() != from)
+    {
         return transport.count_drop(DropReason::Control);
     }
     match transport.circuits.entries.remove(label) {
@@ -299,7 +404,14 @@ fn close(label: u64, reason: CircuitEnd, transport: &mut Transport, now: Instant
     match transport.circuits.entries.remove(label) {
         Some(Circuit::End(end)) => {
             if let Some(forward) = end.forward {
-                transport.send(&end.hop, &Message::CircuitClosed { label: forward, reason }, None);
+                transport.send(
+                    &end.hop,
+                    &Message::CircuitClosed {
+                        label: forward,
+                        reason,
+                    },
+                    None,
+                );
             }
             end_is_gone(end.peer, label, transport, now);
         }
@@ -310,7 +422,9 @@ fn close(label: u64, reason: CircuitEnd, transport: &mut Transport, now: Instant
 
 fn end_is_gone(node: NodeId, label: u64, transport: &mut Transport, now: Instant) {
     transport.push(PeeringOutput::TablesChanged);
-    let Some(peer) = transport.peers.get_mut(&node) else { return };
+    let Some(peer) = transport.peers.get_mut(&node) else {
+        return;
+    };
     if peer.paths.handle_gone(Remote::Circuit(label)) {
         peer.reconnect(now);
     }
@@ -318,8 +432,12 @@ fn end_is_gone(node: NodeId, label: u64, transport: &mut Transport, now: Instant
 
 /// Closes all circuits to a node.
 pub(super) fn close_all_to(node: &NodeId, transport: &mut Transport, now: Instant) {
-    let over: Vec<u64> =
-        transport.circuits.ends().filter(|(_, end)| end.peer == *node).map(|(label, _)| label).collect();
+    let over: Vec<u64> = transport
+        .circuits
+        .ends()
+        .filter(|(_, end)| end.peer == *node)
+        .map(|(label, _)| label)
+        .collect();
     for label in over {
         close(label, CircuitEnd::Done, transport, now);
     }
@@ -327,7 +445,11 @@ pub(super) fn close_all_to(node: &NodeId, transport: &mut Transport, now: Instan
 
 /// Closes all circuits through a neighbour that we no longer reach directly.
 pub(super) fn close_all_via(neighbour: NodeId, transport: &mut Transport, now: Instant) {
-    let via = transport.circuits.entries.iter().filter(|(_, circuit)| circuit.neighbour() == neighbour);
+    let via = transport
+        .circuits
+        .entries
+        .iter()
+        .filter(|(_, circuit)| circuit.neighbour() == neighbour);
     for label in via.map(|(label, _)| label).collect::<Vec<_>>() {
         close(label, CircuitEnd::Unreachable, transport, now);
     }

@@ -21,35 +21,53 @@ use wire::{Candidate, NodeId, StreamUrl};
 impl PeeringCommands<'_> {
     /// Updates the addresses of this machine's interfaces. Call it whenever they may have changed.
     pub fn handle_candidates(&mut self, candidates: Vec<Candidate>, now: Instant) {
-        self.node.with_peering(|peering, context| peering.handle_candidates(candidates, context, now), now);
+        self.node.with_peering(
+            |peering, context| peering.handle_candidates(candidates, context, now),
+            now,
+        );
     }
 
     /// Handles a report of our address from a STUN server or a DHT node.
     pub fn handle_observation(&mut self, server: SocketAddr, observed: SocketAddr, now: Instant) {
-        self.node
-            .with_prober(|prober, context| prober.handle_server_report(server, observed, context, now), now);
+        self.node.with_prober(
+            |prober, context| prober.handle_server_report(server, observed, context, now),
+            now,
+        );
     }
 
     /// Sets the external addresses that a router forwards to us.
     pub fn handle_port_mapping(&mut self, external: Vec<Candidate>, now: Instant) {
-        self.node.with_prober(|prober, context| prober.handle_port_mapping(external, context, now), now);
+        self.node.with_prober(
+            |prober, context| prober.handle_port_mapping(external, context, now),
+            now,
+        );
     }
 
     /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh address.
     pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool, now: Instant) {
-        self.node.with_prober(|prober, _| prober.handle_ipv4_only(is_ipv4_only), now);
+        self.node
+            .with_prober(|prober, _| prober.handle_ipv4_only(is_ipv4_only), now);
     }
 
     /// Sets the TCP port on which this host accepts datagrams in WebSockets.
     pub fn handle_stream_port(&mut self, port: Option<u16>, now: Instant) {
-        self.node.with_prober(|prober, _| prober.handle_stream_port(port), now);
+        self.node
+            .with_prober(|prober, _| prober.handle_stream_port(port), now);
     }
 
     /// Replaces all sessions and renews the services of this node after the machine was suspended. The time of `now` stood
     /// still meanwhile, but for other nodes our sessions and leases have expired.
     pub fn handle_resume(&mut self, now: Instant) {
-        let connected: Vec<NodeId> = self.node.transport.peers.connected().map(|peer| peer.node).collect();
-        connected.into_iter().for_each(|node| self.node.disconnect(node, now));
+        let connected: Vec<NodeId> = self
+            .node
+            .transport
+            .peers
+            .connected()
+            .map(|peer| peer.node)
+            .collect();
+        connected
+            .into_iter()
+            .for_each(|node| self.node.disconnect(node, now));
         self.node.naming.renew_services(now);
     }
 }
@@ -67,12 +85,30 @@ impl PeeringQueries<'_> {
     #[must_use]
     pub fn expects_to_be_dialled(self, now: Instant) -> bool {
         let own = self.node.claims();
-        let is_ours = |invite: &InviteView| invite.state == InviteState::Open && invite.maker == own.name;
-        let is_alone = self.node.members().iter().all(|claims| claims.node == own.node);
-        let is_entry_node = own.roles.admin && self.node.admission().is_ok_and(|admission| admission.is_open);
-        let has_guests = self.node.naming().hosted_guests().values().any(|guest| !guest.is_transient);
+        let is_ours =
+            |invite: &InviteView| invite.state == InviteState::Open && invite.maker == own.name;
+        let is_alone = self
+            .node
+            .members()
+            .iter()
+            .all(|claims| claims.node == own.node);
+        let is_entry_node = own.roles.admin
+            && self
+                .node
+                .admission()
+                .is_ok_and(|admission| admission.is_open);
+        let has_guests = self
+            .node
+            .naming()
+            .hosted_guests()
+            .values()
+            .any(|guest| !guest.is_transient);
         let is_public = !own.roles.is_public() && self.node.peering.reachability().may_be_dialled();
-        is_alone || is_entry_node || has_guests || is_public || self.node.invites(now).iter().any(is_ours)
+        is_alone
+            || is_entry_node
+            || has_guests
+            || is_public
+            || self.node.invites(now).iter().any(is_ours)
     }
 }
 
@@ -82,16 +118,30 @@ impl PeeringCommands<'_> {
     /// budget was used up.
     pub fn handle_packet(&mut self, position: usize, packet: Vec<u8>, now: Instant) {
         self.node.with_peering(
-            |peering, context| peering.staging.handle_packet(position, packet, context.transport, now),
+            |peering, context| {
+                peering
+                    .staging
+                    .handle_packet(position, packet, context.transport, now)
+            },
             now,
         );
     }
 
     /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
     /// be there.
-    pub fn handle_stream_opened(&mut self, number: u32, remote: &StreamAddress, dialled: bool, now: Instant) {
+    pub fn handle_stream_opened(
+        &mut self,
+        number: u32,
+        remote: &StreamAddress,
+        dialled: bool,
+        now: Instant,
+    ) {
         self.node.with_peering(
-            |peering, context| peering.streams.handle_opened(number, remote, dialled, context, now),
+            |peering, context| {
+                peering
+                    .streams
+                    .handle_opened(number, remote, dialled, context, now)
+            },
             now,
         );
     }
@@ -112,13 +162,18 @@ impl PeeringCommands<'_> {
 
     /// The host cannot send this probe unfragmented ([`crate::Output::TransmitWhole`]).
     pub fn handle_refused(&mut self, node: NodeId, token: u64, now: Instant) {
-        self.node
-            .with_peering(|_, context| path_mtu::handle_refused(node, token, context.transport, now), now);
+        self.node.with_peering(
+            |_, context| path_mtu::handle_refused(node, token, context.transport, now),
+            now,
+        );
     }
 
     /// The host had to fragment packets to this remote although it should not have.
     pub fn handle_too_long(&mut self, remote: Remote, now: Instant) {
-        self.node.with_peering(|_, context| path_mtu::handle_too_long(remote, context.transport, now), now);
+        self.node.with_peering(
+            |_, context| path_mtu::handle_too_long(remote, context.transport, now),
+            now,
+        );
     }
 
     /// Sends an overlay ping. [`crate::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
@@ -141,7 +196,10 @@ impl PeeringCommands<'_> {
         }
         let ticket = self
             .node
-            .with_peering(|peering, context| peering.pings.start(selected.node, timeout, context, now), now)
+            .with_peering(
+                |peering, context| peering.pings.start(selected.node, timeout, context, now),
+                now,
+            )
             .ok_or(CommandError::TooManyPings)?;
         Ok((ticket, selected))
     }
@@ -153,16 +211,22 @@ impl PeeringQueries<'_> {
     #[must_use]
     pub fn addresses_behind(self, url: &StreamUrl) -> Vec<IpAddr> {
         let owners = endpoints::owners_of(url, &self.node.directory, self.node.members());
-        let peers = owners.iter().filter_map(|node| self.node.transport.peers.get(node));
+        let peers = owners
+            .iter()
+            .filter_map(|node| self.node.transport.peers.get(node));
         let candidates = peers.flat_map(|peer| peer.paths.candidates.targets());
-        nat::distinct(candidates.map(|candidate| candidate.socket_address().ip()), usize::MAX)
+        nat::distinct(
+            candidates.map(|candidate| candidate.socket_address().ip()),
+            usize::MAX,
+        )
     }
 
     /// Whether peers are missing, and this machine's network may be the reason.
     #[must_use]
     pub fn is_cut_off(self) -> bool {
         let peers = &self.node.transport.peers;
-        peers.missing().next().is_some() && is_cut_off(peers, self.node.peering.link_states.topology())
+        peers.missing().next().is_some()
+            && is_cut_off(peers, self.node.peering.link_states.topology())
     }
 }
 
@@ -173,7 +237,11 @@ impl PeeringCommands<'_> {
         if self.node.claims().roles.is_provisional {
             // The member that admitted us may have lied about the keys of the others.
             self.handle_seed(
-                &contact.candidates.iter().map(Candidate::socket_address).collect::<Vec<_>>(),
+                &contact
+                    .candidates
+                    .iter()
+                    .map(Candidate::socket_address)
+                    .collect::<Vec<_>>(),
                 now,
             );
         }
@@ -187,7 +255,12 @@ impl PeeringCommands<'_> {
     pub fn handle_carriers(&mut self, carriers: Carriers, now: Instant) {
         self.node.with_peering(
             |peering, context| {
-                peering.discovery.handle_carriers(carriers, peering.prober.reachability(), context, now)
+                peering.discovery.handle_carriers(
+                    carriers,
+                    peering.prober.reachability(),
+                    context,
+                    now,
+                )
             },
             now,
         );
@@ -202,10 +275,14 @@ impl PeeringCommands<'_> {
     /// Handles a datagram sent to the LAN's group. Its source address is unverified.
     pub fn handle_group(&mut self, bytes: &[u8], from: SocketAddr, now: Instant) {
         match Datagram::parse(bytes) {
-            Some(Datagram::AddressRecord(message)) if message.stage == AddressRecordStage::Beacon => {
+            Some(Datagram::AddressRecord(message))
+                if message.stage == AddressRecordStage::Beacon =>
+            {
                 self.node.with_peering(
                     |peering, context| {
-                        let opened = peering.discovery.handle_beacon(&message, from, context, now);
+                        let opened = peering
+                            .discovery
+                            .handle_beacon(&message, from, context, now);
                         peering.route_record(opened, context, now);
                     },
                     now,
@@ -218,11 +295,12 @@ impl PeeringCommands<'_> {
                     return self.node.drops.count(DropReason::BadMac1);
                 }
                 let invite = message.invite;
-                if self
-                    .node
-                    .with_membership(|membership, context| membership.answers_on_lan(&invite, context), now)
-                {
-                    self.node.consume_enrolment(&message, Remote::udp(from), now);
+                if self.node.with_membership(
+                    |membership, context| membership.answers_on_lan(&invite, context),
+                    now,
+                ) {
+                    self.node
+                        .consume_enrolment(&message, Remote::udp(from), now);
                 }
             }
             Some(_) | None => self.node.drops.count(DropReason::Unknown),
@@ -235,7 +313,9 @@ impl PeeringCommands<'_> {
         self.node.with_peering(
             |peering, context| {
                 if let Some(opened) =
-                    peering.discovery.handle_dht(event, peering.prober.reachability(), context, now)
+                    peering
+                        .discovery
+                        .handle_dht(event, peering.prober.reachability(), context, now)
                 {
                     peering.route_record(opened, context, now);
                 }
@@ -260,7 +340,9 @@ impl PeeringQueries<'_> {
         let is_searching = peers.is_alone() || peers.missing().next().is_some();
         is_searching
             && !self.node.membership.is_revoked()
-            && !addresses.iter().any(|address| peers.is_connected_at(*address))
+            && !addresses
+                .iter()
+                .any(|address| peers.is_connected_at(*address))
     }
 
     /// When we last published our address record.
@@ -274,7 +356,10 @@ impl PeeringQueries<'_> {
 impl PeeringCommands<'_> {
     /// Applies the settings of shaping, which is off until then. The caller must run a [`crate::fastpath::Shaper`].
     pub fn handle_shaping(&mut self, params: ShapingParams) {
-        self.node.peering.shaping.replace(params, &mut self.node.transport.peers);
+        self.node
+            .peering
+            .shaping
+            .replace(params, &mut self.node.transport.peers);
     }
 }
 

@@ -21,9 +21,9 @@
 
 use super::{Context, Reachability, Transport};
 use crate::limits::{
-    ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX, FULL_MESH_MAX,
-    NEIGHBOUR_TRIES, REPLICAS_TARGET, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET,
-    USED_SESSION_LIFE,
+    ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX,
+    FULL_MESH_MAX, NEIGHBOUR_TRIES, REPLICAS_TARGET, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE,
+    UPLINKS_TARGET, USED_SESSION_LIFE,
 };
 use crate::open::Uplinks;
 use crate::peer::{Peer, PeerState};
@@ -47,12 +47,18 @@ pub(crate) struct ConnectionManager {
 
 impl ConnectionManager {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: Some(now), anchors: BTreeSet::new(), open: None }
+        Self {
+            next: Some(now),
+            anchors: BTreeSet::new(),
+            open: None,
+        }
     }
 
     /// Whether the network is small enough to keep sessions with all peers.
     pub(crate) fn is_full_mesh(&self, peers: &Peers) -> bool {
-        self.open.as_ref().map_or(peers.len() <= FULL_MESH_MAX, |open| open.is_full_mesh)
+        self.open
+            .as_ref()
+            .map_or(peers.len() <= FULL_MESH_MAX, |open| open.is_full_mesh)
     }
 
     /// Whether the network is open. False until the first review.
@@ -82,10 +88,13 @@ impl ConnectionManager {
         }
         let mut kept = BTreeSet::new();
         if context.members.is_open() {
-            let open = self.open.get_or_insert_with(|| OpenConnections::new(context.random.u64(), now));
+            let open = self
+                .open
+                .get_or_insert_with(|| OpenConnections::new(context.random.u64(), now));
             kept = open.wanted_peers(topology, context, now);
         }
-        let has_idle_peers = !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
+        let has_idle_peers =
+            !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
         self.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
         kept.extend(self.wanted_peers(vwires, reachability, topology, context, now));
         let has_changed = |peer: &Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
@@ -97,7 +106,11 @@ impl ConnectionManager {
         }
         if has_idle_peers {
             let is_listed = context.members.is_listed(&context.own);
-            let life = if is_listed { USED_SESSION_LIFE } else { UNLISTED_USED_SESSION_LIFE };
+            let life = if is_listed {
+                USED_SESSION_LIFE
+            } else {
+                UNLISTED_USED_SESSION_LIFE
+            };
             propose_rest(life, context.transport, now);
         }
     }
@@ -113,7 +126,11 @@ impl ConnectionManager {
     ) -> BTreeSet<NodeId> {
         let peers = &context.transport.peers;
         if self.is_full_mesh(peers) {
-            return peers.keys().copied().filter(|node| context.members.is_listed(node)).collect();
+            return peers
+                .keys()
+                .copied()
+                .filter(|node| context.members.is_listed(node))
+                .collect();
         }
         let mut kept: BTreeSet<NodeId> = vwires.nodes().collect();
         if context.members.is_listed(&context.own) {
@@ -136,20 +153,41 @@ impl ConnectionManager {
     /// Keeps the chosen anchors and fills free places: first with connected anchors, then with those whose ids are
     /// nearest to ours. Each node has its own order, so no anchor is chosen by all nodes. Anchors keep sessions with
     /// each other, so that circuits through them lead everywhere.
-    fn choose_anchors(&mut self, reachability: &Reachability, topology: &Topology, context: &Context<'_>) {
+    fn choose_anchors(
+        &mut self,
+        reachability: &Reachability,
+        topology: &Topology,
+        context: &Context<'_>,
+    ) {
         let own = context.own;
         let distance = |node: &NodeId| {
             let mut distance = node.0;
-            distance.iter_mut().zip(own.0).for_each(|(byte, own)| *byte ^= own);
+            distance
+                .iter_mut()
+                .zip(own.0)
+                .for_each(|(byte, own)| *byte ^= own);
             distance
         };
         let is_usable = |peer: &&Peer| topology.is_anchor(&peer.node) && !is_silent(peer);
         let mut anchors: Vec<&Peer> = context.transport.peers.values().filter(is_usable).collect();
-        let rank =
-            |peer: &&Peer| (!self.anchors.contains(&peer.node), !peer.is_connected(), distance(&peer.node));
+        let rank = |peer: &&Peer| {
+            (
+                !self.anchors.contains(&peer.node),
+                !peer.is_connected(),
+                distance(&peer.node),
+            )
+        };
         anchors.sort_by_cached_key(rank);
-        let count = if reachability.is_anchor { ANCHOR_CONNECTIONS_MAX } else { ANCHORS_TARGET };
-        self.anchors = anchors.into_iter().take(count).map(|peer| peer.node).collect();
+        let count = if reachability.is_anchor {
+            ANCHOR_CONNECTIONS_MAX
+        } else {
+            ANCHORS_TARGET
+        };
+        self.anchors = anchors
+            .into_iter()
+            .take(count)
+            .map(|peer| peer.node)
+            .collect();
     }
 
     /// Whether we have so few sessions that a new address of an idle peer justifies a handshake.
@@ -171,19 +209,35 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     let own = context.directory.registry().position();
     let near_half = Shard::around(own, shard.depth() + 1);
     let position = |peer: &Peer| context.directory.position_of(&peer.node);
-    let rank = |peer: &Peer| (peer.state(now) == PeerState::Offline, own.distance(position(peer)), peer.node);
+    let rank = |peer: &Peer| {
+        (
+            peer.state(now) == PeerState::Offline,
+            own.distance(position(peer)),
+            peer.node,
+        )
+    };
     let nearest = |half: Shard| {
-        let in_half = context.transport.peers.values().filter(|peer| half.covers(position(peer)));
+        let in_half = context
+            .transport
+            .peers
+            .values()
+            .filter(|peer| half.covers(position(peer)));
         let mut replicas: Vec<_> = in_half.map(rank).collect();
         replicas.sort_unstable();
-        replicas.into_iter().take(REPLICAS_TARGET).map(|(.., node)| node)
+        replicas
+            .into_iter()
+            .take(REPLICAS_TARGET)
+            .map(|(.., node)| node)
     };
-    nearest(near_half).chain(nearest(near_half.sibling())).collect()
+    nearest(near_half)
+        .chain(nearest(near_half.sibling()))
+        .collect()
 }
 
 /// Whether a peer has ignored so many initiations that another one should take its place.
 fn is_silent(peer: &Peer) -> bool {
-    peer.unanswered().is_some_and(|count| count > NEIGHBOUR_TRIES)
+    peer.unanswered()
+        .is_some_and(|count| count > NEIGHBOUR_TRIES)
 }
 
 /// Proposes to end each session that we do not need. A session that has carried packets since the last review is
@@ -191,13 +245,20 @@ fn is_silent(peer: &Peer) -> bool {
 fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
     let connected: Vec<NodeId> = transport.peers.connected().map(|peer| peer.node).collect();
     for node in connected {
-        let Some(peer) = transport.peers.get(&node) else { continue };
+        let Some(peer) = transport.peers.get(&node) else {
+            continue;
+        };
         let flows = peer.keep_reason.traffic != peer.shared.traffic();
-        let is_due = peer.keep_reason.offered.is_none_or(|at| now >= at + REST_INTERVAL);
+        let is_due = peer
+            .keep_reason
+            .offered
+            .is_none_or(|at| now >= at + REST_INTERVAL);
         if !flows && (peer.is_wanted(now) || !is_due) {
             continue;
         }
-        let Some(peer) = transport.peers.get_mut(&node) else { continue };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            continue;
+        };
         if flows {
             peer.keep_reason.traffic = peer.shared.traffic();
             peer.keep_reason.note(life, now);
@@ -209,8 +270,15 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
 }
 
 /// Handles a peer's proposal to end the session, or its agreement to ours. Returns whether the session ends.
-pub(super) fn handle_rest(node: NodeId, is_agreed: bool, transport: &mut Transport, now: Instant) -> bool {
-    let Some(peer) = transport.peers.get(&node) else { return false };
+pub(super) fn handle_rest(
+    node: NodeId,
+    is_agreed: bool,
+    transport: &mut Transport,
+    now: Instant,
+) -> bool {
+    let Some(peer) = transport.peers.get(&node) else {
+        return false;
+    };
     let is_wanted = peer.is_wanted(now) || peer.keep_reason.traffic != peer.shared.traffic();
     if !is_agreed && !is_wanted {
         transport.send(&node, &Message::Rest { is_agreed: true }, None);
@@ -255,11 +323,21 @@ struct OpenConnections {
 
 impl OpenConnections {
     fn new(seed: u64, now: Instant) -> Self {
-        Self { is_full_mesh: false, uplinks: Uplinks::new(seed), chosen: vec![], next_choice: now }
+        Self {
+            is_full_mesh: false,
+            uplinks: Uplinks::new(seed),
+            chosen: vec![],
+            next_choice: now,
+        }
     }
 
     /// The additional peers to keep sessions with.
-    fn wanted_peers(&mut self, topology: &Topology, context: &Context<'_>, now: Instant) -> BTreeSet<NodeId> {
+    fn wanted_peers(
+        &mut self,
+        topology: &Topology,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> BTreeSet<NodeId> {
         let members = context.members;
         let peers = &context.transport.peers;
         let mut kept = BTreeSet::new();
@@ -267,7 +345,12 @@ impl OpenConnections {
         self.is_full_mesh = context.directory.is_full_mesh();
         let is_cut_off = !peers.connected().any(|peer| members.is_listed(&peer.node));
         if is_cut_off {
-            kept.extend(peers.keys().filter(|node| members.chain(node).is_none()).take(CONTACTS_DIALLED_MAX));
+            kept.extend(
+                peers
+                    .keys()
+                    .filter(|node| members.chain(node).is_none())
+                    .take(CONTACTS_DIALLED_MAX),
+            );
         }
         if is_cut_off || context.membership.is_entry_node() {
             kept.extend(&context.membership.settings().pools);
@@ -276,11 +359,18 @@ impl OpenConnections {
             for peer in peers.missing().filter(|peer| is_silent(peer)) {
                 self.uplinks.handle_failure(peer.node);
             }
-            self.uplinks.retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
-            let serves = |node| topology.state(node).is_some_and(|it| it.is_hop && it.may_be_dialled());
+            self.uplinks
+                .retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
+            let serves = |node| {
+                topology
+                    .state(node)
+                    .is_some_and(|it| it.is_hop && it.may_be_dialled())
+            };
             let listed = peers.keys().filter(|node| members.is_listed(node));
             if self.chosen.len() < UPLINKS_TARGET || now >= self.next_choice {
-                self.chosen = self.uplinks.choose(listed.map(|node| (*node, serves(node))));
+                self.chosen = self
+                    .uplinks
+                    .choose(listed.map(|node| (*node, serves(node))));
                 self.next_choice = now + CONNECTIONS_INTERVAL;
             }
             kept.extend(&self.chosen);

@@ -47,7 +47,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 use wire::Candidate;
-use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
+use wire::address_record::{
+    ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey,
+};
 use wire::datagram::{AddressRecordMessage, AddressRecordStage};
 use wire::limiter::PrefixLimiter;
 
@@ -83,8 +85,16 @@ pub(crate) struct Received {
 pub(crate) type Opened = Result<Received, DropReason>;
 
 impl Received {
-    pub(crate) fn new(record: &AddressRecord, source: AddressRecordSource, from: Option<SocketAddr>) -> Self {
-        Self { body: record.body().clone(), source, from }
+    pub(crate) fn new(
+        record: &AddressRecord,
+        source: AddressRecordSource,
+        from: Option<SocketAddr>,
+    ) -> Self {
+        Self {
+            body: record.body().clone(),
+            source,
+            from,
+        }
     }
 }
 
@@ -175,7 +185,12 @@ impl Discovery {
     }
 
     /// Restarts discovery after a change of network or addresses.
-    pub(super) fn restart(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
+    pub(super) fn restart(
+        &mut self,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
         if self.carriers.dht {
             context.transport.emit(Output::Dht(DhtRequest::Refresh));
         }
@@ -208,7 +223,11 @@ impl Discovery {
         context: &Context<'_>,
         now: Instant,
     ) -> Opened {
-        let key = self.beacon_keys.iter().find(|key| opens(key, message)).ok_or(DropReason::BadMac1)?;
+        let key = self
+            .beacon_keys
+            .iter()
+            .find(|key| opens(key, message))
+            .ok_or(DropReason::BadMac1)?;
         if !self.rate_limiter.take(from.ip(), now) {
             return Err(DropReason::AddressRecordFlood);
         }
@@ -227,7 +246,11 @@ impl Discovery {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Opened {
-        let Remote::Udp { socket: SocketId::MAIN, address } = remote else {
+        let Remote::Udp {
+            socket: SocketId::MAIN,
+            address,
+        } = remote
+        else {
             return Err(DropReason::AddressRecord);
         };
         if !self.rate_limiter.take(address.ip(), now) {
@@ -259,7 +282,10 @@ impl Discovery {
             }
             DhtEvent::Got { seed } => self.dht.end_lookup(&seed),
             DhtEvent::Value { seed, bytes } => {
-                if !self.rendezvous_points.handle_value(&seed, &bytes, context, now) {
+                if !self
+                    .rendezvous_points
+                    .handle_value(&seed, &bytes, context, now)
+                {
                     return self.dht.handle_value(&seed, &bytes, context);
                 }
             }
@@ -302,13 +328,16 @@ impl Discovery {
         if !self.carriers.dht {
             return;
         }
-        self.dht.update_searches(discovered, &context.transport.peers, now);
+        self.dht
+            .update_searches(discovered, &context.transport.peers, now);
         if self.dht.state.is_entered {
             self.dht.handle_timeout(reachability, context, now);
-            self.rendezvous_points.handle_timeout(&self.dht.candidates, reachability, context, now);
+            self.rendezvous_points
+                .handle_timeout(&self.dht.candidates, reachability, context, now);
             if context.members.is_open() {
                 let port = self.dht.public_port(reachability, now);
-                self.entry_node.handle_timeout(port, reachability, context, now);
+                self.entry_node
+                    .handle_timeout(port, reachability, context, now);
             }
         }
     }
@@ -323,11 +352,24 @@ impl Discovery {
             return None;
         }
         let peers = &context.transport.peers;
-        let dht = self.carriers.dht.then(|| self.dht.deadline(reachability, context, now)).flatten();
+        let dht = self
+            .carriers
+            .dht
+            .then(|| self.dht.deadline(reachability, context, now))
+            .flatten();
         let is_entered = self.carriers.dht && self.dht.state.is_entered;
-        let rendezvous =
-            is_entered.then(|| self.rendezvous_points.deadline(&self.dht.candidates, now)).flatten();
-        [self.beacons.deadline(peers), self.asks.deadline(peers), dht, rendezvous].into_iter().flatten().min()
+        let rendezvous = is_entered
+            .then(|| self.rendezvous_points.deadline(&self.dht.candidates, now))
+            .flatten();
+        [
+            self.beacons.deadline(peers),
+            self.asks.deadline(peers),
+            dht,
+            rendezvous,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 
@@ -338,7 +380,8 @@ fn own_address_record(
     context: &Context<'_>,
     now: Instant,
 ) -> AddressRecord {
-    let is_wanted = |candidate: &&Candidate| is_near && !context.is_inside(candidate.socket_address());
+    let is_wanted =
+        |candidate: &&Candidate| is_near && !context.is_inside(candidate.socket_address());
     let local = reachability.local.iter().filter(is_wanted).copied();
     let others = reachability.own_side(context, now).candidates;
     let body = AddressRecordBody {
@@ -362,12 +405,18 @@ struct RetrySchedule {
 impl RetrySchedule {
     /// The first attempt is due now.
     fn at_once(now: Instant) -> Self {
-        Self { next: now, tries: 0 }
+        Self {
+            next: now,
+            tries: 0,
+        }
     }
 
     /// The first attempt is due after the first pause.
     fn after_pause(now: Instant) -> Self {
-        Self { next: now + SEARCH_PAUSES[0], tries: 1 }
+        Self {
+            next: now + SEARCH_PAUSES[0],
+            tries: 1,
+        }
     }
 
     fn is_due(&self, now: Instant) -> bool {

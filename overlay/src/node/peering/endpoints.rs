@@ -29,10 +29,16 @@ impl PeeringCommands<'_> {
             let address = candidate.socket_address();
             !address.ip().is_loopback() && !self.node.naming.is_inside(address, self.node.members())
         };
-        let candidates: Vec<Candidate> =
-            addresses.iter().copied().filter_map(Candidate::new).filter(is_usable).collect();
+        let candidates: Vec<Candidate> = addresses
+            .iter()
+            .copied()
+            .filter_map(Candidate::new)
+            .filter(is_usable)
+            .collect();
         let is_isolated = self.node.peering().is_isolated();
-        let Some(peer) = self.node.transport.peers.get_mut(&node) else { return };
+        let Some(peer) = self.node.transport.peers.get_mut(&node) else {
+            return;
+        };
         peer.paths.candidates.replace(Source::Name, &candidates);
         if !candidates.is_empty() && !peer.is_connected() {
             if is_isolated {
@@ -47,8 +53,12 @@ impl PeeringCommands<'_> {
     /// Publishes our endpoints if the record has others. A missing record counts as an empty one.
     pub(crate) fn publish_endpoints(&mut self, now: Instant) {
         let node = self.node.identity.node();
-        let Some(endpoints) = self.node.peering.own_endpoints.clone() else { return };
-        if self.node.must_be_invited().is_ok() && self.node.peering().endpoints_of(node) != endpoints {
+        let Some(endpoints) = self.node.peering.own_endpoints.clone() else {
+            return;
+        };
+        if self.node.must_be_invited().is_ok()
+            && self.node.peering().endpoints_of(node) != endpoints
+        {
             self.node.publish_record(
                 &Content::Endpoints { node, endpoints },
                 &key_of_endpoints(node),
@@ -62,8 +72,14 @@ impl PeeringCommands<'_> {
 impl<'a> PeeringQueries<'a> {
     /// The endpoints of the other members, each member's preferred one first. They are unverified claims.
     pub fn endpoints(self) -> impl Iterator<Item = (NodeId, Endpoint)> + 'a {
-        let others = self.endpoint_owners().filter(move |node| *node != self.node.identity.node());
-        others.flat_map(move |node| self.endpoints_of(node).into_iter().map(move |endpoint| (node, endpoint)))
+        let others = self
+            .endpoint_owners()
+            .filter(move |node| *node != self.node.identity.node());
+        others.flat_map(move |node| {
+            self.endpoints_of(node)
+                .into_iter()
+                .map(move |endpoint| (node, endpoint))
+        })
     }
 
     /// The DNS names to resolve now: those of the members that we need and do not reach. An isolated node needs any.
@@ -71,14 +87,25 @@ impl<'a> PeeringQueries<'a> {
     pub fn names_of_missing_peers(self) -> Vec<(NodeId, HostPort)> {
         let is_isolated = self.is_isolated();
         let is_needed = |node: &NodeId| {
-            self.node.transport.peers.get(node).is_some_and(|peer| is_isolated || peer.is_missing())
+            self.node
+                .transport
+                .peers
+                .get(node)
+                .is_some_and(|peer| is_isolated || peer.is_missing())
         };
         let mut all = vec![];
-        for node in self.endpoint_owners().filter(is_needed).filter(|_| !self.node.membership.is_revoked()) {
-            let names = self.endpoints_of(node).into_iter().filter_map(|endpoint| match endpoint {
-                Endpoint::Name(name) => Some((node, name)),
-                Endpoint::Url(_) => None,
-            });
+        for node in self
+            .endpoint_owners()
+            .filter(is_needed)
+            .filter(|_| !self.node.membership.is_revoked())
+        {
+            let names = self
+                .endpoints_of(node)
+                .into_iter()
+                .filter_map(|endpoint| match endpoint {
+                    Endpoint::Name(name) => Some((node, name)),
+                    Endpoint::Url(_) => None,
+                });
             all.extend(names.take(MEMBER_NAMES_MAX));
         }
         all
@@ -86,8 +113,13 @@ impl<'a> PeeringQueries<'a> {
 
     /// The problem if this node has a URL that it may not publish.
     pub(crate) fn url_problem(self) -> Option<Problem> {
-        let has_url =
-            self.node.peering.own_endpoints.iter().flatten().any(|it| matches!(it, Endpoint::Url(_)));
+        let has_url = self
+            .node
+            .peering
+            .own_endpoints
+            .iter()
+            .flatten()
+            .any(|it| matches!(it, Endpoint::Url(_)));
         (has_url && self.node.membership.is_public()).then_some(Problem::StreamUrlNeedsInvite)
     }
 
@@ -96,22 +128,41 @@ impl<'a> PeeringQueries<'a> {
     pub(crate) fn invite_endpoints(self) -> Vec<Endpoint> {
         let mut ranked = vec![];
         for node in self.endpoint_owners() {
-            let Some(chain) = self.node.members().chain(&node).filter(|chain| may_admit(chain)) else {
+            let Some(chain) = self
+                .node
+                .members()
+                .chain(&node)
+                .filter(|chain| may_admit(chain))
+            else {
                 continue;
             };
             let is_other = node != self.node.identity.node();
-            let is_absent = !self.node.transport.peers.get(&node).is_some_and(Peer::is_connected);
+            let is_absent = !self
+                .node
+                .transport
+                .peers
+                .get(&node)
+                .is_some_and(Peer::is_connected);
             // Members take turns, so that one of them cannot fill the invite.
             for (turn, endpoint) in self.endpoints_of(node).into_iter().enumerate() {
-                ranked.push(((is_other, is_absent, turn, chain.claims().precedence()), endpoint));
+                ranked.push((
+                    (is_other, is_absent, turn, chain.claims().precedence()),
+                    endpoint,
+                ));
             }
         }
         ranked.sort();
-        let first_url = ranked.iter().position(|(_, endpoint)| matches!(endpoint, Endpoint::Url(_)));
+        let first_url = ranked
+            .iter()
+            .position(|(_, endpoint)| matches!(endpoint, Endpoint::Url(_)));
         if let Some(position) = first_url.filter(|position| *position >= ENDPOINTS_MAX) {
             ranked.swap(ENDPOINTS_MAX - 1, position);
         }
-        ranked.into_iter().map(|(_, endpoint)| endpoint).take(ENDPOINTS_MAX).collect()
+        ranked
+            .into_iter()
+            .map(|(_, endpoint)| endpoint)
+            .take(ENDPOINTS_MAX)
+            .collect()
     }
 
     fn endpoint_owners(self) -> impl Iterator<Item = NodeId> + 'a {
@@ -138,12 +189,19 @@ pub(crate) fn urls(directory: &Directory, members: &Members) -> Vec<(NodeId, Str
 
 /// The members that claim this URL.
 pub(crate) fn owners_of(url: &StreamUrl, directory: &Directory, members: &Members) -> Vec<NodeId> {
-    urls(directory, members).into_iter().filter(|(_, other)| other == url).map(|(node, _)| node).collect()
+    urls(directory, members)
+        .into_iter()
+        .filter(|(_, other)| other == url)
+        .map(|(node, _)| node)
+        .collect()
 }
 
 /// The members that have a record of endpoints.
 fn owners<'a>(directory: &'a Directory, members: &'a Members) -> impl Iterator<Item = NodeId> + 'a {
-    let owners = directory.registry().of_kind(Kind::Endpoints).map(|record| record.body().owner);
+    let owners = directory
+        .registry()
+        .of_kind(Kind::Endpoints)
+        .map(|record| record.body().owner);
     owners.filter(|node| members.credentials(node).is_some())
 }
 
@@ -156,5 +214,9 @@ fn published_by(node: NodeId, directory: &Directory, members: &Members) -> Vec<E
 }
 
 fn key_of_endpoints(owner: NodeId) -> Key {
-    Key { kind: Kind::Endpoints, owner, name: String::new() }
+    Key {
+        kind: Kind::Endpoints,
+        owner,
+        name: String::new(),
+    }
 }

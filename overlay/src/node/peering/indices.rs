@@ -15,7 +15,11 @@ enum Slot {
 
 impl Slot {
     fn session(&self) -> Option<&Arc<Session>> {
-        if let Self::Session(session) = self { Some(session) } else { None }
+        if let Self::Session(session) = self {
+            Some(session)
+        } else {
+            None
+        }
     }
 }
 
@@ -58,7 +62,11 @@ impl Indices {
 
     /// The peer to which the initiation with this index was sent.
     pub(super) fn attempt(&self, index: u32) -> Option<NodeId> {
-        if let Slot::Initiation(peer) = self.get(index)? { Some(*peer) } else { None }
+        if let Slot::Initiation(peer) = self.get(index)? {
+            Some(*peer)
+        } else {
+            None
+        }
     }
 
     /// The session with this index.
@@ -68,7 +76,10 @@ impl Indices {
 
     /// All sessions by position, for the workers' tables.
     pub(super) fn sessions(&self) -> Vec<Option<Arc<Session>>> {
-        self.slots.iter().map(|slot| slot.as_ref().and_then(|(_, slot)| slot.session()).cloned()).collect()
+        self.slots
+            .iter()
+            .map(|slot| slot.as_ref().and_then(|(_, slot)| slot.session()).cloned())
+            .collect()
     }
 
     fn get(&self, index: u32) -> Option<&Slot> {
@@ -95,6 +106,10 @@ mod tests {
         assert_eq!(position_of(first), position_of(second));
         assert_ne!(first, second);
         indices.free(first);
-        assert_eq!(indices.attempt(second), Some(peer), "a stale index must not free the reused slot");
+        assert_eq!(
+            indices.attempt(second),
+            Some(peer),
+            "a stale index must not free the reused slot"
+        );
     }
 }

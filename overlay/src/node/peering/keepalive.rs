@@ -29,7 +29,13 @@ pub(super) struct Keepalive {
 
 impl Keepalive {
     pub(super) fn new(now: Instant) -> Self {
-        Self { lifetime: Lifetime::new(now), helper: None, token: 0, port: None, next: now }
+        Self {
+            lifetime: Lifetime::new(now),
+            helper: None,
+            token: 0,
+            port: None,
+            next: now,
+        }
     }
 
     /// Advances the measurement. Returns the interval for idle paths; `None` unless we are behind a NAT.
@@ -48,22 +54,39 @@ impl Keepalive {
                 LifetimeOutput::OpenSocket => {
                     self.helper = find_helper(reachability, topology, &context.transport.peers);
                     self.port = None;
-                    context.transport.emit(Output::OpenSockets { first: SOCKET, count: 1 });
+                    context.transport.emit(Output::OpenSockets {
+                        first: SOCKET,
+                        count: 1,
+                    });
                 }
                 LifetimeOutput::Prime => {
                     self.token = context.random.u64();
                     if let Some((node, address)) = self.helper {
-                        context.ping(&node, self.token, Some(Remote::Udp { socket: SOCKET, address }));
+                        context.ping(
+                            &node,
+                            self.token,
+                            Some(Remote::Udp {
+                                socket: SOCKET,
+                                address,
+                            }),
+                        );
                     }
                 }
                 LifetimeOutput::AskDialBack => {
                     if let (Some((node, _)), Some(port)) = (self.helper, self.port) {
-                        let ask = Message::DialBack { token: self.token, port, is_same_port: true };
+                        let ask = Message::DialBack {
+                            token: self.token,
+                            port,
+                            is_same_port: true,
+                        };
                         context.transport.send(&node, &ask, None);
                     }
                 }
                 LifetimeOutput::CloseSocket => {
-                    context.transport.emit(Output::CloseSockets { first: SOCKET, count: 1 });
+                    context.transport.emit(Output::CloseSockets {
+                        first: SOCKET,
+                        count: 1,
+                    });
                 }
                 LifetimeOutput::Wait(at) => {
                     self.next = at;
@@ -115,11 +138,18 @@ fn find_helper(
     topology: &Topology,
     peers: &Peers,
 ) -> Option<(NodeId, SocketAddr)> {
-    peers.links().into_iter().filter(|(node, _)| topology.may_be_dialled(node)).find_map(|(node, _)| {
-        let address = peers.direct_remote(&node)?.address()?;
-        let is_outside = reachability.observed_by.get(&node).is_some_and(|seen| {
-            !reachability.local.iter().any(|local| local.socket_address().ip() == seen.ip())
-        });
-        (address.is_ipv4() && is_outside).then_some((node, address))
-    })
+    peers
+        .links()
+        .into_iter()
+        .filter(|(node, _)| topology.may_be_dialled(node))
+        .find_map(|(node, _)| {
+            let address = peers.direct_remote(&node)?.address()?;
+            let is_outside = reachability.observed_by.get(&node).is_some_and(|seen| {
+                !reachability
+                    .local
+                    .iter()
+                    .any(|local| local.socket_address().ip() == seen.ip())
+            });
+            (address.is_ipv4() && is_outside).then_some((node, address))
+        })
 }

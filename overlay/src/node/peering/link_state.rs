@@ -3,8 +3,8 @@
 use super::{ConnectionManager, Context, PeeringOutput, Reachability};
 use crate::limits::{
     CIRCUIT_RETRY, FULL_MESH_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL,
-    LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_ADVERTISED_MAX,
-    ROUTES_LIFE,
+    LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST,
+    LINKS_ADVERTISED_MAX, ROUTES_LIFE,
 };
 use crate::peers::Peers;
 use nat::{Route, Topology, prefix_of};
@@ -56,9 +56,15 @@ impl LinkStates {
     ) {
         for lost in awaiting_route(&context.transport.peers) {
             let leads_there = lost == node || has_link(&state, &lost);
-            let Some(peer) = context.transport.peers.get_mut(&lost) else { continue };
+            let Some(peer) = context.transport.peers.get_mut(&lost) else {
+                continue;
+            };
             // There may be a route now, over the advertised links or through this node.
-            let at = if leads_there { now } else { now + CIRCUIT_RETRY };
+            let at = if leads_there {
+                now
+            } else {
+                now + CIRCUIT_RETRY
+            };
             peer.circuit_search.retry_by(at);
             if leads_there {
                 self.routes = None;
@@ -73,7 +79,10 @@ impl LinkStates {
             }
         }
         if node != context.own {
-            let was_ipv4_only = self.topology.state(&node).is_some_and(|known| known.is_ipv4_only);
+            let was_ipv4_only = self
+                .topology
+                .state(&node)
+                .is_some_and(|known| known.is_ipv4_only);
             if state.is_ipv4_only != was_ipv4_only {
                 context.transport.push(PeeringOutput::Ipv6Changed);
             }
@@ -84,13 +93,18 @@ impl LinkStates {
     /// The best route to a peer over hops.
     pub(super) fn route_to(&mut self, node: &NodeId, peers: &Peers, now: Instant) -> Option<Route> {
         let mut own = peers.links();
-        let tried = peers.get(node).map_or(&[][..], |peer| &peer.circuit_search.tried_hops);
+        let tried = peers
+            .get(node)
+            .map_or(&[][..], |peer| &peer.circuit_search.tried_hops);
         if !tried.is_empty() || own.iter().any(|(link, _)| link == node) {
             own.retain(|(hop, _)| !tried.contains(hop));
             return self.topology.route_around(&own, node, now);
         }
-        self.routes.take_if(|(_, found)| now >= *found + ROUTES_LIFE);
-        let (routes, _) = self.routes.get_or_insert_with(|| (self.topology.routes(&own, now), now));
+        self.routes
+            .take_if(|(_, found)| now >= *found + ROUTES_LIFE);
+        let (routes, _) = self
+            .routes
+            .get_or_insert_with(|| (self.topology.routes(&own, now), now));
         routes.get(node).cloned()
     }
 
@@ -130,11 +144,20 @@ impl LinkStates {
             return;
         }
         let is_alone = context.transport.peers.is_alone();
-        self.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
+        self.next = now
+            + if is_alone {
+                LINK_STATE_INTERVAL_ALONE
+            } else {
+                LINK_STATE_INTERVAL
+            };
         if context.membership.is_revoked() || !context.members.is_listed(&context.own) {
             return;
         }
-        let key = Key { kind: Kind::LinkState, owner: context.own, name: String::new() };
+        let key = Key {
+            kind: Kind::LinkState,
+            owner: context.own,
+            name: String::new(),
+        };
         let record = context.directory.registry().get(&key);
         let advertised = record.and_then(|record| record.content(&context.members.id()).ok());
         let advertised = match &advertised {
@@ -158,7 +181,11 @@ impl LinkStates {
             return;
         }
         let is_changing = now < self.last + LINK_STATE_REST;
-        self.pause = if is_changing { (self.pause * 2).min(LINK_STATE_PAUSE_MAX) } else { LINK_STATE_PAUSE };
+        self.pause = if is_changing {
+            (self.pause * 2).min(LINK_STATE_PAUSE_MAX)
+        } else {
+            LINK_STATE_PAUSE
+        };
         self.last = now;
         context.transport.push(PeeringOutput::LinkState(state));
     }
@@ -175,7 +202,9 @@ impl LinkStates {
         links.retain(|(node, _)| connections.is_long_lived(node, context));
         // Anchors first, because they lead to the other nodes.
         let is_advertised = |node: &NodeId| advertised.is_some_and(|state| has_link(state, node));
-        links.sort_by_cached_key(|(node, ms)| (!self.topology.is_anchor(node), !is_advertised(node), *ms));
+        links.sort_by_cached_key(|(node, ms)| {
+            (!self.topology.is_anchor(node), !is_advertised(node), *ms)
+        });
         let link = |(node, ms): &(NodeId, u32)| Link {
             node: prefix_of(node),
             round_trip_ms: u16::try_from(*ms).unwrap_or(u16::MAX),
@@ -195,7 +224,11 @@ impl LinkStates {
 
 /// The missing peers for which no circuit has failed yet.
 fn awaiting_route(peers: &Peers) -> Vec<NodeId> {
-    peers.missing().filter(|peer| peer.circuit_search.failures == 0).map(|peer| peer.node).collect()
+    peers
+        .missing()
+        .filter(|peer| peer.circuit_search.failures == 0)
+        .map(|peer| peer.node)
+        .collect()
 }
 
 pub(super) fn has_link(state: &LinkState, node: &NodeId) -> bool {
@@ -205,11 +238,18 @@ pub(super) fn has_link(state: &LinkState, node: &NodeId) -> bool {
 /// Whether at most the round trips differ.
 fn differs_only_in_round_trips(advertised: &LinkState, now: &LinkState) -> bool {
     differs_only_in_links(advertised, now)
-        && advertised.links.iter().map(|link| link.node).eq(now.links.iter().map(|link| link.node))
+        && advertised
+            .links
+            .iter()
+            .map(|link| link.node)
+            .eq(now.links.iter().map(|link| link.node))
 }
 
 fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
-    let rest = |state: &LinkState| LinkState { links: vec![], ..state.clone() };
+    let rest = |state: &LinkState| LinkState {
+        links: vec![],
+        ..state.clone()
+    };
     rest(advertised) == rest(now)
 }
 
@@ -220,7 +260,11 @@ fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
 fn is_advertisement_still_useful(advertised: &LinkState, now: &LinkState) -> bool {
     let still_exists = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
     let there = advertised.links.iter().filter(still_exists).count();
-    let parts = if now.may_translate() || now.is_anchor { 2 } else { 4 };
+    let parts = if now.may_translate() || now.is_anchor {
+        2
+    } else {
+        4
+    };
     differs_only_in_links(advertised, now)
         && there > 0
         && parts * there >= advertised.links.len().max(now.links.len())
@@ -240,7 +284,10 @@ mod tests {
     use super::*;
 
     fn state(links: impl IntoIterator<Item = u8>) -> LinkState {
-        let link = |n| Link { node: prefix_of(&NodeId([n; 32])), round_trip_ms: 1 };
+        let link = |n| Link {
+            node: prefix_of(&NodeId([n; 32])),
+            round_trip_ms: 1,
+        };
         LinkState {
             is_hop: true,
             is_anchor: false,
@@ -268,7 +315,10 @@ mod tests {
             !is_advertisement_still_useful(&state([]), &state([]))
                 && !is_advertisement_still_useful(&advertised, &state([]))
         );
-        let anchor = LinkState { is_anchor: true, ..advertised.clone() };
+        let anchor = LinkState {
+            is_anchor: true,
+            ..advertised.clone()
+        };
         assert!(
             !is_advertisement_still_useful(&advertised, &anchor),
             "a change of role must trigger an advertisement"

@@ -13,8 +13,14 @@ impl PeeringCommands<'_> {
     pub(crate) fn review_older_peers(&mut self, now: Instant) {
         let has_changed =
             |peer: &&Peer| peer.is_too_old != self.node.peering().too_old_revisions(peer).is_some();
-        let changed: Vec<NodeId> =
-            self.node.transport.peers.values().filter(has_changed).map(|it| it.node).collect();
+        let changed: Vec<NodeId> = self
+            .node
+            .transport
+            .peers
+            .values()
+            .filter(has_changed)
+            .map(|it| it.node)
+            .collect();
         for node in changed {
             self.review_older_peer(node, now);
         }
@@ -22,7 +28,9 @@ impl PeeringCommands<'_> {
 
     /// Stops or resumes our handshakes with a peer.
     pub(crate) fn review_older_peer(&mut self, node: NodeId, now: Instant) {
-        let Some(peer) = self.node.transport.peers.get(&node) else { return };
+        let Some(peer) = self.node.transport.peers.get(&node) else {
+            return;
+        };
         let revisions = self.node.peering().too_old_revisions(peer);
         if peer.is_too_old != revisions.is_some()
             && let Some(peer) = self.node.transport.peers.get_mut(&node)
@@ -52,7 +60,9 @@ impl PeeringQueries<'_> {
         if needed == Revision::FIRST || peer.is_connected() {
             return None;
         }
-        let highest = self.reported_revision(peer.node).max(peer.revisions.map(Revisions::highest))?;
+        let highest = self
+            .reported_revision(peer.node)
+            .max(peer.revisions.map(Revisions::highest))?;
         Revisions::new(Revision::LOWEST, highest).filter(|_| highest < needed)
     }
 
@@ -62,7 +72,13 @@ impl PeeringQueries<'_> {
             return Revision::new(report.revision);
         }
         // Neither kind is stored, so an invited member with a link state has had the time to report.
-        let has_run = self.node.directory.registry().of_owner(Kind::LinkState, node).next().is_some();
+        let has_run = self
+            .node
+            .directory
+            .registry()
+            .of_owner(Kind::LinkState, node)
+            .next()
+            .is_some();
         (has_run && !self.node.members().is_public(&node)).then_some(Revision::OLDEST_SUPPORTED)
     }
 }

@@ -32,7 +32,12 @@ pub(super) struct InterfaceMtu {
 impl InterfaceMtu {
     pub(super) fn new(max: u16) -> Self {
         let current = MTU_ASSUMED.min(max);
-        Self { max, current, longest: current, shrinks: None }
+        Self {
+            max,
+            current,
+            longest: current,
+            shrinks: None,
+        }
     }
 
     /// Sets the longest packet that any connected peer can receive; `None` if no peer is connected.
@@ -60,10 +65,17 @@ impl InterfaceMtu {
 
 /// Sends a probe of the path MTU to a peer, if one is due.
 pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant) {
-    let Some(peer) = transport.peers.get(&node) else { return };
+    let Some(peer) = transport.peers.get(&node) else {
+        return;
+    };
     let remote = peer.sessions.current().and_then(|_| peer.paths.data_path());
     let snapshot = PathSnapshot {
-        path: remote.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),
+        path: remote.and_then(|remote| {
+            Some(Measured {
+                remote,
+                overhead: overhead_of(remote, transport)?,
+            })
+        }),
         traffic: peer.shared.traffic(),
         round_trip: peer.paths.data_round_trip(),
         is_overdue: peer.paths.is_overdue(),
@@ -79,7 +91,12 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
             transport.seal_control(&node, &Message::measure(probe.token, probe.length.into()))
         && let Some((remote, bytes)) = transport.addressed("measure", path.remote, bytes)
     {
-        transport.emit(Output::TransmitWhole { remote, bytes, node, token: probe.token });
+        transport.emit(Output::TransmitWhole {
+            remote,
+            bytes,
+            node,
+            token: probe.token,
+        });
     }
 }
 
@@ -100,7 +117,13 @@ fn change_mtu<R>(
 
 /// Bytes of headers around a packet on this path; `None` for TCP, where the length does not matter.
 fn overhead_of(remote: Remote, transport: &Transport) -> Option<u16> {
-    let around = |address: SocketAddr| if address.is_ipv4() { IPV4_UDP } else { IPV6_UDP };
+    let around = |address: SocketAddr| {
+        if address.is_ipv4() {
+            IPV4_UDP
+        } else {
+            IPV6_UDP
+        }
+    };
     let overhead = match remote {
         Remote::Udp { address, .. } => OVERHEAD + around(address),
         Remote::Stream(_) => return None,
@@ -116,22 +139,36 @@ fn overhead_of(remote: Remote, transport: &Transport) -> Option<u16> {
 
 /// Handles a peer's answer to a probe.
 pub(super) fn handle_measured(node: NodeId, token: u64, transport: &mut Transport, now: Instant) {
-    change_mtu(&node, |path_mtu| path_mtu.handle_answer(token, now), transport);
+    change_mtu(
+        &node,
+        |path_mtu| path_mtu.handle_answer(token, now),
+        transport,
+    );
 }
 
 /// The host cannot send this probe unfragmented ([`Output::TransmitWhole`]).
 pub(crate) fn handle_refused(node: NodeId, token: u64, transport: &mut Transport, now: Instant) {
-    change_mtu(&node, |path_mtu| path_mtu.handle_refused(token, now), transport);
+    change_mtu(
+        &node,
+        |path_mtu| path_mtu.handle_refused(token, now),
+        transport,
+    );
 }
 
 /// The host had to fragment packets to this remote although it should not have.
 pub(crate) fn handle_too_long(remote: Remote, transport: &mut Transport, now: Instant) {
     let uses_path = |peer: &Peer| match peer.paths.data_path() {
-        Some(Remote::Circuit(label)) => transport.first_hop(label).is_some_and(|(hop, _)| hop == remote),
+        Some(Remote::Circuit(label)) => transport
+            .first_hop(label)
+            .is_some_and(|(hop, _)| hop == remote),
         direct => direct == Some(remote),
     };
-    let nodes: Vec<NodeId> =
-        transport.peers.connected().filter(|peer| uses_path(peer)).map(|peer| peer.node).collect();
+    let nodes: Vec<NodeId> = transport
+        .peers
+        .connected()
+        .filter(|peer| uses_path(peer))
+        .map(|peer| peer.node)
+        .collect();
     for node in nodes {
         change_mtu(&node, |path_mtu| path_mtu.handle_too_long(now), transport);
     }

@@ -41,21 +41,35 @@ impl Pings {
         let ticket = self.latest;
         let token = context.random.u64();
         let until = now + timeout;
-        self.pending.push(PendingPing { ticket, token, peer: node, sent: None, until });
+        self.pending.push(PendingPing {
+            ticket,
+            token,
+            peer: node,
+            sent: None,
+            until,
+        });
         context.transport.peers.need_connection(&node, now);
         Some(ticket)
     }
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         for ping in self.pending.iter_mut().filter(|ping| ping.sent.is_none()) {
-            if let Some(peer) = context.transport.peers.get(&ping.peer).filter(|peer| peer.is_connected()) {
+            if let Some(peer) = context
+                .transport
+                .peers
+                .get(&ping.peer)
+                .filter(|peer| peer.is_connected())
+            {
                 ping.sent = Some(now);
                 context.ping(&ping.peer, ping.token, peer.paths.data_path());
             }
         }
         while let Some(at) = self.pending.iter().position(|ping| now >= ping.until) {
             let ticket = self.pending.swap_remove(at).ticket;
-            context.transport.emit(Output::PingDone { ticket, outcome: None });
+            context.transport.emit(Output::PingDone {
+                ticket,
+                outcome: None,
+            });
         }
     }
 
@@ -68,12 +82,21 @@ impl Pings {
         transport: &mut Transport,
         now: Instant,
     ) -> bool {
-        let Some(at) = self.pending.iter().position(|ping| ping.peer == node && ping.token == token) else {
+        let Some(at) = self
+            .pending
+            .iter()
+            .position(|ping| ping.peer == node && ping.token == token)
+        else {
             return false;
         };
         let ping = self.pending.swap_remove(at);
-        let outcome = ping.sent.map(|sent| (now.saturating_duration_since(sent), remote));
-        transport.emit(Output::PingDone { ticket: ping.ticket, outcome });
+        let outcome = ping
+            .sent
+            .map(|sent| (now.saturating_duration_since(sent), remote));
+        transport.emit(Output::PingDone {
+            ticket: ping.ticket,
+            outcome,
+        });
         true
     }
 

@@ -49,9 +49,20 @@ enum PunchingState {
     #[default]
     Idle,
     /// We have sent a request.
-    Requested { nonce: u64, since: Instant, level: EscalationLevel, is_hard: bool },
+    Requested {
+        nonce: u64,
+        since: Instant,
+        level: EscalationLevel,
+        is_hard: bool,
+    },
     /// We are measuring our NAT with fresh sockets, and answer the peer's request afterwards.
-    Answering { nonce: u64, level: EscalationLevel, theirs: Box<Side>, until: Instant, is_hard: bool },
+    Answering {
+        nonce: u64,
+        level: EscalationLevel,
+        theirs: Box<Side>,
+        until: Instant,
+        is_hard: bool,
+    },
     /// Both sides send probes.
     Running(Box<Running>),
 }
@@ -85,7 +96,11 @@ impl Punching {
             PunchingState::Idle => {
                 let (since, _) = self.relayed_since?;
                 let is_hard = self.escalation.is_hard();
-                let hard = if is_hard { since + RELAYED_BEFORE_HARD } else { since };
+                let hard = if is_hard {
+                    since + RELAYED_BEFORE_HARD
+                } else {
+                    since
+                };
                 let Some(at) = self.escalation.next_try() else {
                     // No attempt is possible until one side reports a change.
                     return Some(now + PUNCH_REQUEST_PAUSE);
@@ -93,15 +108,28 @@ impl Punching {
                 let at = at.max(hard).max(self.next_request.unwrap_or(hard));
                 // An attempt may be due and still have to wait for another attempt or for traffic, so check again
                 // later.
-                Some(at.max(now + if is_hard { PUNCH_REQUEST_PAUSE } else { PUNCH_REQUEST_PAUSE / 10 }))
+                Some(at.max(
+                    now + if is_hard {
+                        PUNCH_REQUEST_PAUSE
+                    } else {
+                        PUNCH_REQUEST_PAUSE / 10
+                    },
+                ))
             }
         }
     }
 
     /// The first socket of the attempt in progress, and the successful socket.
     fn sockets(&self) -> impl Iterator<Item = SocketId> {
-        let running = if let PunchingState::Running(running) = &self.state { Some(running) } else { None };
-        running.map(|running| running.first_socket).into_iter().chain(self.held)
+        let running = if let PunchingState::Running(running) = &self.state {
+            Some(running)
+        } else {
+            None
+        };
+        running
+            .map(|running| running.first_socket)
+            .into_iter()
+            .chain(self.held)
     }
 
     /// Gives up the current request, and waits before the next.
@@ -114,7 +142,9 @@ impl Punching {
     fn is_hard(&self) -> bool {
         match &self.state {
             PunchingState::Running(running) => running.strategy.is_hard(),
-            PunchingState::Requested { is_hard, .. } | PunchingState::Answering { is_hard, .. } => *is_hard,
+            PunchingState::Requested { is_hard, .. } | PunchingState::Answering { is_hard, .. } => {
+                *is_hard
+            }
             PunchingState::Idle => false,
         }
     }
@@ -131,7 +161,9 @@ impl Puncher {
         now: Instant,
     ) {
         self.run(node, context, now);
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
         let primary = peer.paths.primary();
         let is_relayed = peer.is_connected() && peer.primary_circuit().is_some();
         let punching = &mut peer.punching;
@@ -186,21 +218,32 @@ impl Puncher {
         let ours = prober.reachability().own_side(context, now);
         let is_busy = is_punching_hard(&node, &context.transport.peers);
         let mut theirs = request.side;
-        theirs.candidates.retain(|candidate| !context.is_inside(candidate.socket_address()));
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        theirs
+            .candidates
+            .retain(|candidate| !context.is_inside(candidate.socket_address()));
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
         let punching = &mut peer.punching;
         match (&punching.state, request.is_answer) {
             (PunchingState::Requested { nonce, level, .. }, true) if *nonce == request.nonce => {
                 let level = *level;
                 punching.escalation.handle_sides(&ours, &theirs, now);
-                let plan = Plan { level, ours, theirs, start: now + PUNCH_START_DELAY };
+                let plan = Plan {
+                    level,
+                    ours,
+                    theirs,
+                    start: now + PUNCH_START_DELAY,
+                };
                 self.begin(node, plan, context, now);
             }
             // Both sides have sent a request. The one from the node with the lower id counts.
             (PunchingState::Requested { .. }, false) if we_go_first => {}
             (PunchingState::Idle | PunchingState::Requested { .. }, false) => {
                 punching.escalation.handle_sides(&ours, &theirs, now);
-                let Some(strategy) = punching.escalation.answer(level, now) else { return };
+                let Some(strategy) = punching.escalation.answer(level, now) else {
+                    return;
+                };
                 let is_hard = strategy.is_hard();
                 if is_hard && is_busy {
                     // The peer will send another request later.
@@ -208,27 +251,60 @@ impl Puncher {
                 }
                 let is_sampling =
                     needs_sample(strategy, prober.reachability()) && prober.sample(context, now);
-                let until = if is_sampling { now + SAMPLE_TIME / 2 } else { now };
-                let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+                let until = if is_sampling {
+                    now + SAMPLE_TIME / 2
+                } else {
+                    now
+                };
+                let Some(peer) = context.transport.peers.get_mut(&node) else {
+                    return;
+                };
                 let theirs = Box::new(theirs);
-                peer.punching.state =
-                    PunchingState::Answering { nonce: request.nonce, level, theirs, until, is_hard };
+                peer.punching.state = PunchingState::Answering {
+                    nonce: request.nonce,
+                    level,
+                    theirs,
+                    until,
+                    is_hard,
+                };
             }
             _ => {}
         }
     }
 
-    fn answer(&mut self, node: NodeId, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        let PunchingState::Answering { nonce, level, theirs, .. } = std::mem::take(&mut peer.punching.state)
+    fn answer(
+        &mut self,
+        node: NodeId,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
+        let PunchingState::Answering {
+            nonce,
+            level,
+            theirs,
+            ..
+        } = std::mem::take(&mut peer.punching.state)
         else {
             return;
         };
         // The answer arrives after half a round trip. Both sides start then.
         let half = peer.paths.round_trip().unwrap_or(Duration::ZERO) / 2;
         let ours = reachability.own_side(context, now);
-        context.transport.send(&node, &request_message(nonce, true, level, ours.clone()), None);
-        let plan = Plan { level, ours, theirs: *theirs, start: now + half + PUNCH_START_DELAY };
+        context.transport.send(
+            &node,
+            &request_message(nonce, true, level, ours.clone()),
+            None,
+        );
+        let plan = Plan {
+            level,
+            ours,
+            theirs: *theirs,
+            start: now + half + PUNCH_START_DELAY,
+        };
         self.begin(node, plan, context, now);
     }
 }
@@ -244,22 +320,41 @@ fn request_if_due(
     let ours = prober.reachability().own_side(context, now);
     // The peer has not sent a request yet, so its records describe its side.
     let registry = context.directory.registry();
-    let candidates = announced_candidates(&node, &context.transport.peers, registry, &context.members.id());
-    let profile = topology.state(&node).map(|state| state.profile).unwrap_or_default();
-    let theirs = Side { profile, candidates, public: None, predicted: None };
-    let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+    let candidates = announced_candidates(
+        &node,
+        &context.transport.peers,
+        registry,
+        &context.members.id(),
+    );
+    let profile = topology
+        .state(&node)
+        .map(|state| state.profile)
+        .unwrap_or_default();
+    let theirs = Side {
+        profile,
+        candidates,
+        public: None,
+        predicted: None,
+    };
+    let Some(peer) = context.transport.peers.get_mut(&node) else {
+        return;
+    };
     let punching = &mut peer.punching;
     punching.escalation.handle_sides(&ours, &theirs, now);
     let due = punching.escalation.next_try().is_some_and(|at| now >= at);
     if !due || punching.next_request.is_some_and(|at| now < at) {
         return;
     }
-    let Some(step) = punching.escalation.step() else { return };
+    let Some(step) = punching.escalation.step() else {
+        return;
+    };
     let is_hard = step.strategy.is_hard();
-    let is_used =
-        |(since, bytes): (Instant, u64)| now >= since + RELAYED_BEFORE_HARD && punching.traffic != bytes;
+    let is_used = |(since, bytes): (Instant, u64)| {
+        now >= since + RELAYED_BEFORE_HARD && punching.traffic != bytes
+    };
     if is_hard
-        && (!punching.relayed_since.is_some_and(is_used) || is_punching_hard(&node, &context.transport.peers))
+        && (!punching.relayed_since.is_some_and(is_used)
+            || is_punching_hard(&node, &context.transport.peers))
     {
         return;
     }
@@ -269,15 +364,37 @@ fn request_if_due(
     }
     let nonce = context.random.u64();
     if let Some(peer) = context.transport.peers.get_mut(&node) {
-        peer.punching.state = PunchingState::Requested { nonce, since: now, level: step.level, is_hard };
+        peer.punching.state = PunchingState::Requested {
+            nonce,
+            since: now,
+            level: step.level,
+            is_hard,
+        };
     }
     let ours = prober.reachability().own_side(context, now);
-    context.transport.send(&node, &request_message(nonce, false, step.level, ours), None);
+    context.transport.send(
+        &node,
+        &request_message(nonce, false, step.level, ours),
+        None,
+    );
 }
 
 fn request_message(nonce: u64, is_answer: bool, level: EscalationLevel, ours: Side) -> Message {
-    let Side { profile, candidates, public, predicted: last_port } = ours;
-    Message::PunchRequest { nonce, is_answer, level: level.number(), profile, candidates, public, last_port }
+    let Side {
+        profile,
+        candidates,
+        public,
+        predicted: last_port,
+    } = ours;
+    Message::PunchRequest {
+        nonce,
+        is_answer,
+        level: level.number(),
+        profile,
+        candidates,
+        public,
+        last_port,
+    }
 }
 
 /// Whether the strategy depends on measurements with fresh sockets or with other ports of members.
@@ -294,7 +411,9 @@ fn needs_sample(strategy: Strategy, reachability: &Reachability) -> bool {
 /// Whether a hard attempt with another peer is in progress, no matter which side requested it. Each one opens
 /// hundreds of sockets, so a node makes only one at a time.
 fn is_punching_hard(except: &NodeId, peers: &Peers) -> bool {
-    peers.values().any(|peer| peer.node != *except && peer.punching.is_hard())
+    peers
+        .values()
+        .any(|peer| peer.node != *except && peer.punching.is_hard())
 }
 
 /// Starts the search again for all peers after a change of network or addresses.

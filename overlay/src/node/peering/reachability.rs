@@ -56,12 +56,18 @@ impl Reachability {
     pub(super) fn all_candidates(&self, context: &Context<'_>, now: Instant) -> Vec<Candidate> {
         let seen = self.seen.reflexive(now);
         let all = self.mapped.iter().chain(&seen).chain(&self.local).copied();
-        distinct(all.filter(|candidate| !context.is_inside(candidate.socket_address())), CANDIDATES_MAX)
+        distinct(
+            all.filter(|candidate| !context.is_inside(candidate.socket_address())),
+            CANDIDATES_MAX,
+        )
     }
 
     /// The description of our side in a punch request.
     pub(super) fn own_side(&self, context: &Context<'_>, now: Instant) -> Side {
-        let candidates = self.all_candidates(context, now).into_iter().chain(self.seen.tentative(now));
+        let candidates = self
+            .all_candidates(context, now)
+            .into_iter()
+            .chain(self.seen.tentative(now));
         Side {
             profile: self.profile,
             candidates: distinct(candidates, CANDIDATES_MAX),
@@ -72,30 +78,43 @@ impl Reachability {
 
     /// Our public address, even if only one observer has reported it.
     pub(super) fn public(&self, now: Instant) -> Option<Candidate> {
-        self.seen.public(now).or_else(|| self.seen.tentative(now).first().copied())
+        self.seen
+            .public(now)
+            .or_else(|| self.seen.tentative(now).first().copied())
     }
 
     /// The addresses at which the internet sees us, even if only one observer has reported them.
     pub(in crate::node) fn outside(&self, now: Instant) -> Vec<IpAddr> {
-        let all = self.mapped.iter().copied().chain(self.seen.reflexive(now)).chain(self.public(now));
-        all.map(|candidate| candidate.socket_address().ip()).collect()
+        let all = self
+            .mapped
+            .iter()
+            .copied()
+            .chain(self.seen.reflexive(now))
+            .chain(self.public(now));
+        all.map(|candidate| candidate.socket_address().ip())
+            .collect()
     }
 
     /// Whether other nodes can probably dial us.
     pub(crate) fn may_be_dialled(&self) -> bool {
-        let is_public =
-            |own: &Candidate| own.socket_address().is_ipv4() && is_internet(own.socket_address().ip());
+        let is_public = |own: &Candidate| {
+            own.socket_address().is_ipv4() && is_internet(own.socket_address().ip())
+        };
         self.is_anchor || self.local.iter().any(is_public)
     }
 
     /// Whether an address is one of the host's own, with our main port.
     fn is_local(&self, address: SocketAddr) -> bool {
-        self.local.iter().any(|local| local.socket_address() == address)
+        self.local
+            .iter()
+            .any(|local| local.socket_address() == address)
     }
 
     /// Whether a node is on our side of the NAT. It can reach us, but that says nothing about nodes outside.
     fn is_neighbour(&self, ip: IpAddr) -> bool {
-        self.local.iter().any(|own| SEGMENT.block_of(own.socket_address().ip()) == SEGMENT.block_of(ip))
+        self.local
+            .iter()
+            .any(|own| SEGMENT.block_of(own.socket_address().ip()) == SEGMENT.block_of(ip))
     }
 }
 

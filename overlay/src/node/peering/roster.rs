@@ -17,7 +17,10 @@ pub(crate) struct Roster {
 
 impl Roster {
     pub(super) fn new(mtu_max: u16) -> Self {
-        Self { mtu_max, idle_interval: None }
+        Self {
+            mtu_max,
+            idle_interval: None,
+        }
     }
 
     /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
@@ -28,7 +31,9 @@ impl Roster {
     /// Sets the interval of the keepalives, for present and future peers.
     pub(super) fn set_idle_interval(&mut self, interval: Duration, peers: &mut Peers) {
         if self.idle_interval.replace(interval) != Some(interval) {
-            peers.values_mut().for_each(|peer| peer.paths.idle_interval = Some(interval));
+            peers
+                .values_mut()
+                .for_each(|peer| peer.paths.idle_interval = Some(interval));
         }
     }
 
@@ -78,7 +83,9 @@ impl Roster {
         now: Instant,
     ) -> bool {
         let peer = self.ensure_peer(node, noise_key, context, now);
-        let Some((peer, candidate)) = peer.zip(candidate) else { return false };
+        let Some((peer, candidate)) = peer.zip(candidate) else {
+            return false;
+        };
         peer.paths.candidates.remember(candidate);
         true
     }
@@ -100,7 +107,14 @@ impl Roster {
                 return None;
             }
             let position = context.transport.peers.free_position();
-            let mut peer = Peer::new(node, position, noise_key, context.random.u64(), self.mtu_max, now);
+            let mut peer = Peer::new(
+                node,
+                position,
+                noise_key,
+                context.random.u64(),
+                self.mtu_max,
+                now,
+            );
             peer.paths.idle_interval = self.idle_interval;
             peer.keep_reason.is_kept =
                 context.transport.peers.len() < FULL_MESH_MAX && !context.members.is_open();

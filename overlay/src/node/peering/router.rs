@@ -7,10 +7,10 @@ use super::punching::{self, PunchRequest};
 use super::reachability::is_for_tests;
 use super::steps::{self, Step};
 use super::{
-    Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu, Keepalive,
-    LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability, Relay, Responder, Roster,
-    SessionTable, ShapingParams, Staging, Streams, Transport, Vwires, connections, path_mtu, secrecy,
-    session,
+    Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu,
+    Keepalive, LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability, Relay,
+    Responder, Roster, SessionTable, ShapingParams, Staging, Streams, Transport, Vwires,
+    connections, path_mtu, secrecy, session,
 };
 use crate::drops::DropReason;
 use crate::node::membership::Membership;
@@ -65,8 +65,12 @@ impl Peering {
     ) -> Tables {
         let own = membership.members().own();
         let peers = transport.peer_rows(&self.vwires);
-        let connected = peers.iter().flatten().filter(|row| row.session.is_some() && row.remote.is_some());
-        self.mtu.handle_longest(connected.map(|row| row.mtu.length).max());
+        let connected = peers
+            .iter()
+            .flatten()
+            .filter(|row| row.session.is_some() && row.remote.is_some());
+        self.mtu
+            .handle_longest(connected.map(|row| row.mtu.length).max());
         Tables {
             routes,
             local_filter: None,
@@ -100,7 +104,8 @@ impl Peering {
         if self.prober.set_local(candidates) {
             punching::restart(&mut context.transport.peers, now);
             self.keepalive.restart(now);
-            self.discovery.restart(self.prober.reachability(), context, now);
+            self.discovery
+                .restart(self.prober.reachability(), context, now);
         }
         self.prober.update(context, now);
         self.route_changes(context, now);
@@ -112,19 +117,25 @@ impl Peering {
     pub(crate) fn route_changes(&mut self, context: &mut Context<'_>, now: Instant) {
         let changes = self.prober.take_changes();
         if changes.link_state {
-            self.link_states.handle_change(&mut context.transport.peers, now);
+            self.link_states
+                .handle_change(&mut context.transport.peers, now);
         }
         if changes.address_record {
-            self.discovery.handle_addresses(self.prober.reachability(), context, now);
+            self.discovery
+                .handle_addresses(self.prober.reachability(), context, now);
         }
     }
 
     /// Passes an address record that discovery has opened to the discovered peers.
     pub(crate) fn route_record(&mut self, opened: Opened, context: &mut Context<'_>, now: Instant) {
         match opened {
-            Ok(record) => {
-                self.discovered.handle_record(&record, &mut self.roster, &self.connections, context, now)
-            }
+            Ok(record) => self.discovered.handle_record(
+                &record,
+                &mut self.roster,
+                &self.connections,
+                context,
+                now,
+            ),
             Err(reason) => context.transport.count_drop(reason),
         }
     }
@@ -140,9 +151,11 @@ impl Peering {
         let Some((server, observed)) = self.discovery.handle_server_answer(bytes, remote) else {
             return context.transport.count_drop(DropReason::Unknown);
         };
-        self.prober.handle_server_report(server, observed.socket_address(), context, now);
+        self.prober
+            .handle_server_report(server, observed.socket_address(), context, now);
         self.route_changes(context, now);
-        self.discovery.handle_addresses(self.prober.reachability(), context, now);
+        self.discovery
+            .handle_addresses(self.prober.reachability(), context, now);
     }
 
     /// Handles a response. If it answers one of our initiations, carry out the outputs, and then pass the result to
@@ -154,16 +167,28 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<Answered> {
-        let answered = initiator::read_response(response, remote, &mut self.sessions, context.transport);
-        let answered = answered.map_err(|reason| context.transport.count_drop(reason)).ok()?;
-        self.prober.handle_member_report(answered.node, remote, answered.observed(), context, now);
+        let answered =
+            initiator::read_response(response, remote, &mut self.sessions, context.transport);
+        let answered = answered
+            .map_err(|reason| context.transport.count_drop(reason))
+            .ok()?;
+        self.prober
+            .handle_member_report(answered.node, remote, answered.observed(), context, now);
         self.route_changes(context, now);
         Some(answered)
     }
 
     /// Installs the session of an initiation that a peer has answered, unless one of us refuses it.
-    pub(crate) fn finish_handshake(&mut self, answered: Answered, context: &mut Context<'_>, now: Instant) {
-        if let Some((node, remote)) = self.initiator.finish(answered, &mut self.sessions, context, now) {
+    pub(crate) fn finish_handshake(
+        &mut self,
+        answered: Answered,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if let Some((node, remote)) =
+            self.initiator
+                .finish(answered, &mut self.sessions, context, now)
+        {
             self.established(node, remote, context.transport, now);
         }
     }
@@ -177,15 +202,25 @@ impl Peering {
         now: Instant,
     ) -> Option<NodeId> {
         let used = self.sessions.handle_datagram(index, remote, context, now);
-        let (node, is_first) = used.map_err(|reason| context.transport.count_drop(reason)).ok()?;
+        let (node, is_first) = used
+            .map_err(|reason| context.transport.count_drop(reason))
+            .ok()?;
         if is_first {
             self.established(node, remote, context.transport, now);
         }
         Some(node)
     }
 
-    fn established(&mut self, node: NodeId, remote: Remote, transport: &mut Transport, now: Instant) {
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+    fn established(
+        &mut self,
+        node: NodeId,
+        remote: Remote,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         let (path, is_new) = session::establish(peer, remote, now);
         if let Some(observed) = self.circuits.take_stranger(remote) {
             peer.paths.handle_observed(&observed);
@@ -201,7 +236,9 @@ impl Peering {
 
     /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
     pub(crate) fn disconnect(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         self.sessions.close_all(peer);
         peer.paths.handle_close();
         peer.start_handshake(now);
@@ -212,7 +249,9 @@ impl Peering {
 
     /// Drops all state of a node that is no longer a peer.
     pub(crate) fn forget_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
-        let Some(mut peer) = transport.peers.remove(node) else { return };
+        let Some(mut peer) = transport.peers.remove(node) else {
+            return;
+        };
         self.sessions.forget(&mut peer);
         self.staging.forget(peer, transport);
         transport.push(PeeringOutput::RoutesChanged);
@@ -222,7 +261,12 @@ impl Peering {
     }
 
     /// A stream was closed.
-    pub(crate) fn handle_stream_closed(&mut self, number: u32, transport: &mut Transport, now: Instant) {
+    pub(crate) fn handle_stream_closed(
+        &mut self,
+        number: u32,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
         for node in self.streams.handle_closed(number, &mut transport.peers) {
             transport.push(PeeringOutput::TablesChanged);
             if let Some(peer) = transport.peers.get_mut(&node) {
@@ -241,7 +285,13 @@ impl Peering {
         self.link_states.handle_change(&mut transport.peers, now);
     }
 
-    fn path_moved(&mut self, node: NodeId, remote: Remote, transport: &mut Transport, now: Instant) {
+    fn path_moved(
+        &mut self,
+        node: NodeId,
+        remote: Remote,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
         transport.push(PeeringOutput::Moved(node, remote));
         self.link_changed(node, transport, now);
         relay::handle_moved(node, self.prober.reachability(), transport, now);
@@ -259,7 +309,9 @@ impl Peering {
     ) {
         if !is_for_tests(remote) {
             let accepts_shaping = self.shaping.accepts_from(&node, context.transport);
-            let pong = context.directory.pong_to(&node, token, remote.candidate(), accepts_shaping);
+            let pong = context
+                .directory
+                .pong_to(&node, token, remote.candidate(), accepts_shaping);
             context.transport.send(&node, &pong, Some(remote));
             punching::handle_ping(node, remote, &mut context.transport.peers, now);
             self.prober.handle_ping(node, token, remote, context, now);
@@ -279,11 +331,14 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) -> bool {
-        let is_measured = self.prober.handle_pong(node, token, remote, observed, context, now)
+        let is_measured = self
+            .prober
+            .handle_pong(node, token, remote, observed, context, now)
             || punching::handle_pong(node, token, remote, &mut context.transport.peers, now)
             || self.keepalive.handle_pong(token, remote, observed, now);
         if !is_measured {
-            self.prober.handle_member_report(node, remote, observed, context, now);
+            self.prober
+                .handle_member_report(node, remote, observed, context, now);
         }
         self.route_changes(context, now);
         !is_measured
@@ -301,14 +356,19 @@ impl Peering {
         if self.pings.handle_pong(node, token, remote, transport, now) {
             return;
         }
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         if peer.paths.handle_pong(token, remote, now) == Some(true) {
             self.path_moved(node, remote, transport, now);
         }
     }
 
     /// Handles any other message about sessions or paths.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the Node lists all messages")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the Node lists all messages"
+    )]
     pub(crate) fn handle_message(
         &mut self,
         node: NodeId,
@@ -325,34 +385,80 @@ impl Peering {
                     self.disconnect(node, transport, now);
                 }
             }
-            Message::CircuitOpen { label, route, origin, passed } => {
-                let request = CircuitRequest { label, route, origin, passed };
+            Message::CircuitOpen {
+                label,
+                route,
+                origin,
+                passed,
+            } => {
+                let request = CircuitRequest {
+                    label,
+                    route,
+                    origin,
+                    passed,
+                };
                 let is_open = self.connections.is_open_network();
-                self.circuits.handle_open(node, &request, is_open, &mut self.relay, context, now);
+                self.circuits
+                    .handle_open(node, &request, is_open, &mut self.relay, context, now);
             }
             Message::CircuitOpened { label, forward } => {
-                self.circuits.handle_opened(node, label, forward, self.prober.reachability(), transport, now);
+                self.circuits.handle_opened(
+                    node,
+                    label,
+                    forward,
+                    self.prober.reachability(),
+                    transport,
+                    now,
+                );
             }
             Message::CircuitClosed { label, reason } => {
                 circuit::handle_closed(node, label, reason, &mut self.link_states, transport, now);
             }
-            Message::Observed { label, addresses } => {
-                self.circuits.handle_observed(node, label, addresses, transport)
+            Message::Observed { label, addresses } => self
+                .circuits
+                .handle_observed(node, label, addresses, transport),
+            Message::PunchRequest {
+                nonce,
+                is_answer,
+                level,
+                profile,
+                candidates,
+                public,
+                last_port,
+            } => {
+                let side = Side {
+                    profile,
+                    candidates,
+                    public,
+                    predicted: last_port,
+                };
+                let request = PunchRequest {
+                    nonce,
+                    is_answer,
+                    level,
+                    side,
+                };
+                self.puncher
+                    .handle_request(node, request, &mut self.prober, context, now);
             }
-            Message::PunchRequest { nonce, is_answer, level, profile, candidates, public, last_port } => {
-                let side = Side { profile, candidates, public, predicted: last_port };
-                let request = PunchRequest { nonce, is_answer, level, side };
-                self.puncher.handle_request(node, request, &mut self.prober, context, now);
+            Message::DialBack {
+                token,
+                port,
+                is_same_port,
+            } => {
+                self.prober
+                    .handle_dial_back(node, token, port, is_same_port, remote, context);
             }
-            Message::DialBack { token, port, is_same_port } => {
-                self.prober.handle_dial_back(node, token, port, is_same_port, remote, context);
+            Message::OtherPort { port } => {
+                self.prober.sampler.handle_other_port(node, port, remote)
             }
-            Message::OtherPort { port } => self.prober.sampler.handle_other_port(node, port, remote),
             Message::Measure { token, .. } => {
                 transport.send(&node, &Message::Measured { token }, Some(remote))
             }
             Message::Measured { token } => path_mtu::handle_measured(node, token, transport, now),
-            Message::EncapsulationKey { key } => secrecy::handle_encapsulation_key(node, &key, context),
+            Message::EncapsulationKey { key } => {
+                secrecy::handle_encapsulation_key(node, &key, context)
+            }
             Message::Ciphertext { secret, ciphertext } => {
                 secrecy::handle_ciphertext(node, secret, &ciphertext, transport, now);
             }
@@ -383,15 +489,27 @@ impl Peering {
         let deadlines = [
             due(self.responder.limiter.deadline(), WaitReason::Handshake),
             due(self.discovered.deadline(), WaitReason::Discovery),
-            due(self.discovery.deadline(self.prober.reachability(), context, now), WaitReason::Discovery),
+            due(
+                self.discovery
+                    .deadline(self.prober.reachability(), context, now),
+                WaitReason::Discovery,
+            ),
             due(self.prober.deadline(), WaitReason::Reach),
-            due(self.keepalive.deadline(self.prober.reachability()), WaitReason::Reach),
+            due(
+                self.keepalive.deadline(self.prober.reachability()),
+                WaitReason::Reach,
+            ),
             due(self.streams.deadline(context), WaitReason::Stream),
             due(self.circuits.deadline(), WaitReason::Circuit),
             due(self.relay.deadline(context.transport), WaitReason::Circuit),
             due(self.pings.deadline(), WaitReason::Ping),
             due(self.connections.deadline(), WaitReason::ConnectionManager),
-            steps::next_of_peers(&self.sessions, self.link_states.topology(), context.transport, now),
+            steps::next_of_peers(
+                &self.sessions,
+                self.link_states.topology(),
+                context.transport,
+                now,
+            ),
             due(self.puncher.deadline(), WaitReason::Punch),
             due(self.mtu.deadline(), WaitReason::Mtu),
             due(Some(self.link_states.deadline()), WaitReason::LinkState),
@@ -405,7 +523,9 @@ impl Peering {
         if self.steps.is_empty() {
             self.steps.extend(steps::ROUND.into_iter().rev());
         }
-        let Some(step) = self.steps.pop() else { return false };
+        let Some(step) = self.steps.pop() else {
+            return false;
+        };
         let reachability = self.prober.reachability();
         let topology = self.link_states.topology();
         match step {
@@ -415,25 +535,36 @@ impl Peering {
                     self.forget_peer(&node, context.transport, now);
                 }
                 self.discovered.retain_peers(&context.transport.peers);
-                self.discovery.handle_timeout(&self.discovered, self.prober.reachability(), context, now);
+                self.discovery.handle_timeout(
+                    &self.discovered,
+                    self.prober.reachability(),
+                    context,
+                    now,
+                );
             }
             Step::Reachability => {
                 self.prober.handle_timeout(topology, context, now);
                 self.route_changes(context, now);
             }
             Step::Keepalive => {
-                if let Some(interval) = self.keepalive.handle_timeout(reachability, topology, context, now) {
-                    self.roster.set_idle_interval(interval, &mut context.transport.peers);
+                if let Some(interval) =
+                    self.keepalive
+                        .handle_timeout(reachability, topology, context, now)
+                {
+                    self.roster
+                        .set_idle_interval(interval, &mut context.transport.peers);
                 }
             }
             Step::Streams => self.run_streams(context, now),
             Step::Circuits => {
-                self.circuits.handle_timeout(&mut self.link_states, context.transport, now);
+                self.circuits
+                    .handle_timeout(&mut self.link_states, context.transport, now);
                 self.relay.handle_timeout(context.transport, now);
             }
             Step::Pings => self.pings.handle_timeout(context, now),
             Step::Connections => {
-                self.connections.handle_timeout(&self.vwires, reachability, topology, context, now)
+                self.connections
+                    .handle_timeout(&self.vwires, reachability, topology, context, now)
             }
             Step::Peers => {
                 let due = context.transport.peers.take_due(TRAFFIC_CHECK_SLACK, now);
@@ -449,15 +580,33 @@ impl Peering {
             Step::Connect(node) => {
                 path_mtu::probe_if_due(node, context.transport, now);
                 self.shaping.review(node, context.transport, now);
-                self.initiator.handle_timeout(node, &mut self.sessions, &mut self.link_states, context, now);
+                self.initiator.handle_timeout(
+                    node,
+                    &mut self.sessions,
+                    &mut self.link_states,
+                    context,
+                    now,
+                );
                 self.ensure_circuit(node, context, now);
-                self.puncher.advance(node, &mut self.prober, self.link_states.topology(), context, now);
+                self.puncher.advance(
+                    node,
+                    &mut self.prober,
+                    self.link_states.topology(),
+                    context,
+                    now,
+                );
             }
             Step::PunchSockets => self.puncher.handle_timeout(context.transport, now),
             Step::InterfaceMtu => self.mtu.handle_timeout(context.transport, now),
             Step::LinkState => {
                 let is_hop = self.relay.is_enabled();
-                self.link_states.handle_timeout(is_hop, &self.connections, reachability, context, now);
+                self.link_states.handle_timeout(
+                    is_hop,
+                    &self.connections,
+                    reachability,
+                    context,
+                    now,
+                );
             }
         }
         !self.steps.is_empty()
@@ -469,13 +618,17 @@ impl Peering {
             self.handle_stream_closed(number, context.transport, now);
         }
         let advertised = |node: &NodeId| self.link_states.topology().state(node)?.stream_port;
-        let port_of = |node: &NodeId| advertised(node).or_else(|| self.discovered.stream_port(node));
-        self.streams.handle_timeout(port_of, self.link_states.topology(), context, now);
+        let port_of =
+            |node: &NodeId| advertised(node).or_else(|| self.discovered.stream_port(node));
+        self.streams
+            .handle_timeout(port_of, self.link_states.topology(), context, now);
     }
 
     /// Carries out the next action for the paths to a peer.
     fn run_paths(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
         match peer.paths.poll_output(peer.shared.traffic(), now) {
             nat::Output::Probe(token, remote) => context.ping(&node, token, Some(remote)),
             nat::Output::Announce(Announcement::Stalled, to) => {
@@ -503,8 +656,8 @@ impl Peering {
 
     fn ensure_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         let needed = search::route_if_due(node, &mut self.link_states, context.transport, now);
-        if let Some(route) =
-            needed.or_else(|| search::detour_if_due(node, &mut self.link_states, context.transport, now))
+        if let Some(route) = needed
+            .or_else(|| search::detour_if_due(node, &mut self.link_states, context.transport, now))
         {
             self.circuits.open(node, route, context, now);
         }

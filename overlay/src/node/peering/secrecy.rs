@@ -21,23 +21,44 @@ use wire::NodeId;
 use wire::control::Message;
 
 /// Sends our encapsulation key to a peer if it is due.
-pub(super) fn exchange_if_due(node: NodeId, rekey_after: Duration, context: &mut Context<'_>, now: Instant) {
-    let next = context.transport.peers.get(&node).and_then(|peer| next_exchange(peer, rekey_after, now));
+pub(super) fn exchange_if_due(
+    node: NodeId,
+    rekey_after: Duration,
+    context: &mut Context<'_>,
+    now: Instant,
+) {
+    let next = context
+        .transport
+        .peers
+        .get(&node)
+        .and_then(|peer| next_exchange(peer, rekey_after, now));
     if next.is_none_or(|at| now < at) {
         return;
     }
-    let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+    let Some(peer) = context.transport.peers.get_mut(&node) else {
+        return;
+    };
     let key = peer.secrecy.ask(context.random, now).into();
-    context.transport.send(&node, &Message::EncapsulationKey { key }, None);
+    context
+        .transport
+        .send(&node, &Message::EncapsulationKey { key }, None);
 }
 
 pub(super) fn handle_encapsulation_key(node: NodeId, key: &[u8], context: &mut Context<'_>) {
     let asks = node < context.own;
     let peer = context.transport.peers.get_mut(&node).filter(|_| asks);
-    let Some((secret, ciphertext)) = peer.and_then(|peer| peer.secrecy.answer(key, context.random)) else {
+    let Some((secret, ciphertext)) = peer.and_then(|peer| peer.secrecy.answer(key, context.random))
+    else {
         return context.transport.count_drop(DropReason::Control);
     };
-    context.transport.send(&node, &Message::Ciphertext { secret, ciphertext: ciphertext.into() }, None);
+    context.transport.send(
+        &node,
+        &Message::Ciphertext {
+            secret,
+            ciphertext: ciphertext.into(),
+        },
+        None,
+    );
 }
 
 /// Both sides now have a secret, so start a handshake that uses it.
@@ -48,7 +69,9 @@ pub(super) fn handle_ciphertext(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let Some(peer) = transport.peers.get_mut(&node) else { return };
+    let Some(peer) = transport.peers.get_mut(&node) else {
+        return;
+    };
     if !peer.secrecy.take_answer(secret, ciphertext) {
         return transport.count_drop(DropReason::Control);
     }
@@ -61,5 +84,7 @@ pub(super) fn handle_ciphertext(
 pub(super) fn next_exchange(peer: &Peer, rekey_after: Duration, now: Instant) -> Option<Instant> {
     let begin = peer.sessions.exchange(rekey_after)?;
     let is_established = peer.connect_state == ConnectState::Established && peer.is_connected();
-    (is_established && peer.is_wanted(now)).then(|| peer.secrecy.next_ask(begin)).flatten()
+    (is_established && peer.is_wanted(now))
+        .then(|| peer.secrecy.next_ask(begin))
+        .flatten()
 }

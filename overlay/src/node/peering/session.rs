@@ -25,7 +25,11 @@ pub(crate) struct SessionTable {
 
 impl SessionTable {
     pub(super) fn new(rekey_after: Duration) -> Self {
-        Self { indices: Indices::default(), rekey_after, counts: Handshakes::default() }
+        Self {
+            indices: Indices::default(),
+            rekey_after,
+            counts: Handshakes::default(),
+        }
     }
 
     /// Installs a session and frees the indices of the sessions that it displaces.
@@ -39,9 +43,15 @@ impl SessionTable {
         now: Instant,
     ) {
         let leads = revision >= Revision::THIRD && context.own < node;
-        let terms = Terms { revision, is_post_quantum, leads };
+        let terms = Terms {
+            revision,
+            is_post_quantum,
+            leads,
+        };
         self.indices.install(session.clone());
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
         let held = TimedSession::new(session.clone(), terms, peer.shared.traffic(), now);
         let gone = match session.role {
             Role::Initiator => {
@@ -53,7 +63,8 @@ impl SessionTable {
                 peer.sessions.install_next(held)
             }
         };
-        gone.iter().for_each(|held| self.indices.free(held.session.local_index));
+        gone.iter()
+            .for_each(|held| self.indices.free(held.session.local_index));
         context.transport.push(PeeringOutput::TablesChanged);
     }
 
@@ -67,17 +78,27 @@ impl SessionTable {
         now: Instant,
     ) -> Result<(NodeId, bool), DropReason> {
         let session = self.indices.session(index).ok_or(DropReason::NoSession)?;
-        let node = context.transport.peers.at(session.peer).ok_or(DropReason::NoSession)?;
+        let node = context
+            .transport
+            .peers
+            .at(session.peer)
+            .ok_or(DropReason::NoSession)?;
         if !context.transport.circuits.is_end_of(&node, remote) {
             // Another member has made this circuit, so it does not lead to this peer.
             return Err(DropReason::NoCircuit);
         }
         session.confirm();
-        let peer = context.transport.peers.get_mut(&node).ok_or(DropReason::NoSession)?;
+        let peer = context
+            .transport
+            .peers
+            .get_mut(&node)
+            .ok_or(DropReason::NoSession)?;
         peer.shared.roaming_reported.store(false, Relaxed);
         let is_first = peer.sessions.confirm(index, context.own < node);
         if is_first {
-            peer.attempts.drain(..).for_each(|attempt| self.indices.free(attempt.local_index));
+            peer.attempts
+                .drain(..)
+                .for_each(|attempt| self.indices.free(attempt.local_index));
         } else if !is_for_tests(remote) {
             peer.paths.handle_datagram(remote, now);
         }
@@ -86,10 +107,15 @@ impl SessionTable {
 
     /// Ends the expired sessions with a peer, and starts a rekey if it is due.
     pub(super) fn handle_timeout(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         peer.sessions.note_traffic(peer.shared.traffic(), now);
         let expired = peer.sessions.take(|held| now >= held.end());
-        let is_due = peer.sessions.rekey(self.rekey_after).is_none_or(|at| now >= at);
+        let is_due = peer
+            .sessions
+            .rekey(self.rekey_after)
+            .is_none_or(|at| now >= at);
         if is_due && peer.is_wanted(now) {
             peer.start_handshake(now);
         }
@@ -104,22 +130,36 @@ impl SessionTable {
 
     /// Ends all sessions with a peer.
     pub(super) fn close_all(&mut self, peer: &mut Peer) {
-        peer.sessions.take(|_| true).iter().for_each(|held| self.indices.free(held.session.local_index));
+        peer.sessions
+            .take(|_| true)
+            .iter()
+            .for_each(|held| self.indices.free(held.session.local_index));
     }
 
     /// Frees all indices of a removed peer.
     pub(super) fn forget(&mut self, peer: &mut Peer) {
         self.close_all(peer);
-        peer.attempts.iter().for_each(|attempt| self.indices.free(attempt.local_index));
+        peer.attempts
+            .iter()
+            .for_each(|attempt| self.indices.free(attempt.local_index));
     }
 
     /// When to send the next initiation or encapsulation key to a peer.
-    pub(super) fn next_handshake(&self, peer: &Peer, now: Instant) -> Option<(Instant, WaitReason)> {
+    pub(super) fn next_handshake(
+        &self,
+        peer: &Peer,
+        now: Instant,
+    ) -> Option<(Instant, WaitReason)> {
         match peer.connect_state {
             ConnectState::Handshaking { next, .. } => Some((next, WaitReason::Handshake)),
             ConnectState::Established if peer.is_wanted(now) => {
                 let exchange = secrecy::next_exchange(peer, self.rekey_after, now);
-                let next = peer.sessions.rekey(self.rekey_after).into_iter().chain(exchange).min();
+                let next = peer
+                    .sessions
+                    .rekey(self.rekey_after)
+                    .into_iter()
+                    .chain(exchange)
+                    .min();
                 next.map(|at| (at, WaitReason::Session))
             }
             ConnectState::Established | ConnectState::Idle => None,

@@ -5,7 +5,8 @@
 
 use super::{PeeringOutput, Transport};
 use crate::limits::{
-    FAST_BYTES_PER_SECOND, FAST_HOLD, FAST_PACKETS_PER_SECOND, FAST_REPAIR_SHARE, SHAPING_REVIEW_INTERVAL,
+    FAST_BYTES_PER_SECOND, FAST_HOLD, FAST_PACKETS_PER_SECOND, FAST_REPAIR_SHARE,
+    SHAPING_REVIEW_INTERVAL,
 };
 use crate::peer::Peer;
 use crate::peers::Peers;
@@ -89,19 +90,26 @@ impl ShapingParams {
             0 => ShapingState::Asleep,
             paths => ShapingState::On(paths),
         };
-        ShapingView { state, diversion: peer.paths.diversion(), figures: peer.shared.shaping.load() }
+        ShapingView {
+            state,
+            diversion: peer.paths.diversion(),
+            figures: peer.shared.shaping.load(),
+        }
     }
 
     /// Renews the decisions for a peer, and publishes them if they have changed.
     pub(super) fn review(&self, node: NodeId, transport: &mut Transport, now: Instant) {
         let is_enabled = self.accepts_from(&node, transport);
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         let is_enabled = is_enabled && peer.shaping.is_accepted;
         peer.paths.set_choice(is_enabled, &self.uplinks);
         review_rate(peer, now);
         let data_path = peer.paths.data_path();
         // On a short path, shaping removes the queue that has woken it, and must continue while it does so.
-        let is_saturated = !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
+        let is_saturated =
+            !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
         let is_needed = is_saturated || peer.paths.is_slow_or_lossy();
         let is_fast = peer.shaping.fast_until.is_some_and(|until| now < until);
         let mut paths = vec![];
@@ -109,16 +117,23 @@ impl ShapingParams {
             paths = peer.paths.combined(now);
             paths.extend(data_path.filter(|_| paths.is_empty()));
         }
-        let alternatives: Vec<Remote> =
-            peer.paths.alternatives().filter(|remote| peer.paths.is_expected(*remote)).collect();
+        let alternatives: Vec<Remote> = peer
+            .paths
+            .alternatives()
+            .filter(|remote| peer.paths.is_expected(*remote))
+            .collect();
         let shaping = &mut peer.shaping;
-        if (&shaping.paths, shaping.data_path, &shaping.alternatives) == (&paths, data_path, &alternatives) {
+        if (&shaping.paths, shaping.data_path, &shaping.alternatives)
+            == (&paths, data_path, &alternatives)
+        {
             return;
         }
         let before = std::mem::replace(&mut shaping.data_path, data_path);
-        let was_diverted = std::mem::replace(&mut shaping.is_diverted, peer.paths.diversion().is_some());
+        let was_diverted =
+            std::mem::replace(&mut shaping.is_diverted, peer.paths.diversion().is_some());
         (shaping.paths, shaping.alternatives) = (paths, alternatives);
-        let moved = data_path.filter(|_| before != data_path && (was_diverted || shaping.is_diverted));
+        let moved =
+            data_path.filter(|_| before != data_path && (was_diverted || shaping.is_diverted));
         if let Some(remote) = moved {
             transport.push(PeeringOutput::Moved(node, remote));
         }
@@ -138,7 +153,8 @@ fn review_rate(peer: &mut Peer, now: Instant) {
     peer.shaping.reviewed = Some((now, packets, repairs));
     let sent = (packets - packets_before) as f64;
     let is_clean = (repairs - repairs_before) as f64 <= FAST_REPAIR_SHARE * sent;
-    let is_fast = sent >= FAST_PACKETS_PER_SECOND * now.saturating_duration_since(since).as_secs_f64();
+    let is_fast =
+        sent >= FAST_PACKETS_PER_SECOND * now.saturating_duration_since(since).as_secs_f64();
     // Packets that a queue has dropped do not count.
     let is_carried = peer.shaping.paths.is_empty() || measured.rate >= FAST_BYTES_PER_SECOND;
     let is_combined = !peer.paths.combined(now).is_empty();

@@ -25,21 +25,33 @@ impl Staging {
         transport: &mut Transport,
         now: Instant,
     ) {
-        let Some(peer) = transport.peers.at(position).and_then(|node| transport.peers.get(&node)) else {
+        let Some(peer) = transport
+            .peers
+            .at(position)
+            .and_then(|node| transport.peers.get(&node))
+        else {
             return transport.refuse_packet(packet, Unreachable::NoRoute, DropReason::NoRoute);
         };
         let node = peer.node;
         if transport.can_send(peer) {
             return transport.push(PeeringOutput::Retry { node, packet });
         }
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         peer.need_session(now);
         let full = self.count >= STAGED_PACKETS_TOTAL_MAX;
-        let refused = if full { Some(packet) } else { peer.stage(packet, now) };
+        let refused = if full {
+            Some(packet)
+        } else {
+            peer.stage(packet, now)
+        };
         match refused {
-            Some(packet) => {
-                transport.refuse_packet(packet, Unreachable::HostUnreachable, DropReason::StagedFull)
-            }
+            Some(packet) => transport.refuse_packet(
+                packet,
+                Unreachable::HostUnreachable,
+                DropReason::StagedFull,
+            ),
             None => self.count += 1,
         }
     }
@@ -47,7 +59,9 @@ impl Staging {
     /// Releases the packets that waited for a session. The workers get the new tables first.
     pub(super) fn release(&mut self, node: NodeId, transport: &mut Transport) {
         transport.push(PeeringOutput::PublishTables);
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
         let packets: Vec<_> = peer.staged.drain(..).map(|staged| staged.packet).collect();
         self.count -= packets.len();
         if !packets.is_empty() {
@@ -57,11 +71,21 @@ impl Staging {
 
     /// Refuses the packets that have waited too long for a peer.
     pub(super) fn handle_timeout(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
-        let old = peer.staged.iter().take_while(|staged| now >= staged.until).count();
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
+        let old = peer
+            .staged
+            .iter()
+            .take_while(|staged| now >= staged.until)
+            .count();
         for staged in peer.staged.drain(..old).collect::<Vec<_>>() {
             self.count -= 1;
-            transport.refuse_packet(staged.packet, Unreachable::HostUnreachable, DropReason::PeerOffline);
+            transport.refuse_packet(
+                staged.packet,
+                Unreachable::HostUnreachable,
+                DropReason::PeerOffline,
+            );
         }
     }
 

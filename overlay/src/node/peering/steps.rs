@@ -69,17 +69,30 @@ pub(super) fn next_of_peers(
     now: Instant,
 ) -> Option<(Instant, WaitReason)> {
     for node in transport.peers.take_touched() {
-        let Some(peer) = transport.peers.get(&node) else { continue };
+        let Some(peer) = transport.peers.get(&node) else {
+            continue;
+        };
         let deadlines = [
             sessions.next_handshake(peer, now),
             due(peer.sessions.expiry(), WaitReason::Session),
-            due(peer.staged.front().map(|staged| staged.until), WaitReason::StagedPacket),
-            peer.paths.deadline(now).map(|(at, reason)| (at, WaitReason::Path(reason))),
+            due(
+                peer.staged.front().map(|staged| staged.until),
+                WaitReason::StagedPacket,
+            ),
+            peer.paths
+                .deadline(now)
+                .map(|(at, reason)| (at, WaitReason::Path(reason))),
             due(peer.path_mtu.deadline(), WaitReason::Mtu),
             due(peer.punching.deadline(now), WaitReason::Punch),
-            due(search::deadline(peer, topology, transport), WaitReason::Circuit),
+            due(
+                search::deadline(peer, topology, transport),
+                WaitReason::Circuit,
+            ),
         ];
-        transport.peers.plan(&node, deadlines.into_iter().flatten().min_by_key(|(at, _)| *at));
+        transport.peers.plan(
+            &node,
+            deadlines.into_iter().flatten().min_by_key(|(at, _)| *at),
+        );
     }
     transport.peers.next()
 }

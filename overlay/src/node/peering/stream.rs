@@ -7,8 +7,8 @@
 use super::Context;
 use crate::StreamAddress;
 use crate::limits::{
-    STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT, STREAM_PROOF_TIME, STREAM_RETRY,
-    STREAM_RETRY_MAX, STREAM_URL_DIALS_MAX, UDP_RETRY,
+    STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT, STREAM_PROOF_TIME,
+    STREAM_RETRY, STREAM_RETRY_MAX, STREAM_URL_DIALS_MAX, UDP_RETRY,
 };
 use crate::node::Output;
 use crate::node::peering::endpoints;
@@ -55,7 +55,11 @@ impl Streams {
     pub(super) fn new(when: DialStreams, now: Instant) -> Self {
         Self {
             is_enabled: when != DialStreams::Never,
-            next_dial: if when == DialStreams::AtOnce { now } else { now + STREAM_AFTER },
+            next_dial: if when == DialStreams::AtOnce {
+                now
+            } else {
+                now + STREAM_AFTER
+            },
             next_udp: now + UDP_RETRY,
             pause: STREAM_RETRY,
             round: 0,
@@ -81,7 +85,9 @@ impl Streams {
             return;
         }
         let owners = match remote {
-            StreamAddress::Url(url) => endpoints::owners_of(url, context.directory, context.members),
+            StreamAddress::Url(url) => {
+                endpoints::owners_of(url, context.directory, context.members)
+            }
             StreamAddress::Ip(_) => vec![],
         };
         let may_be_there = |peer: &Peer| match remote {
@@ -106,7 +112,10 @@ impl Streams {
     pub(super) fn handle_closed(&mut self, number: u32, peers: &mut Peers) -> Vec<NodeId> {
         self.open.remove(&number);
         let stream = Remote::Stream(number);
-        peers.values_mut().filter_map(|peer| peer.paths.handle_gone(stream).then_some(peer.node)).collect()
+        peers
+            .values_mut()
+            .filter_map(|peer| peer.paths.handle_gone(stream).then_some(peer.node))
+            .collect()
     }
 
     /// Keeps a stream open until a deadline, because a joiner has sent a message through it.
@@ -125,7 +134,11 @@ impl Streams {
             *check = now + STREAM_CHECK_INTERVAL;
             due.push(*number);
         }
-        due.retain(|number| !peers.connected().any(|peer| peer.paths.uses(Remote::Stream(*number))));
+        due.retain(|number| {
+            !peers
+                .connected()
+                .any(|peer| peer.paths.uses(Remote::Stream(*number)))
+        });
         due
     }
 
@@ -186,7 +199,10 @@ impl Streams {
         }
         let is_needed = |peer: &Peer| peer.is_missing() || (is_cut_off && !peer.is_connected());
         urls.retain(|(node, _)| context.transport.peers.get(node).is_some_and(is_needed));
-        self.take_turn(urls.into_iter().map(|(_, url)| url).collect(), STREAM_URL_DIALS_MAX)
+        self.take_turn(
+            urls.into_iter().map(|(_, url)| url).collect(),
+            STREAM_URL_DIALS_MAX,
+        )
     }
 
     /// The at most `count` items whose turn it is in this round.
@@ -203,7 +219,9 @@ impl Streams {
             return;
         }
         self.next_udp = now + UDP_RETRY;
-        peers.matching_mut(uses_stream).for_each(|peer| peer.paths.handle_upgrade(now));
+        peers
+            .matching_mut(uses_stream)
+            .for_each(|peer| peer.paths.handle_upgrade(now));
     }
 
     pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Instant> {
@@ -219,7 +237,9 @@ impl Streams {
 
 /// Whether nothing shows that we get beyond our own network: we reach no anchor, and no peer over a stream.
 pub(crate) fn is_cut_off(peers: &Peers, topology: &Topology) -> bool {
-    !peers.connected().any(|peer| topology.is_anchor(&peer.node) || uses_stream(peer))
+    !peers
+        .connected()
+        .any(|peer| topology.is_anchor(&peer.node) || uses_stream(peer))
 }
 
 fn uses_stream(peer: &Peer) -> bool {
@@ -231,7 +251,9 @@ fn addresses_to_dial(port_of: impl Fn(&NodeId) -> Option<u16>, peers: &Peers) ->
     let mut addresses = vec![];
     for peer in peers.missing() {
         let advertised = port_of(&peer.node);
-        for address in addresses_of(peer).filter(|address| peers.is_alone() || !is_private(address.ip())) {
+        for address in
+            addresses_of(peer).filter(|address| peers.is_alone() || !is_private(address.ip()))
+        {
             let ports = advertised.into_iter().chain([STREAM_PORT, address.port()]);
             addresses.extend(ports.map(|port| SocketAddr::new(address.ip(), port)));
         }
@@ -240,5 +262,9 @@ fn addresses_to_dial(port_of: impl Fn(&NodeId) -> Option<u16>, peers: &Peers) ->
 }
 
 fn addresses_of(peer: &Peer) -> impl Iterator<Item = SocketAddr> {
-    peer.paths.candidates.targets().into_iter().map(|candidate| candidate.socket_address())
+    peer.paths
+        .candidates
+        .targets()
+        .into_iter()
+        .map(|candidate| candidate.socket_address())
 }

@@ -19,7 +19,9 @@ const SECOND: Duration = Duration::from_secs(1);
 fn stage(world: &mut World, at: usize, other: usize) {
     let position = world.peer(at, other).position;
     world.enter(at, |peering, context, now| {
-        peering.staging.handle_packet(position, b"packet".to_vec(), context.transport, now)
+        peering
+            .staging
+            .handle_packet(position, b"packet".to_vec(), context.transport, now)
     });
 }
 
@@ -36,13 +38,19 @@ fn a_packet_waits_for_a_session_and_is_then_released() {
     let other = world.machines[1].id;
     let outputs = &world.machines[0].outputs;
     let connected = |output: &PeeringOutput| matches!(output, PeeringOutput::Established { node, path: Some(_), is_new: true } if *node == other);
-    let at = outputs.iter().position(connected).expect("a session must be established");
+    let at = outputs
+        .iter()
+        .position(connected)
+        .expect("a session must be established");
     assert!(is_released(&outputs[at + 1]));
     assert!(matches!(outputs[at + 2], PeeringOutput::Ready(node) if node == other));
 
     world.machines[0].outputs.clear();
     stage(&mut world, 0, 1);
-    assert!(world.had(0, |output| matches!(output, PeeringOutput::Retry { node, .. } if *node == other)));
+    assert!(world.had(
+        0,
+        |output| matches!(output, PeeringOutput::Retry { node, .. } if *node == other)
+    ));
 }
 
 #[test]
@@ -64,14 +72,18 @@ fn a_packet_to_a_silent_peer_is_refused() {
 fn a_session_becomes_post_quantum_secure() {
     let mut world = World::new(2);
     world.run(5 * SECOND);
-    assert_eq!([world.peer(0, 1), world.peer(1, 0)].map(|peer| peer.is_post_quantum()), [Some(true); 2]);
+    assert_eq!(
+        [world.peer(0, 1), world.peer(1, 0)].map(|peer| peer.is_post_quantum()),
+        [Some(true); 2]
+    );
 }
 
 #[test]
 fn a_replayed_initiation_is_dropped_without_an_answer() {
     let mut world = World::new(2);
     world.run(Duration::from_millis(25));
-    let is_initiation = |bytes: &&Vec<u8>| matches!(Datagram::parse(bytes), Some(Datagram::Initiation(_)));
+    let is_initiation =
+        |bytes: &&Vec<u8>| matches!(Datagram::parse(bytes), Some(Datagram::Initiation(_)));
     let initiations: Vec<Vec<u8>> = world.sent.iter().filter(is_initiation).cloned().collect();
     let sent = world.sent.len();
     let remote = Remote::udp(([198, 51, 100, 9], 7).into());
@@ -81,7 +93,10 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
             world.handle_datagram(at, initiation, remote);
         }
         let is_dropped = |output: &PeeringOutput| {
-            matches!(output, PeeringOutput::Dropped(DropReason::Handshake | DropReason::BadMac1))
+            matches!(
+                output,
+                PeeringOutput::Dropped(DropReason::Handshake | DropReason::BadMac1)
+            )
         };
         assert!(world.machines[at].outputs.iter().all(is_dropped));
     }
@@ -92,8 +107,12 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
 fn a_revoked_node_learns_why_it_gets_no_session() {
     let mut world = World::new(2);
     let [admin, node] = [0, 1].map(|at| world.machines[at].id);
-    world.machines[0].membership.handle_revocation(node, admin, 0, true);
-    world.enter(0, |peering, context, now| peering.forget_peer(&node, context.transport, now));
+    world.machines[0]
+        .membership
+        .handle_revocation(node, admin, 0, true);
+    world.enter(0, |peering, context, now| {
+        peering.forget_peer(&node, context.transport, now)
+    });
     world.run(SECOND);
     let is_advertised = |output: &PeeringOutput| matches!(output, PeeringOutput::RefusedBy(by, HandshakeRefusal::Revoked) if *by == admin);
     assert!(world.had(1, is_advertised));
@@ -112,7 +131,10 @@ fn a_peer_that_no_longer_answers_is_lost_until_it_is_back() {
     world.apart.clear();
     world.run(60 * SECOND);
     assert!(world.peer(0, 1).is_connected());
-    assert!(world.had(0, |output| matches!(output, PeeringOutput::Established { is_new: true, .. })));
+    assert!(world.had(0, |output| matches!(
+        output,
+        PeeringOutput::Established { is_new: true, .. }
+    )));
 }
 
 #[test]
@@ -122,7 +144,9 @@ fn a_hop_connects_machines_that_do_not_reach_each_other() {
     world.run(10 * SECOND);
     let hop = world.machines[1].id;
     for (at, other) in [(0, 2), (2, 0)] {
-        let Some(Remote::Circuit(label)) = world.peer(at, other).paths.primary() else { panic!("{at}") };
+        let Some(Remote::Circuit(label)) = world.peer(at, other).paths.primary() else {
+            panic!("{at}")
+        };
         assert_eq!(world.machines[at].transport.circuits.hops_of(label), [hop]);
     }
     assert!(world.machines[1].transport.circuits.relayed_count() > 0);
@@ -138,7 +162,12 @@ fn a_machine_that_two_networks_can_dial_is_an_anchor() {
     world.run(10 * SECOND);
     let node = world.machines[0].id;
     assert!(
-        world.machines[1].peering.link_states.topology().state(&node).is_some_and(|state| state.is_anchor)
+        world.machines[1]
+            .peering
+            .link_states
+            .topology()
+            .state(&node)
+            .is_some_and(|state| state.is_anchor)
     );
 }
 
@@ -147,10 +176,14 @@ fn a_ping_reports_its_round_trip_or_that_there_was_no_answer() {
     let mut world = World::new(2);
     let other = world.machines[1].id;
     let ping = |world: &mut World| {
-        let ticket = world.enter(0, |peering, context, now| peering.pings.start(other, SECOND, context, now));
+        let ticket = world.enter(0, |peering, context, now| {
+            peering.pings.start(other, SECOND, context, now)
+        });
         world.run(2 * SECOND);
         let done = |output| {
-            let PeeringOutput::External(Output::PingDone { ticket, outcome }) = output else { return None };
+            let PeeringOutput::External(Output::PingDone { ticket, outcome }) = output else {
+                return None;
+            };
             Some((ticket, outcome))
         };
         let (of, outcome) = world.machines[0].outputs.drain(..).find_map(done).unwrap();

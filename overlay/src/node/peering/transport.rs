@@ -81,7 +81,10 @@ impl Transport {
     pub(super) fn seal_control(&self, node: &NodeId, message: &[u8]) -> Option<Vec<u8>> {
         let held = self.peers.get(node)?.sessions.current()?;
         let mut bytes = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
-        held.session.seal(PlaintextKind::Control, &mut bytes).ok().map(|()| bytes)
+        held.session
+            .seal(PlaintextKind::Control, &mut bytes)
+            .ok()
+            .map(|()| bytes)
     }
 
     /// Sends a datagram that is not a control message. On a circuit it goes to the first hop, with the label in front.
@@ -112,9 +115,15 @@ impl Transport {
         remote: Remote,
         bytes: Vec<u8>,
     ) -> Option<(Remote, Vec<u8>)> {
-        let label_length = if matches!(remote, Remote::Circuit(_)) { LABEL_LENGTH } else { 0 };
+        let label_length = if matches!(remote, Remote::Circuit(_)) {
+            LABEL_LENGTH
+        } else {
+            0
+        };
         self.sent.note(kind, bytes.len() + label_length);
-        let Remote::Circuit(label) = remote else { return Some((remote, bytes)) };
+        let Remote::Circuit(label) = remote else {
+            return Some((remote, bytes));
+        };
         let Some((hop, forward)) = self.first_hop(label) else {
             self.count_drop(DropReason::NoCircuit);
             return None;
@@ -132,7 +141,10 @@ impl Transport {
 
     /// Whether there is a session with a peer, and a path whose first hop we reach.
     pub(crate) fn can_send(&self, peer: &Peer) -> bool {
-        peer.is_connected() && peer.primary_circuit().is_none_or(|label| self.first_hop(label).is_some())
+        peer.is_connected()
+            && peer
+                .primary_circuit()
+                .is_none_or(|label| self.first_hop(label).is_some())
     }
 
     /// The rows of all peers for the workers, by position and without the access policy.
@@ -141,11 +153,20 @@ impl Transport {
             let peer = self.peers.get(node.as_ref()?)?;
             let way = |remote: Remote| {
                 let (next, label) = match remote.label() {
-                    Some(label) => self.first_hop(label).map(|(hop, label)| (hop, Some(label)))?,
+                    Some(label) => self
+                        .first_hop(label)
+                        .map(|(hop, label)| (hop, Some(label)))?,
                     None => (remote, None),
                 };
                 let in_fragments = peer.path_mtu.mtu().is_narrow;
-                Some(Way { remote, to: Destination { remote: next, label, in_fragments } })
+                Some(Way {
+                    remote,
+                    to: Destination {
+                        remote: next,
+                        label,
+                        in_fragments,
+                    },
+                })
             };
             let diverted = peer.paths.diversion().and(peer.paths.primary());
             // Just after a change of the path, packets are still shaped over the former one.
@@ -153,7 +174,11 @@ impl Transport {
             Some(PeerRow {
                 session: peer.sessions.current().map(|held| held.session.clone()),
                 remote: peer.paths.primary(),
-                way: peer.paths.data_path().and_then(way).or_else(|| way(peer.paths.primary()?)),
+                way: peer
+                    .paths
+                    .data_path()
+                    .and_then(way)
+                    .or_else(|| way(peer.paths.primary()?)),
                 other_ways: others.copied().chain(diverted).filter_map(way).collect(),
                 shaped_paths: peer
                     .shaping
@@ -173,6 +198,9 @@ impl Transport {
 
     /// The revision of the session with a peer; the first one if there is no session.
     pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
-        self.peers.get(node).and_then(Peer::revision).unwrap_or(Revision::FIRST)
+        self.peers
+            .get(node)
+            .and_then(Peer::revision)
+            .unwrap_or(Revision::FIRST)
     }
 }

@@ -38,12 +38,24 @@ impl PeeringQueries<'_> {
             .filter(|_| !self.node.membership.is_revoked())?;
         let name = claims.name.clone();
         if *peer == self.node.identity.node() {
-            return Some(VwirePath { name, is_ready: true, is_outdated: false, mtu: None });
+            return Some(VwirePath {
+                name,
+                is_ready: true,
+                is_outdated: false,
+                mtu: None,
+            });
         }
         let peer = self.node.transport.peers.get(peer)?;
-        let is_outdated = peer.revision().is_some_and(|revision| revision < Revision::FOURTH);
+        let is_outdated = peer
+            .revision()
+            .is_some_and(|revision| revision < Revision::FOURTH);
         let is_ready = self.node.transport.can_send(peer) && !is_outdated;
-        Some(VwirePath { name, is_ready, is_outdated, mtu: Some(peer.path_mtu.mtu().length) })
+        Some(VwirePath {
+            name,
+            is_ready,
+            is_outdated,
+            mtu: Some(peer.path_mtu.mtu().length),
+        })
     }
 
     /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or an answer of a Rego
@@ -51,7 +63,11 @@ impl PeeringQueries<'_> {
     #[must_use]
     pub fn check_vwire(self, end: &VwireEnd, service: &str) -> Option<Result<(), String>> {
         let own = self.node.identity.node();
-        let (client, endpoint) = if end.address.is_endpoint() { (end.peer, own) } else { (own, end.peer) };
+        let (client, endpoint) = if end.address.is_endpoint() {
+            (end.peer, own)
+        } else {
+            (own, end.peer)
+        };
         let mut verdict = Some(Ok(()));
         for (node, action) in [(client, "wire"), (endpoint, "offer")] {
             match self.is_granted(node, action, service) {
@@ -76,8 +92,13 @@ impl PeeringQueries<'_> {
         }
         self.node.membership.members().chain(&node)?;
         let table = self.node.access.table()?;
-        let Some(at) = table.inventory().position_of(node) else { return Some(false) };
-        let is_granted = table.grants(at).iter().any(|grant| grant.allows(action, service, grant.uid));
+        let Some(at) = table.inventory().position_of(node) else {
+            return Some(false);
+        };
+        let is_granted = table
+            .grants(at)
+            .iter()
+            .any(|grant| grant.allows(action, service, grant.uid));
         (is_granted || table.has_rego_grants(at) || !files::may_grant(files)).then_some(is_granted)
     }
 }

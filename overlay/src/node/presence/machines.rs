@@ -58,13 +58,29 @@ impl PresenceCommands<'_> {
     /// Publishes our report if it has changed.
     pub(crate) fn report_machine(&mut self, now: Instant) {
         let node = self.node.identity.node();
-        let is_invited =
-            self.node.members().credentials(&node).is_some_and(|claims| !claims.roles.is_public());
-        let Some(report) = self.node.sightings.machine_report.clone().filter(|_| is_invited) else { return };
+        let is_invited = self
+            .node
+            .members()
+            .credentials(&node)
+            .is_some_and(|claims| !claims.roles.is_public());
+        let Some(report) = self
+            .node
+            .sightings
+            .machine_report
+            .clone()
+            .filter(|_| is_invited)
+        else {
+            return;
+        };
         let root = self.node.members().network.root.clone();
-        let content = Content::MachineReport { node, report, has_root_key: root.is_some() };
+        let content = Content::MachineReport {
+            node,
+            report,
+            has_root_key: root.is_some(),
+        };
         if self.node.presence().held_machine_report(node).as_ref() != Some(&content) {
-            self.node.publish_record(&content, &key_of_machine_report(node), root.as_ref(), now);
+            self.node
+                .publish_record(&content, &key_of_machine_report(node), root.as_ref(), now);
         }
     }
 }
@@ -76,19 +92,45 @@ impl PresenceQueries<'_> {
         let presence = self.presence(now);
         let view = |name: &Name, ipv6, tags, details| {
             let presence = presence.get(&ipv6).copied().unwrap_or_default();
-            MachineView { name: name.clone(), ipv6, tags, presence, details }
+            MachineView {
+                name: name.clone(),
+                ipv6,
+                tags,
+                presence,
+                details,
+            }
         };
         let mut machines = vec![];
         let mut hosted = BTreeMap::<NodeId, Vec<Name>>::new();
-        let files = self.node.access().policy().files.clone().unwrap_or_default();
+        let files = self
+            .node
+            .access()
+            .policy()
+            .files
+            .clone()
+            .unwrap_or_default();
         for guest in self.node.naming().guests() {
-            hosted.entry(guest.host).or_default().push(guest.name.clone());
+            hosted
+                .entry(guest.host)
+                .or_default()
+                .push(guest.name.clone());
             let tags = guest_tags(&files, &guest.name, &guest.addresses());
-            machines.push(view(&guest.name, guest.v6, tags, MachineDetails::Guest(guest.clone())));
+            machines.push(view(
+                &guest.name,
+                guest.v6,
+                tags,
+                MachineDetails::Guest(guest.clone()),
+            ));
         }
         for claims in self.node.members().iter() {
-            let details = self.node_details(claims, hosted.remove(&claims.node).unwrap_or_default(), now);
-            machines.push(view(&claims.name, claims.ipv6(), claims.tags.clone(), details));
+            let details =
+                self.node_details(claims, hosted.remove(&claims.node).unwrap_or_default(), now);
+            machines.push(view(
+                &claims.name,
+                claims.ipv6(),
+                claims.tags.clone(),
+                details,
+            ));
         }
         machines.sort_by(|a, b| a.name.cmp(&b.name));
         machines
@@ -99,7 +141,11 @@ impl PresenceQueries<'_> {
     /// # Errors
     /// [`CommandError`] if no machine matches, or several do.
     pub fn select_machine(self, selector: &str) -> Result<Ipv6Addr, CommandError> {
-        match self.node.membership.select_claims(selector, &self.node.naming) {
+        match self
+            .node
+            .membership
+            .select_claims(selector, &self.node.naming)
+        {
             Err(CommandError::IsGuest(..)) => Ok(self.node.naming().select_guest(selector)?.v6),
             claims => Ok(claims?.ipv6()),
         }
@@ -111,14 +157,18 @@ impl PresenceQueries<'_> {
         if node == self.node.identity.node() {
             return self.node.sightings.machine_report.clone();
         }
-        let Content::MachineReport { report, .. } = self.held_machine_report(node)? else { return None };
+        let Content::MachineReport { report, .. } = self.held_machine_report(node)? else {
+            return None;
+        };
         // After a downgrade, the last report stays behind.
         (self.revision_of(&node) >= Some(Revision::SIXTH)).then_some(report)
     }
 
     /// Whether a node is known to hold the root key.
     pub(crate) fn holds_root_key(self, node: &NodeId) -> bool {
-        self.node.membership.holds_root_key(*node, self.node.directory.registry())
+        self.node
+            .membership
+            .holds_root_key(*node, self.node.directory.registry())
     }
 
     /// The highest protocol revision that a node is known to support.
@@ -129,15 +179,26 @@ impl PresenceQueries<'_> {
             .credentials(node)
             .and_then(|claims| self.node.access().machine_policy(claims).revision);
         // Unlike handshakes and policy reports, this record survives a restart.
-        let has_report = self.node.directory.registry().get(&key_of_machine_report(*node)).is_some();
+        let has_report = self
+            .node
+            .directory
+            .registry()
+            .get(&key_of_machine_report(*node))
+            .is_some();
         reported.or(has_report.then(|| Kind::MachineReport.revision()))
     }
 
     fn node_details(self, claims: &Claims, guests: Vec<Name>, now: Instant) -> MachineDetails {
         let node = claims.node;
-        let signer = self.node.members().chain(&node).and_then(wire::Chain::admin);
+        let signer = self
+            .node
+            .members()
+            .chain(&node)
+            .and_then(wire::Chain::admin);
         let mut claims = Box::new(claims.clone());
-        claims.former_name.take_if(|former| self.node.network_s(now) >= former.until_s);
+        claims
+            .former_name
+            .take_if(|former| self.node.network_s(now) >= former.until_s);
         MachineDetails::Node {
             claims,
             signer: signer.map(|admin| self.node.name_of(&admin.node)),
@@ -159,5 +220,9 @@ impl PresenceQueries<'_> {
 }
 
 fn key_of_machine_report(owner: NodeId) -> Key {
-    Key { kind: Kind::MachineReport, owner, name: String::new() }
+    Key {
+        kind: Kind::MachineReport,
+        owner,
+        name: String::new(),
+    }
 }

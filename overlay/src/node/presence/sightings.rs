@@ -51,20 +51,32 @@ struct Loss {
 
 impl Sightings {
     pub(crate) fn new(stored: &[LastSeen]) -> Self {
-        Self { last_seen: stored.iter().map(|seen| (seen.address, seen.unix_s)).collect(), ..Self::default() }
+        Self {
+            last_seen: stored
+                .iter()
+                .map(|seen| (seen.address, seen.unix_s))
+                .collect(),
+            ..Self::default()
+        }
     }
 }
 
 impl PresenceCommands<'_> {
     /// Notes which guests are connected. `handshake_age` returns the age of the session with the guest at a position.
     /// Call it every few seconds.
-    pub fn handle_guest_sessions(&mut self, handshake_age: impl Fn(u32) -> Option<Duration>, now: Instant) {
+    pub fn handle_guest_sessions(
+        &mut self,
+        handshake_age: impl Fn(u32) -> Option<Duration>,
+        now: Instant,
+    ) {
         let network_s = self.node.network_s(now);
         let mut guests = vec![];
         for (position, guest) in self.node.naming().hosted_guests() {
             let key = guest.key;
             // A transient guest runs on this machine.
-            if guest.is_transient || handshake_age(position).is_some_and(|age| age < GUEST_ONLINE_TIME) {
+            if guest.is_transient
+                || handshake_age(position).is_some_and(|age| age < GUEST_ONLINE_TIME)
+            {
                 self.note_seen(guest.v6, network_s, now);
                 guests.push(Sighting::GuestOnline { key });
             } else if let Some(&seen_s) = self.node.sightings.last_seen.get(&guest.v6) {
@@ -80,7 +92,11 @@ impl PresenceCommands<'_> {
     /// Notes that a peer is online now.
     pub(crate) fn handle_peer_seen(&mut self, node: &NodeId, now: Instant) {
         self.node.sightings.losses.remove(node);
-        let claims = self.node.members().credentials(node).filter(|_| self.node.members().is_listed(node));
+        let claims = self
+            .node
+            .members()
+            .credentials(node)
+            .filter(|_| self.node.members().is_listed(node));
         if let Some(address) = claims.map(wire::Claims::ipv6) {
             self.note_seen(address, self.node.network_s(now), now);
         }
@@ -89,11 +105,16 @@ impl PresenceCommands<'_> {
     /// Notes that a peer has closed its session, or no longer answers.
     pub(crate) fn handle_peer_gone(&mut self, node: NodeId, now: Instant) {
         if self.node.members().is_listed(&node) {
+            self.node.sightings.losses.insert(
+                node,
+                Loss {
+                    at: now,
+                    link_sequence: self.node.presence().link_sequence(node),
+                },
+            );
             self.node
-                .sightings
-                .losses
-                .insert(node, Loss { at: now, link_sequence: self.node.presence().link_sequence(node) });
-            self.node.files.write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+                .files
+                .write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
         }
     }
 
@@ -101,19 +122,36 @@ impl PresenceCommands<'_> {
     pub(crate) fn forget_sightings(&mut self, node: &NodeId, now: Instant) {
         self.node.sightings.losses.remove(node);
         self.node.sightings.needs_review = true;
-        self.node.files.write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+        self.node
+            .files
+            .write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
     }
 
     fn note_seen(&mut self, address: Ipv6Addr, unix_s: u64, now: Instant) {
-        let is_first = self.node.sightings.last_seen.insert(address, unix_s).is_none();
-        self.node
-            .files
-            .write_by(StateFile::LastSeen, now + if is_first { LAST_SEEN_DELAY } else { LAST_SEEN_INTERVAL });
+        let is_first = self
+            .node
+            .sightings
+            .last_seen
+            .insert(address, unix_s)
+            .is_none();
+        self.node.files.write_by(
+            StateFile::LastSeen,
+            now + if is_first {
+                LAST_SEEN_DELAY
+            } else {
+                LAST_SEEN_INTERVAL
+            },
+        );
     }
 
     /// Does the regular upkeep.
     pub(crate) fn review_sightings(&mut self, now: Instant) {
-        let answering = self.node.transport.peers.connected().filter(|peer| !peer.paths.is_overdue());
+        let answering = self
+            .node
+            .transport
+            .peers
+            .connected()
+            .filter(|peer| !peer.paths.is_overdue());
         for node in answering.map(|peer| peer.node).collect::<Vec<_>>() {
             self.handle_peer_seen(&node, now);
         }
@@ -122,14 +160,27 @@ impl PresenceCommands<'_> {
             return;
         }
         let reported = self.node.presence().reported_sightings();
-        let known =
-            self.node.sightings.absences.values().chain(reported.iter().map(|(_, sighting)| sighting));
+        let known = self
+            .node
+            .sightings
+            .absences
+            .values()
+            .chain(reported.iter().map(|(_, sighting)| sighting));
         let absences: BTreeMap<NodeId, Sighting> = known
             .filter_map(|sighting| Some((self.node.presence().absent_node(sighting)?, *sighting)))
             .collect();
-        self.node.sightings.observed.retain(|node, _| absences.contains_key(node));
+        self.node
+            .sightings
+            .observed
+            .retain(|node, _| absences.contains_key(node));
         self.node.sightings.absences = absences;
-        if self.node.sightings.absences.remove(&self.node.identity.node()).is_some() {
+        if self
+            .node
+            .sightings
+            .absences
+            .remove(&self.node.identity.node())
+            .is_some()
+        {
             self.refute_absence(now);
         }
         if !self.node.membership.is_revoked() && !self.node.membership.is_public() {
@@ -140,20 +191,36 @@ impl PresenceCommands<'_> {
 
     /// Turns the losses of peers that have stayed away into absences.
     fn confirm_losses(&mut self, now: Instant) {
-        let due: Vec<_> =
-            self.node.sightings.losses.extract_if(.., |_, loss| now >= loss.at + OFFLINE_AFTER).collect();
+        let due: Vec<_> = self
+            .node
+            .sightings
+            .losses
+            .extract_if(.., |_, loss| now >= loss.at + OFFLINE_AFTER)
+            .collect();
         for (node, loss) in due {
             let link_sequence = self.node.presence().link_sequence(node);
             // The upper half of a sequence counts the starts of its node.
             let has_restarted = link_sequence >> u32::BITS != loss.link_sequence >> u32::BITS;
-            let address = self.node.members().credentials(&node).map(wire::Claims::ipv6);
-            let Some(&seen_s) = address.and_then(|address| self.node.sightings.last_seen.get(&address))
+            let address = self
+                .node
+                .members()
+                .credentials(&node)
+                .map(wire::Claims::ipv6);
+            let Some(&seen_s) =
+                address.and_then(|address| self.node.sightings.last_seen.get(&address))
             else {
                 continue;
             };
             // If all peers are gone, it is probably this machine that has lost its connection.
             if !has_restarted && !self.node.transport.peers.is_alone() {
-                self.node.sightings.absences.insert(node, Sighting::NodeGone { node, seen_s, link_sequence });
+                self.node.sightings.absences.insert(
+                    node,
+                    Sighting::NodeGone {
+                        node,
+                        seen_s,
+                        link_sequence,
+                    },
+                );
                 self.node.sightings.observed.insert(node, link_sequence);
                 self.node.sightings.needs_review = true;
             }
@@ -162,14 +229,23 @@ impl PresenceCommands<'_> {
 
     /// Publishes our link state again, because a member has reported that we are gone.
     fn refute_absence(&mut self, now: Instant) {
-        if self.node.sightings.refuted.is_some_and(|at| now < at + REFUTATION_PAUSE) {
+        if self
+            .node
+            .sightings
+            .refuted
+            .is_some_and(|at| now < at + REFUTATION_PAUSE)
+        {
             self.node.sightings.needs_review = true;
             return;
         }
         self.node.sightings.refuted = Some(now);
         let key = key_of_link_state(self.node.identity.node());
-        let held =
-            self.node.directory.registry().get(&key).map(|record| record.content(&self.node.members().id()));
+        let held = self
+            .node
+            .directory
+            .registry()
+            .get(&key)
+            .map(|record| record.content(&self.node.members().id()));
         if let Some(Ok(content)) = held {
             self.node.publish_record(&content, &key, None, now);
         }
@@ -179,19 +255,27 @@ impl PresenceCommands<'_> {
     /// no harm, so they stay in our records until then, or until their node has disappeared.
     fn publish_sightings(&mut self, reported: &[(NodeId, Sighting)], now: Instant) {
         let own = self.node.identity.node();
-        let (ours, others): (Vec<_>, Vec<_>) = reported.iter().copied().partition(|(by, _)| *by == own);
+        let (ours, others): (Vec<_>, Vec<_>) =
+            reported.iter().copied().partition(|(by, _)| *by == own);
         let absent_in = |sightings: &[(NodeId, Sighting)]| -> BTreeSet<NodeId> {
-            sightings.iter().filter_map(|(_, sighting)| self.node.presence().absent_node(sighting)).collect()
+            sightings
+                .iter()
+                .filter_map(|(_, sighting)| self.node.presence().absent_node(sighting))
+                .collect()
         };
         let by_us = absent_in(&ours);
         let by_others = absent_in(&others);
         let is_observed = |node: &NodeId| {
-            self.node.sightings.observed.get(node) == Some(&self.node.presence().link_sequence(*node))
+            self.node.sightings.observed.get(node)
+                == Some(&self.node.presence().link_sequence(*node))
         };
         let is_unreported =
             |node: &NodeId| is_observed(node) && !by_us.contains(node) && !by_others.contains(node);
         let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
-        let guests = ours.iter().map(|(_, sighting)| sighting).filter(is_of_guest);
+        let guests = ours
+            .iter()
+            .map(|(_, sighting)| sighting)
+            .filter(is_of_guest);
         let has_disappeared = |(_, sighting): &(NodeId, Sighting)| match sighting {
             Sighting::NodeGone { node, .. } => self.node.members().chain(node).is_none(),
             Sighting::GuestOnline { .. } | Sighting::GuestGone { .. } => false,
@@ -204,11 +288,21 @@ impl PresenceCommands<'_> {
         }
         let absences = self.node.sightings.absences.iter();
         let absences = absences.filter(|(node, _)| by_us.contains(*node) || is_unreported(node));
-        let all: Vec<Sighting> =
-            self.node.sightings.guests.iter().chain(absences.map(|(_, it)| it)).copied().collect();
+        let all: Vec<Sighting> = self
+            .node
+            .sightings
+            .guests
+            .iter()
+            .chain(absences.map(|(_, it)| it))
+            .copied()
+            .collect();
         let mut pages = all.chunks(PAGE_SIGHTINGS_MAX);
         for page in 0..SIGHTING_PAGES_MAX {
-            let key = Key { kind: Kind::Sightings, owner: own, name: page.to_string() };
+            let key = Key {
+                kind: Kind::Sightings,
+                owner: own,
+                name: page.to_string(),
+            };
             let sightings = pages.next().unwrap_or_default().to_vec();
             let held = self
                 .node
@@ -217,7 +311,16 @@ impl PresenceCommands<'_> {
                 .get(&key)
                 .map(|record| self.node.presence().sightings_in(record));
             if held.unwrap_or_default() != sightings {
-                self.node.publish_record(&Content::Sightings { node: own, page, sightings }, &key, None, now);
+                self.node.publish_record(
+                    &Content::Sightings {
+                        node: own,
+                        page,
+                        sightings,
+                    },
+                    &key,
+                    None,
+                    now,
+                );
             }
         }
     }
@@ -226,17 +329,25 @@ impl PresenceCommands<'_> {
 impl PresenceQueries<'_> {
     /// The sightings in all records, each with its reporter, in the order of their pages.
     pub(crate) fn reported_sightings(self) -> Vec<(NodeId, Sighting)> {
-        let mut records: Vec<&Record> = self.node.directory.registry().of_kind(Kind::Sightings).collect();
+        let mut records: Vec<&Record> = self
+            .node
+            .directory
+            .registry()
+            .of_kind(Kind::Sightings)
+            .collect();
         records.sort_by_key(|record| record.body().name.len());
         let with_reporter = |record: &Record| {
             let reporter = record.body().owner;
-            self.sightings_in(record).into_iter().map(move |sighting| (reporter, sighting))
+            self.sightings_in(record)
+                .into_iter()
+                .map(move |sighting| (reporter, sighting))
         };
         records.into_iter().flat_map(with_reporter).collect()
     }
 
     fn sightings_in(self, record: &Record) -> Vec<Sighting> {
-        let Ok(Content::Sightings { sightings, .. }) = record.content(&self.node.members().id()) else {
+        let Ok(Content::Sightings { sightings, .. }) = record.content(&self.node.members().id())
+        else {
             return vec![];
         };
         sightings
@@ -245,7 +356,14 @@ impl PresenceQueries<'_> {
     /// The member whose absence a sighting reports, unless it has returned since. A node without a link state needs no
     /// report: it has not been online since the nodes that are running now were started.
     pub(crate) fn absent_node(self, sighting: &Sighting) -> Option<NodeId> {
-        let Sighting::NodeGone { node, link_sequence, .. } = *sighting else { return None };
+        let Sighting::NodeGone {
+            node,
+            link_sequence,
+            ..
+        } = *sighting
+        else {
+            return None;
+        };
         (link_sequence != 0 && link_sequence == self.link_sequence(node)).then_some(node)
     }
 
@@ -260,5 +378,9 @@ impl PresenceQueries<'_> {
 }
 
 fn key_of_link_state(owner: NodeId) -> Key {
-    Key { kind: Kind::LinkState, owner, name: String::new() }
+    Key {
+        kind: Kind::LinkState,
+        owner,
+        name: String::new(),
+    }
 }

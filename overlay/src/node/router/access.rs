@@ -14,25 +14,37 @@ impl Node {
     pub(in crate::node) fn run_access(&mut self, now: Instant) {
         let was_broadcast_on = self.broadcast().is_broadcast_on();
         let has_changed =
-            self.access.handle_records(self.directory.registry(), self.membership.members(), now);
+            self.access
+                .handle_records(self.directory.registry(), self.membership.members(), now);
         if has_changed {
             self.tables.outdate();
             self.access_mut().report_policy(now);
-            if let Some(files) = self.access().policy().files.as_ref().filter(|_| self.members().is_open()) {
-                self.membership.handle_settings(crate::open::Settings::read(files));
+            if let Some(files) = self
+                .access()
+                .policy()
+                .files
+                .as_ref()
+                .filter(|_| self.members().is_open())
+            {
+                self.membership
+                    .handle_settings(crate::open::Settings::read(files));
                 self.peering.connections.handle_change(now);
             }
         }
         if self.broadcast().is_broadcast_on() != was_broadcast_on {
             self.naming.outdate_routes();
         }
-        self.membership.handle_provisional_setting(self.allows_provisional().ok());
+        self.membership
+            .handle_provisional_setting(self.allows_provisional().ok());
         // The revocation of an admin can lower the number without changing the rules.
         if has_changed || self.access.required() < self.members().network.policy_number {
             self.store_policy_number(now);
         }
         if self.access.handle_timeout(now) {
-            self.transport.peers.values().for_each(|peer| peer.shared.rejections.store(0, Relaxed));
+            self.transport
+                .peers
+                .values()
+                .for_each(|peer| peer.shared.rejections.store(0, Relaxed));
         }
     }
 
@@ -66,19 +78,37 @@ impl Node {
             let mut inventory = self.access().inventory();
             let document = &self.access().policy().document;
             let zone = self.naming.zone();
-            let all = document.names_all_services().then(|| zone.services.keys()).into_iter().flatten();
-            document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
+            let all = document
+                .names_all_services()
+                .then(|| zone.services.keys())
+                .into_iter()
+                .flatten();
+            document
+                .services()
+                .chain(all)
+                .for_each(|name| add_service(&mut inventory, zone, name));
             let exit = self.naming().exit().map_or(own, |exit| exit.node);
             let routers = self.members().routers();
             self.access.handle_inventory(
-                Placement { inventory, own, exit, routers, has_private_replica },
+                Placement {
+                    inventory,
+                    own,
+                    exit,
+                    routers,
+                    has_private_replica,
+                },
                 &mut self.random,
             );
             self.naming_mut().reserve_names();
         }
         let peers = &self.transport.peers;
         self.access.handle_sessions(|| {
-            tables.sessions.iter().flatten().filter_map(|it| peers.at(it.peer)).collect()
+            tables
+                .sessions
+                .iter()
+                .flatten()
+                .filter_map(|it| peers.at(it.peer))
+                .collect()
         });
         tables.local_filter = self.access.filter_for(&own);
         for (row, node) in tables.peers.iter_mut().zip(peers.positions()) {
@@ -89,9 +119,17 @@ impl Node {
     }
 
     /// Answers a packet that the filter has rejected.
-    pub(in crate::node) fn answer_rejected(&mut self, sender: &NodeId, packet: Vec<u8>, now: Instant) {
+    pub(in crate::node) fn answer_rejected(
+        &mut self,
+        sender: &NodeId,
+        packet: Vec<u8>,
+        now: Instant,
+    ) {
         if self.access.handle_rejection(sender, &packet, now) {
-            self.outputs.push_back(Output::Unreachable { packet, reason: Unreachable::AdminProhibited });
+            self.outputs.push_back(Output::Unreachable {
+                packet,
+                reason: Unreachable::AdminProhibited,
+            });
         }
     }
 }

@@ -19,8 +19,15 @@ impl Node {
     }
 
     pub(in crate::node) fn run_certificates(&mut self, now: Instant) {
-        if self.certificates.as_ref().is_some_and(|certificates| now >= certificates.next_round) {
-            self.with_certificates(|certificates, context| certificates.handle_timeout(context, now), now);
+        if self
+            .certificates
+            .as_ref()
+            .is_some_and(|certificates| now >= certificates.next_round)
+        {
+            self.with_certificates(
+                |certificates, context| certificates.handle_timeout(context, now),
+                now,
+            );
         }
     }
 
@@ -30,8 +37,10 @@ impl Node {
         message: CertificateMessage,
         now: Instant,
     ) {
-        let is_accepted =
-            self.with_certificates(|it, context| it.handle_message(node, message, context, now), now);
+        let is_accepted = self.with_certificates(
+            |it, context| it.handle_message(node, message, context, now),
+            now,
+        );
         if is_accepted == Some(false) {
             self.drops.count(DropReason::Control);
         }
@@ -53,7 +62,11 @@ impl Node {
         Some(result)
     }
 
-    pub(in crate::node) fn read_context<T>(&self, read: impl FnOnce(&Context<'_>) -> T, now: Instant) -> T {
+    pub(in crate::node) fn read_context<T>(
+        &self,
+        read: impl FnOnce(&Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
         read(&Context {
             members: self.members(),
             is_revoked: self.membership.is_revoked(),
@@ -67,24 +80,32 @@ impl Node {
 
     fn route_certificates(&mut self, output: CertificatesOutput, now: Instant) {
         match output {
-            CertificatesOutput::Send(to, message) => self.send(&to, &Message::Certificate(message), now),
+            CertificatesOutput::Send(to, message) => {
+                self.send(&to, &Message::Certificate(message), now)
+            }
             CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
             CertificatesOutput::Signed(node, name) => self.log_certificate(node, &name, now),
             CertificatesOutput::LookUp(name) => {
-                if !self.directory.known_shard().covers(ShardKey::of_name(name.as_str())) {
+                if !self
+                    .directory
+                    .known_shard()
+                    .covers(ShardKey::of_name(name.as_str()))
+                {
                     self.directory_mut().find(&name, now);
                 }
             }
             CertificatesOutput::Write => self.files.write_by(StateFile::Certificates, now),
-            CertificatesOutput::Certified(name) => {
-                self.outputs.push_back(Output::Event(Event::Certified(name)))
-            }
+            CertificatesOutput::Certified(name) => self
+                .outputs
+                .push_back(Output::Event(Event::Certified(name))),
         }
     }
 
     /// The network time, in days since 1970.
     pub(in crate::node) fn today(&self, now: Instant) -> u32 {
         // No certificate begins after day 65535, so later days need not be told apart.
-        u16::try_from(self.network_s(now) / DAY_S).unwrap_or(u16::MAX).into()
+        u16::try_from(self.network_s(now) / DAY_S)
+            .unwrap_or(u16::MAX)
+            .into()
     }
 }

@@ -54,11 +54,18 @@ impl Node {
         match output {
             DirectoryOutput::Send { to, message } => self.send(&to, &message, now),
             DirectoryOutput::Changed(content) => self.apply(*content, now),
-            DirectoryOutput::LeaseChanged { record, content, must_be_written } => {
+            DirectoryOutput::LeaseChanged {
+                record,
+                content,
+                must_be_written,
+            } => {
                 self.apply_lease(&record, &content, must_be_written, now);
             }
             DirectoryOutput::LeasesEnded(keys) => {
-                self.with_naming(|naming, context| naming.handle_ends(&keys, context, now), now);
+                self.with_naming(
+                    |naming, context| naming.handle_ends(&keys, context, now),
+                    now,
+                );
                 if keys.iter().any(|key| key.kind.has_credential()) {
                     self.remove_ended_ephemerals(now);
                 }
@@ -85,13 +92,15 @@ impl Node {
             }
             DirectoryOutput::LookedUp(name) => self.naming.handle_looked_up(&name, now),
             DirectoryOutput::Found { name, is_answered } => {
-                let zone = is_answered
-                    .then(|| self.with_naming(|naming, context| naming.zone_of(&name, context), now));
-                self.outputs_for_programs.push_back(Output::Found { name, zone });
+                let zone = is_answered.then(|| {
+                    self.with_naming(|naming, context| naming.zone_of(&name, context), now)
+                });
+                self.outputs_for_programs
+                    .push_back(Output::Found { name, zone });
             }
-            DirectoryOutput::AppRecords(records) => {
-                self.outputs_for_programs.push_back(Output::AppRecords(records))
-            }
+            DirectoryOutput::AppRecords(records) => self
+                .outputs_for_programs
+                .push_back(Output::AppRecords(records)),
             DirectoryOutput::Dropped(reason) => self.drops.count(reason),
         }
     }

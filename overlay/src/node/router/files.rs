@@ -20,7 +20,10 @@ pub(crate) struct StateFiles {
 impl StateFiles {
     /// Schedules a write, unless there is an earlier one.
     pub(in crate::node) fn write_by(&mut self, file: StateFile, at: Instant) {
-        self.due.entry(file).and_modify(|due| *due = at.min(*due)).or_insert(at);
+        self.due
+            .entry(file)
+            .and_modify(|due| *due = at.min(*due))
+            .or_insert(at);
     }
 }
 
@@ -31,7 +34,11 @@ impl Node {
         let ticket = self.files.tickets;
         self.files.due.remove(&file);
         self.files.latest.insert(file, ticket);
-        self.outputs.push_back(Output::Persist { file, bytes, ticket });
+        self.outputs.push_back(Output::Persist {
+            file,
+            bytes,
+            ticket,
+        });
         ticket
     }
 
@@ -54,7 +61,10 @@ impl Node {
             StateFile::Guests => self.naming.encode_guests(),
             StateFile::Leases => {
                 let leases = self.directory.stored_leases(self.clock.system_s(now), now);
-                encode_leases(&Leases { places: self.membership.stored_places(), ..leases })
+                encode_leases(&Leases {
+                    places: self.membership.stored_places(),
+                    ..leases
+                })
             }
             StateFile::AppRecords => self.directory.encoded_app_records(),
             StateFile::LastSeen => self.presence_mut().encode_last_seen(now),
@@ -71,16 +81,26 @@ impl Node {
     /// Handles the result of a write. Enrolments and epochs that wait for it continue, or are rolled back.
     pub fn handle_persisted(&mut self, ticket: u64, written: bool, now: Instant) {
         // `None` if a later write of the same file is in progress.
-        let file = self.files.latest.iter().find(|(_, latest)| **latest == ticket).map(|(file, _)| *file);
+        let file = self
+            .files
+            .latest
+            .iter()
+            .find(|(_, latest)| **latest == ticket)
+            .map(|(file, _)| *file);
         if !written && let Some(file) = file {
             self.files.due.entry(file).or_insert(now + PERSIST_RETRY);
         }
         if written && file == Some(StateFile::Invites) {
-            self.with_membership(|membership, context| membership.publish_invites(context), now);
+            self.with_membership(
+                |membership, context| membership.publish_invites(context),
+                now,
+            );
         }
         let is_latest = file == Some(StateFile::Network);
         self.with_membership(
-            |membership, context| membership.handle_written(ticket, written, is_latest, context, now),
+            |membership, context| {
+                membership.handle_written(ticket, written, is_latest, context, now)
+            },
             now,
         );
     }

@@ -45,7 +45,10 @@ impl Node {
         match output {
             MembershipOutput::Send { to, message } => self.send(&to, &message, now),
             MembershipOutput::SendSecret { to, message } => {
-                self.with_peering(|_, context| context.transport.send_secret(&to, &message), now);
+                self.with_peering(
+                    |_, context| context.transport.send_secret(&to, &message),
+                    now,
+                );
             }
             MembershipOutput::Transmit { remote, bytes } => {
                 self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
@@ -53,7 +56,11 @@ impl Node {
             MembershipOutput::NeedSession(node) => {
                 self.transport.peers.need_session(&node, now);
             }
-            MembershipOutput::Publish { content, key, with_root } => {
+            MembershipOutput::Publish {
+                content,
+                key,
+                with_root,
+            } => {
                 self.publish_and_log(&content, &key, with_root, now);
             }
             MembershipOutput::Put { content, sequence } => {
@@ -66,7 +73,10 @@ impl Node {
                 );
             }
             MembershipOutput::SendRecord { to, record } => {
-                self.with_directory(|directory, _| directory.send_record(&to, &record, None), now);
+                self.with_directory(
+                    |directory, _| directory.send_record(&to, &record, None),
+                    now,
+                );
             }
             MembershipOutput::Write(file) => self.write_file(file, now),
             MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
@@ -84,7 +94,11 @@ impl Node {
                 self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
             }
             MembershipOutput::SuspensionsChanged => self.handle_suspensions(now),
-            MembershipOutput::Admitted { node, noise_key, candidate } => {
+            MembershipOutput::Admitted {
+                node,
+                noise_key,
+                candidate,
+            } => {
                 self.welcome(node, noise_key, candidate, now);
             }
             MembershipOutput::TakeOver(admin) => self.take_over_records(admin, now),
@@ -94,10 +108,15 @@ impl Node {
                 self.with_peering(|peering, context| peering.handle_secrets(context), now);
             }
             MembershipOutput::RevocationChanged => self.handle_revocation_change(now),
-            MembershipOutput::Addresses(addresses) => self.outputs.push_back(Output::Addresses(addresses)),
+            MembershipOutput::Addresses(addresses) => {
+                self.outputs.push_back(Output::Addresses(addresses))
+            }
             MembershipOutput::CredentialChanged => {
                 self.with_naming(|naming, context| naming.handle_own_credential(context), now);
-                self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
+                self.with_directory(
+                    |directory, context| directory.reveal_own_records(context, now),
+                    now,
+                );
                 self.peering_mut().review_older_peers(now);
                 // We may have become an admin, which attests names.
                 self.with_naming(|naming, context| naming.names_changed(context, now), now);
@@ -105,7 +124,10 @@ impl Node {
             }
             MembershipOutput::RenewalChecked { is_admin } => self.review(is_admin, now),
             MembershipOutput::Continue(step) => {
-                self.with_membership(|membership, context| membership.handle_step(step, context, now), now);
+                self.with_membership(
+                    |membership, context| membership.handle_step(step, context, now),
+                    now,
+                );
             }
             MembershipOutput::Log(action) => self.log_action(action, now),
             MembershipOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
@@ -119,13 +141,19 @@ impl Node {
         self.access_mut().report_policy(now);
         self.peering_mut().review_older_peers(now);
         self.presence_mut().review_sightings(now);
-        self.with_membership(|membership, context| membership.review_void_revocations(context), now);
+        self.with_membership(
+            |membership, context| membership.review_void_revocations(context),
+            now,
+        );
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);
         self.review_ephemerals(now);
         if is_admin {
             self.review_log(now);
-            self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
+            self.with_naming(
+                |naming, context| naming.refresh_guest_hosts(context, now),
+                now,
+            );
         }
     }
 
@@ -138,7 +166,11 @@ impl Node {
         now: Instant,
     ) {
         let is_dialled = self.with_peering(
-            |peering, context| peering.roster.handle_admitted(node, noise_key, candidate, context, now),
+            |peering, context| {
+                peering
+                    .roster
+                    .handle_admitted(node, noise_key, candidate, context, now)
+            },
             now,
         );
         self.assign_pools(now);
@@ -152,9 +184,14 @@ impl Node {
     fn handle_revocation_change(&mut self, now: Instant) {
         if self.membership.is_revoked() {
             let peers = self.transport.peers.keys().copied();
-            let lost: Vec<NodeId> = peers.filter(|node| !self.membership.may_be_peer(node)).collect();
+            let lost: Vec<NodeId> = peers
+                .filter(|node| !self.membership.may_be_peer(node))
+                .collect();
             for node in lost {
-                self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
+                self.with_peering(
+                    |peering, context| peering.forget_peer(&node, context.transport, now),
+                    now,
+                );
             }
             self.outputs.push_back(Output::Event(Event::SelfRevoked));
         } else {
@@ -163,7 +200,8 @@ impl Node {
             self.refresh_peers(now);
         }
         self.naming.outdate_routes();
-        self.outputs.push_back(Output::Guests(self.naming().hosted_guests()));
+        self.outputs
+            .push_back(Output::Guests(self.naming().hosted_guests()));
         self.write_file(StateFile::Records, now);
     }
 
@@ -174,7 +212,10 @@ impl Node {
         }
         self.with_membership(|membership, context| membership.restore_facts(context), now);
         for node in self.membership.replaced_nodes() {
-            self.with_membership(|membership, context| membership.revoke_replaced(node, context), now);
+            self.with_membership(
+                |membership, context| membership.revoke_replaced(node, context),
+                now,
+            );
         }
     }
 

@@ -23,28 +23,57 @@ impl Node {
     ) {
         // Do this before the pong: its digest covers only the records that both nodes hold.
         let share = share.unwrap_or(ShardReport::ALL);
-        self.with_directory(|directory, _| directory.handle_report(node, digest, share, now), now);
-        self.with_peering(|peering, context| peering.handle_ping(node, token, remote, context, now), now);
-        self.with_directory(|directory, _| directory.compare_digests(node, digest, share, now), now);
+        self.with_directory(
+            |directory, _| directory.handle_report(node, digest, share, now),
+            now,
+        );
+        self.with_peering(
+            |peering, context| peering.handle_ping(node, token, remote, context, now),
+            now,
+        );
+        self.with_directory(
+            |directory, _| directory.compare_digests(node, digest, share, now),
+            now,
+        );
     }
 
     /// Handles the digest and the shard that a peer reports.
-    fn handle_shard_report(&mut self, node: NodeId, digest: u64, share: Option<ShardReport>, now: Instant) {
+    fn handle_shard_report(
+        &mut self,
+        node: NodeId,
+        digest: u64,
+        share: Option<ShardReport>,
+        now: Instant,
+    ) {
         let share = share.unwrap_or(ShardReport::ALL);
-        self.with_directory(|directory, _| directory.handle_report(node, digest, share, now), now);
-        self.with_directory(|directory, _| directory.compare_digests(node, digest, share, now), now);
+        self.with_directory(
+            |directory, _| directory.handle_report(node, digest, share, now),
+            now,
+        );
+        self.with_directory(
+            |directory, _| directory.compare_digests(node, digest, share, now),
+            now,
+        );
     }
 
     fn consume_find(&mut self, node: NodeId, nonce: u16, name: &LookupName, now: Instant) {
         let holder = match name {
-            LookupName::Service(name) => self.ownership(name).map(|ownership| ownership.holder.node),
+            LookupName::Service(name) => {
+                self.ownership(name).map(|ownership| ownership.holder.node)
+            }
             LookupName::AppRecord(_) => None,
         };
-        self.with_directory(|directory, _| directory.handle_find(node, nonce, name, holder, now), now);
+        self.with_directory(
+            |directory, _| directory.handle_find(node, nonce, name, holder, now),
+            now,
+        );
     }
 
     fn consume_found(&mut self, node: NodeId, answer: LookupAnswer<'_>, now: Instant) {
-        self.with_directory(|directory, context| directory.handle_found(node, answer, context, now), now);
+        self.with_directory(
+            |directory, context| directory.handle_found(node, answer, context, now),
+            now,
+        );
     }
 
     fn consume_close(&mut self, node: NodeId, now: Instant) {
@@ -52,7 +81,8 @@ impl Node {
         self.presence_mut().handle_peer_seen(&node, now);
         self.presence_mut().handle_peer_gone(node, now);
         self.disconnect(node, now);
-        self.outputs.push_back(Output::Event(Event::Closed(node, name)));
+        self.outputs
+            .push_back(Output::Event(Event::Closed(node, name)));
     }
 
     pub(in crate::node) fn consume_control(
@@ -81,15 +111,37 @@ impl Node {
 
     fn take_message(&mut self, node: NodeId, message: Message, remote: Remote, now: Instant) {
         match message {
-            Message::Ping { token, digest, share } => {
+            Message::Ping {
+                token,
+                digest,
+                share,
+            } => {
                 self.consume_ping(node, token, digest, share, remote, now);
             }
-            Message::Pong { token, digest, observed, share, accepts_shaping } => {
-                self.consume_pong(node, token, observed, accepts_shaping == Some(true), remote, now);
+            Message::Pong {
+                token,
+                digest,
+                observed,
+                share,
+                accepts_shaping,
+            } => {
+                self.consume_pong(
+                    node,
+                    token,
+                    observed,
+                    accepts_shaping == Some(true),
+                    remote,
+                    now,
+                );
                 self.handle_shard_report(node, digest, share, now);
             }
-            Message::Have { from, to, entries } if entries.len() <= HAVE_ENTRIES_MAX && from <= to => {
-                self.with_directory(|directory, _| directory.handle_have(node, from, to, &entries, now), now);
+            Message::Have { from, to, entries }
+                if entries.len() <= HAVE_ENTRIES_MAX && from <= to =>
+            {
+                self.with_directory(
+                    |directory, _| directory.handle_have(node, from, to, &entries, now),
+                    now,
+                );
             }
             Message::Want { keys } if keys.len() <= WANT_KEYS_MAX => {
                 self.with_directory(|directory, _| directory.handle_want(node, &keys, now), now);
@@ -97,38 +149,70 @@ impl Node {
             Message::Record { bytes, age_s } => self.consume_record(&bytes, age_s, Some(node), now),
             Message::Close => self.consume_close(node, now),
             Message::View(message) => {
-                self.with_directory(|directory, _| directory.handle_view(node, &message, now), now);
+                self.with_directory(
+                    |directory, _| directory.handle_view(node, &message, now),
+                    now,
+                );
             }
-            Message::RelayEnrolment { invite, mac_key, open_s } => self.with_membership(
-                |membership, _| membership.handle_relay_enrolment(node, invite, mac_key.into(), open_s, now),
+            Message::RelayEnrolment {
+                invite,
+                mac_key,
+                open_s,
+            } => self.with_membership(
+                |membership, _| {
+                    membership.handle_relay_enrolment(node, invite, mac_key.into(), open_s, now)
+                },
                 now,
             ),
             Message::Enrolment { joiner, bytes } => self.with_membership(
-                |membership, context| membership.handle_relayed_enrolment(node, joiner, &bytes, context, now),
+                |membership, context| {
+                    membership.handle_relayed_enrolment(node, joiner, &bytes, context, now)
+                },
                 now,
             ),
             Message::Digests { bits, ranges } => {
-                self.with_directory(|directory, _| directory.handle_digests(node, bits, &ranges), now);
+                self.with_directory(
+                    |directory, _| directory.handle_digests(node, bits, &ranges),
+                    now,
+                );
             }
             Message::Epoch(message) => self.with_membership(
                 |membership, context| membership.handle_epoch(node, message, context, now),
                 now,
             ),
             Message::Gossip(message) => {
-                self.with_directory(|directory, _| directory.handle_gossip(node, &message, now), now);
+                self.with_directory(
+                    |directory, _| directory.handle_gossip(node, &message, now),
+                    now,
+                );
             }
             Message::Find { nonce, name } => self.consume_find(node, nonce, &name, now),
-            Message::Found { nonce, count, record, age_s } => {
+            Message::Found {
+                nonce,
+                count,
+                record,
+                age_s,
+            } => {
                 let record = record.as_ref().map(|bytes| &bytes[..]);
-                self.consume_found(node, LookupAnswer { nonce, count, record, age_s }, now);
+                self.consume_found(
+                    node,
+                    LookupAnswer {
+                        nonce,
+                        count,
+                        record,
+                        age_s,
+                    },
+                    now,
+                );
             }
             // A stranger must not make us advise the user to leave the network.
             Message::Duplicate if self.membership.members().is_public(&node) => {}
             Message::Duplicate => self.membership.handle_duplicate(now),
             Message::Rename { .. } if !self.may_log_request_of(node) => {}
-            Message::Rename { name } => {
-                self.with_membership(|membership, context| membership.handle_rename(node, name, context), now)
-            }
+            Message::Rename { name } => self.with_membership(
+                |membership, context| membership.handle_rename(node, name, context),
+                now,
+            ),
             Message::Certificate(message) => self.consume_certificate(node, *message, now),
             Message::Have { .. } | Message::Want { .. } => self.drops.count(DropReason::Control),
             Message::Rest { .. }
@@ -169,7 +253,9 @@ impl Node {
                 peer.shaping.is_accepted = accepts_shaping;
             }
             self.with_peering(
-                |peering, context| peering.handle_answer_on_path(node, token, remote, context.transport, now),
+                |peering, context| {
+                    peering.handle_answer_on_path(node, token, remote, context.transport, now)
+                },
                 now,
             );
         }

@@ -33,7 +33,12 @@ impl<'a> Context<'a> {
 impl Node {
     /// Naming's view of the other components.
     pub(in crate::node) fn naming_context(&self) -> Context<'_> {
-        Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers)
+        Context::new(
+            &self.membership,
+            &self.directory,
+            &self.peering,
+            &self.transport.peers,
+        )
     }
 
     /// Calls naming, and carries out its outputs at once.
@@ -42,7 +47,12 @@ impl Node {
         call: impl FnOnce(&mut Naming, Context<'_>) -> T,
         now: Instant,
     ) -> T {
-        let context = Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+        let context = Context::new(
+            &self.membership,
+            &self.directory,
+            &self.peering,
+            &self.transport.peers,
+        );
         let result = call(&mut self.naming, context);
         self.route_naming(now);
         result
@@ -58,9 +68,15 @@ impl Node {
                 was_asked: &|name| self.directory.was_asked(name, now),
                 has_agreement: &|| self.directory.has_agreement(),
             };
-            let context =
-                Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-            is_due = self.naming.handle_timeout(context, facts, &mut self.random, now);
+            let context = Context::new(
+                &self.membership,
+                &self.directory,
+                &self.peering,
+                &self.transport.peers,
+            );
+            is_due = self
+                .naming
+                .handle_timeout(context, facts, &mut self.random, now);
             self.route_naming(now);
         }
     }
@@ -71,12 +87,22 @@ impl Node {
         let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
         for output in outputs {
             match output {
-                NamingOutput::Publish { content, key, ttl_s, labels } if key.kind.can_be_withdrawn() => {
+                NamingOutput::Publish {
+                    content,
+                    key,
+                    ttl_s,
+                    labels,
+                } if key.kind.can_be_withdrawn() => {
                     self.publish_lease(&content, &key, ttl_s, labels, now);
                 }
-                NamingOutput::Publish { content, key, .. } => self.publish_record(&content, &key, None, now),
+                NamingOutput::Publish { content, key, .. } => {
+                    self.publish_record(&content, &key, None, now)
+                }
                 NamingOutput::Withdraw(key) => {
-                    self.with_directory(|directory, context| directory.withdraw(&key, context, now), now);
+                    self.with_directory(
+                        |directory, context| directory.withdraw(&key, context, now),
+                        now,
+                    );
                 }
                 NamingOutput::LookUp(name) => {
                     self.with_directory(

@@ -73,7 +73,8 @@ impl Node {
                 );
             }
             PeeringOutput::Moved(node, remote) => {
-                self.files.write_by(StateFile::Contacts, now + PERSIST_DELAY);
+                self.files
+                    .write_by(StateFile::Contacts, now + PERSIST_DELAY);
                 self.report(Event::Moved(node, self.name_of(&node), remote));
             }
             PeeringOutput::Suspect(node) => self.naming.handle_reachability(&node),
@@ -84,7 +85,10 @@ impl Node {
                 self.report(Event::Lost(node, self.name_of(&node)));
             }
             PeeringOutput::Disconnected(node) => {
-                self.with_directory(|directory, _| directory.handle_disconnected(&node, now), now);
+                self.with_directory(
+                    |directory, _| directory.handle_disconnected(&node, now),
+                    now,
+                );
                 self.naming.handle_reachability(&node);
             }
             PeeringOutput::RefusedBy(node, refusal) => {
@@ -96,7 +100,11 @@ impl Node {
             PeeringOutput::AddressesChanged => self.announce(now),
             PeeringOutput::LinkState(state) => {
                 let node = self.identity.node();
-                let key = Key { kind: Kind::LinkState, owner: node, name: String::new() };
+                let key = Key {
+                    kind: Kind::LinkState,
+                    owner: node,
+                    name: String::new(),
+                };
                 self.publish_record(&Content::LinkState { node, state }, &key, None, now);
             }
             PeeringOutput::Ipv6Changed => self.naming.outdate_zone(),
@@ -126,7 +134,13 @@ impl Node {
     }
 
     /// Tells the other components about a new session.
-    fn handle_established(&mut self, node: NodeId, path: Option<Remote>, is_new: bool, now: Instant) {
+    fn handle_established(
+        &mut self,
+        node: NodeId,
+        path: Option<Remote>,
+        is_new: bool,
+        now: Instant,
+    ) {
         self.clock_mut().handle_clock_reading(&node, now);
         self.presence_mut().handle_peer_seen(&node, now);
         self.report_listing(node, now);
@@ -134,7 +148,8 @@ impl Node {
             self.directory.handle_public(node);
         }
         self.directory.handle_session(&node, now);
-        self.files.write_by(StateFile::Contacts, now + PERSIST_DELAY);
+        self.files
+            .write_by(StateFile::Contacts, now + PERSIST_DELAY);
         if let Some(remote) = path {
             self.report(Event::Connected(node, self.name_of(&node), remote));
         }
@@ -164,8 +179,20 @@ impl Node {
         match Datagram::parse(bytes) {
             Some(Datagram::Initiation(initiation)) => self.with_peering(
                 |peering, context| {
-                    let Peering { responder, roster, sessions, .. } = peering;
-                    responder.handle_initiation(&initiation, remote, roster, sessions, context, now);
+                    let Peering {
+                        responder,
+                        roster,
+                        sessions,
+                        ..
+                    } = peering;
+                    responder.handle_initiation(
+                        &initiation,
+                        remote,
+                        roster,
+                        sessions,
+                        context,
+                        now,
+                    );
                 },
                 now,
             ),
@@ -173,7 +200,13 @@ impl Node {
             Some(Datagram::CookieReply(reply)) => {
                 self.with_peering(
                     |peering, context| {
-                        handle_cookie_reply(&reply, remote, &peering.sessions, context.transport, now)
+                        handle_cookie_reply(
+                            &reply,
+                            remote,
+                            &peering.sessions,
+                            context.transport,
+                            now,
+                        )
                     },
                     now,
                 );
@@ -182,8 +215,13 @@ impl Node {
             Some(Datagram::AddressRecord(message)) => self.with_peering(
                 |peering, context| {
                     let reachability = peering.prober.reachability();
-                    let opened =
-                        peering.discovery.handle_address_record(&message, remote, reachability, context, now);
+                    let opened = peering.discovery.handle_address_record(
+                        &message,
+                        remote,
+                        reachability,
+                        context,
+                        now,
+                    );
                     peering.route_record(opened, context, now);
                 },
                 now,
@@ -198,10 +236,15 @@ impl Node {
 
     /// Handles a response to an initiation of ours.
     fn consume_response(&mut self, response: &Response<'_>, remote: Remote, now: Instant) {
-        let answered = self
-            .with_peering(|peering, context| peering.handle_response(response, remote, context, now), now);
+        let answered = self.with_peering(
+            |peering, context| peering.handle_response(response, remote, context, now),
+            now,
+        );
         if let Some(answered) = answered {
-            self.with_peering(|peering, context| peering.finish_handshake(answered, context, now), now);
+            self.with_peering(
+                |peering, context| peering.finish_handshake(answered, context, now),
+                now,
+            );
         }
     }
 
@@ -212,11 +255,19 @@ impl Node {
         remote: Remote,
         now: Instant,
     ) -> Option<NodeId> {
-        self.with_peering(|peering, context| peering.session_used(index, remote, context, now), now)
+        self.with_peering(
+            |peering, context| peering.session_used(index, remote, context, now),
+            now,
+        )
     }
 
     /// Handles a node's link state.
-    pub(in crate::node) fn take_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
+    pub(in crate::node) fn take_link_state(
+        &mut self,
+        node: NodeId,
+        state: LinkState,
+        now: Instant,
+    ) {
         self.with_peering(
             |peering, context| peering.link_states.handle_state(node, state, context, now),
             now,
@@ -225,6 +276,9 @@ impl Node {
 
     /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
     pub(in crate::node) fn disconnect(&mut self, node: NodeId, now: Instant) {
-        self.with_peering(|peering, context| peering.disconnect(node, context.transport, now), now);
+        self.with_peering(
+            |peering, context| peering.disconnect(node, context.transport, now),
+            now,
+        );
     }
 }

@@ -21,8 +21,7 @@ impl Node {
             }
             return;
         }
-        let is_others =
-            matches!(&content, Content::Member { chain, .. } if chain.claims().node != self.identity.node());
+        let is_others = matches!(&content, Content::Member { chain, .. } if chain.claims().node != self.identity.node());
         if is_others || matches!(content, Content::Reissue { .. }) {
             // A credential may delegate a name, or replace its owner.
             self.with_naming(|naming, context| naming.names_changed(context, now), now);
@@ -34,7 +33,9 @@ impl Node {
                 self.learn_chain(chain);
                 self.refresh_peer(node, &candidates, now);
             }
-            Content::Revocation { node, by, by_root } => self.apply_revocation(node, &by, by_root, now),
+            Content::Revocation { node, by, by_root } => {
+                self.apply_revocation(node, &by, by_root, now)
+            }
             Content::Demotion { serial, chain } => self.apply_demotion(serial, chain, now),
             Content::Epoch { by, .. } => {
                 self.learn_chain(*by);
@@ -44,7 +45,8 @@ impl Node {
             Content::Policy { .. } => self.access.outdate_records(now),
             Content::LinkState { node, state } => self.take_link_state(node, state, now),
             Content::Routes { node, offers } => {
-                self.naming.handle_advertised_routes(node, offers, self.membership.members());
+                self.naming
+                    .handle_advertised_routes(node, offers, self.membership.members());
             }
             Content::ForwardingFaults { node, faults } => self.naming.handle_faults(node, faults),
             // The rest of a report is read on demand.
@@ -70,7 +72,8 @@ impl Node {
             | Content::Withdrawn { .. } => {}
             Content::Reissue { chain } => {
                 let node = chain.claims().node;
-                let is_of_admin = |known: &Chain| known.is_of_root() && !self.members().is_void(known);
+                let is_of_admin =
+                    |known: &Chain| known.is_of_root() && !self.members().is_void(known);
                 if !chain.is_of_root() && self.members().chain(&node).is_some_and(is_of_admin) {
                     return self.drops.count(DropReason::Authority);
                 }
@@ -80,7 +83,10 @@ impl Node {
                     let candidates = self.announced_candidates(node);
                     self.refresh_peer(node, &candidates, now);
                 } else if self.members().outranks(&chain, self.members().own()) {
-                    self.with_membership(|membership, context| membership.adopt(chain, context, now), now);
+                    self.with_membership(
+                        |membership, context| membership.adopt(chain, context, now),
+                        now,
+                    );
                 }
             }
         }
@@ -107,7 +113,10 @@ impl Node {
     }
 
     pub(in crate::node) fn apply_guest_removals(&mut self, now: Instant) {
-        self.with_naming(|naming, context| naming.handle_guest_removals(context, now), now);
+        self.with_naming(
+            |naming, context| naming.handle_guest_removals(context, now),
+            now,
+        );
     }
 
     /// Applies a lease that has become the latest for its key.
@@ -118,13 +127,20 @@ impl Node {
         must_be_written: bool,
         now: Instant,
     ) {
-        let names_changed =
-            self.with_naming(|naming, context| naming.handle_record(record, content, context, now), now);
+        let names_changed = self.with_naming(
+            |naming, context| naming.handle_record(record, content, context, now),
+            now,
+        );
         if names_changed || must_be_written {
             // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
             let body = record.body();
-            let is_our_attestation = body.kind == Kind::Attestation && body.owner == self.identity.node();
-            let write_at = if is_our_attestation { now } else { now + LEASES_DELAY };
+            let is_our_attestation =
+                body.kind == Kind::Attestation && body.owner == self.identity.node();
+            let write_at = if is_our_attestation {
+                now
+            } else {
+                now + LEASES_DELAY
+            };
             self.files.write_by(StateFile::Leases, write_at);
         }
     }
@@ -137,18 +153,28 @@ impl Node {
         } else if key.kind == Kind::ForwardingFaults {
             self.with_naming(|naming, context| naming.announce_faults(context), now);
         } else {
-            self.with_naming(|naming, context| naming.handle_own_lease(key, context, now), now);
+            self.with_naming(
+                |naming, context| naming.handle_own_lease(key, context, now),
+                now,
+            );
         }
     }
 
     /// Drops the leases and advertised routes of a node that is no longer a member.
     pub(in crate::node) fn forget_offers(&mut self, node: NodeId, now: Instant) {
-        self.directory.forget(&Key { kind: Kind::Routes, owner: node, name: String::new() });
+        self.directory.forget(&Key {
+            kind: Kind::Routes,
+            owner: node,
+            name: String::new(),
+        });
         self.directory.forget_owner(Kind::ForwardingFaults, node);
         for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
             self.directory.forget_owner(kind, node);
         }
-        self.with_naming(|naming, context| naming.handle_removal(node, context, now), now);
+        self.with_naming(
+            |naming, context| naming.handle_removal(node, context, now),
+            now,
+        );
     }
 
     /// Applies reissued credentials again for a revoked or demoted admin and all nodes whose credentials it has signed,
@@ -156,12 +182,23 @@ impl Node {
     /// received that.
     pub(in crate::node) fn reapply_credentials_signed_by(&mut self, admin: NodeId, now: Instant) {
         let chains = self.members().chains_signed_by(admin);
-        let nodes = chains.iter().map(|chain| chain.claims().node).chain([admin]);
+        let nodes = chains
+            .iter()
+            .map(|chain| chain.claims().node)
+            .chain([admin]);
         let signed: BTreeSet<String> = nodes.map(|node| node.to_string()).collect();
         let of_others = |key: &Key| key.owner != admin && signed.contains(&key.name);
-        let held = self.directory.registry().of_kind(Kind::Reissue).filter(|record| of_others(&record.key()));
-        let contents: Vec<_> = held.filter_map(|record| record.content(&self.members().id()).ok()).collect();
-        contents.into_iter().for_each(|content| self.apply(content, now));
+        let held = self
+            .directory
+            .registry()
+            .of_kind(Kind::Reissue)
+            .filter(|record| of_others(&record.key()));
+        let contents: Vec<_> = held
+            .filter_map(|record| record.content(&self.members().id()).ok())
+            .collect();
+        contents
+            .into_iter()
+            .for_each(|content| self.apply(content, now));
     }
 
     pub(in crate::node) fn refresh_peers(&mut self, now: Instant) {
@@ -174,14 +211,20 @@ impl Node {
 
     /// Adds a node to the peers, or removes it if it was revoked.
     fn refresh_peer(&mut self, node: NodeId, candidates: &[Candidate], now: Instant) {
-        let Some(chain) = self.members().chain(&node) else { return };
+        let Some(chain) = self.members().chain(&node) else {
+            return;
+        };
         let noise_key = chain.claims().noise_key;
         if self.members().is_revoked(chain) {
             self.evict(node, now);
             return;
         }
         self.with_peering(
-            |peering, context| peering.roster.handle_member(node, noise_key, candidates, context, now),
+            |peering, context| {
+                peering
+                    .roster
+                    .handle_member(node, noise_key, candidates, context, now)
+            },
             now,
         );
         self.report_listing(node, now);
@@ -189,19 +232,33 @@ impl Node {
 
     fn announced_candidates(&self, node: NodeId) -> Vec<Candidate> {
         let network = self.members().id();
-        announced_candidates(&node, &self.transport.peers, self.directory.registry(), &network)
+        announced_candidates(
+            &node,
+            &self.transport.peers,
+            self.directory.registry(),
+            &network,
+        )
     }
 
     /// Deletes the epochs that a node has signed as an admin.
     fn forget_epochs(&mut self, node: NodeId, now: Instant) {
-        if self.directory.registry().of_owner(Kind::Epoch, node).next().is_some() {
+        if self
+            .directory
+            .registry()
+            .of_owner(Kind::Epoch, node)
+            .next()
+            .is_some()
+        {
             self.directory.forget_owner(Kind::Epoch, node);
             self.handle_epoch_records(now);
         }
     }
 
     pub(in crate::node) fn handle_epoch_records(&mut self, now: Instant) {
-        self.with_membership(|membership, context| membership.handle_epoch_records(context, now), now);
+        self.with_membership(
+            |membership, context| membership.handle_epoch_records(context, now),
+            now,
+        );
     }
 
     pub(in crate::node) fn evict_revoked(&mut self, now: Instant) {
@@ -218,7 +275,11 @@ impl Node {
         }
         // Its link state is no longer accepted, so drop it too. Nodes that received the revocation first never had it,
         // and records would differ forever.
-        self.directory.forget(&Key { kind: Kind::LinkState, owner: node, name: String::new() });
+        self.directory.forget(&Key {
+            kind: Kind::LinkState,
+            owner: node,
+            name: String::new(),
+        });
         self.directory.forget(&key_of_report(node));
         self.directory.forget_owner(Kind::MachineReport, node);
         self.directory.forget_owner(Kind::Sightings, node);
@@ -228,9 +289,13 @@ impl Node {
         self.forget_offers(node, now);
         self.forget_epochs(node, now);
         if self.transport.peers.contains_key(&node) {
-            self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
+            self.with_peering(
+                |peering, context| peering.forget_peer(&node, context.transport, now),
+                now,
+            );
             let name = self.name_of(&node);
-            self.outputs.push_back(Output::Event(Event::Revoked(node, name)));
+            self.outputs
+                .push_back(Output::Event(Event::Revoked(node, name)));
             self.publish_tables();
         }
     }
@@ -246,7 +311,11 @@ pub(crate) fn announced_candidates(
     if let Some(peer) = peers.get(node) {
         return peer.paths.candidates.announced().to_vec();
     }
-    let key = Key { kind: Kind::Member, owner: *node, name: String::new() };
+    let key = Key {
+        kind: Kind::Member,
+        owner: *node,
+        name: String::new(),
+    };
     match registry.get(&key).map(|record| record.content(network)) {
         Some(Ok(Content::Member { candidates, .. })) => candidates,
         _ => vec![],

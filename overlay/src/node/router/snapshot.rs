@@ -41,8 +41,11 @@ impl Node {
             self.naming.outdate_zone();
             self.access.outdate_inventory();
         }
-        let mut tables =
-            self.peering.tables(self.tables.routes.clone(), &self.membership, &mut self.transport);
+        let mut tables = self.peering.tables(
+            self.tables.routes.clone(),
+            &self.membership,
+            &mut self.transport,
+        );
         self.add_filters(&mut tables);
         tables.inbound_filter = self.access_mut().inbound_filter();
         self.tables.are_old = false;
@@ -58,8 +61,12 @@ impl Node {
     /// Builds the workers' routes, and reports the changes that concern the host.
     fn build_routes(&mut self) -> Routes {
         let mut routes = self.member_routes();
-        let context =
-            naming::Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+        let context = naming::Context::new(
+            &self.membership,
+            &self.directory,
+            &self.peering,
+            &self.transport.peers,
+        );
         let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, context);
         self.outputs.extend(events.into_iter().map(Output::Event));
         self.outputs.extend(host.map(Output::Routes));
@@ -73,26 +80,48 @@ impl Node {
             return routes;
         }
         let own = self.claims();
-        routes.own = self.naming().host_addresses().own.iter().map(IpNet::addr).collect();
+        routes.own = self
+            .naming()
+            .host_addresses()
+            .own
+            .iter()
+            .map(IpNet::addr)
+            .collect();
         // An admin can sign any address, also one outside the network's range.
-        let is_usable = |prefix: &IpNet| own.is_of_network(prefix) && self.naming.consent().grants(prefix);
+        let is_usable =
+            |prefix: &IpNet| own.is_of_network(prefix) && self.naming.consent().grants(prefix);
         for (position, guest) in self.naming().hosted_guests() {
-            let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
-            routes.guests.extend(addresses.map(|address| (address, position)));
+            let addresses = guest
+                .v4
+                .map(IpAddr::V4)
+                .into_iter()
+                .chain([IpAddr::V6(guest.v6)]);
+            routes
+                .guests
+                .extend(addresses.map(|address| (address, position)));
         }
         for guest in self.naming().guests() {
             // The IPv4 addresses of guests are in prefixes that belong to their hosts.
-            let v6 = guest.addresses().into_iter().filter(IpAddr::is_ipv6).map(IpNet::from);
+            let v6 = guest
+                .addresses()
+                .into_iter()
+                .filter(IpAddr::is_ipv6)
+                .map(IpNet::from);
             if let Some(peer) = self.transport.peers.get(&guest.host) {
                 for address in v6.filter(is_usable) {
                     routes.table.insert(address, peer.position);
                 }
             }
         }
-        for (prefix, owner) in self.members().owners().filter(|(prefix, _)| is_usable(prefix)) {
-            if let (Some(peer), Some(chain)) =
-                (self.transport.peers.get(&owner), self.members().chain(&owner))
-            {
+        for (prefix, owner) in self
+            .members()
+            .owners()
+            .filter(|(prefix, _)| is_usable(prefix))
+        {
+            if let (Some(peer), Some(chain)) = (
+                self.transport.peers.get(&owner),
+                self.members().chain(&owner),
+            ) {
                 for part in self.naming.without_removed_guests(prefix, chain.claims()) {
                     routes.table.insert(part, peer.position);
                 }

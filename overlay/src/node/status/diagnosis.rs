@@ -202,7 +202,14 @@ impl StatusQueries<'_> {
         let named = |node: NodeId| (node, self.node.name_of(&node));
         match primary.or(peer.paths.circuit()) {
             Some(Remote::Circuit(label)) => PathView::Via {
-                hops: self.node.transport.circuits.hops_of(label).into_iter().map(named).collect(),
+                hops: self
+                    .node
+                    .transport
+                    .circuits
+                    .hops_of(label)
+                    .into_iter()
+                    .map(named)
+                    .collect(),
                 is_established: primary.is_some(),
             },
             Some(remote @ (Remote::Udp { .. } | Remote::Stream(_))) => PathView::Direct { remote },
@@ -217,8 +224,13 @@ impl StatusQueries<'_> {
         let peers = &self.node.transport.peers;
         let connected = peers.values().filter(|peer| peer.is_connected());
         let remotes: Vec<Remote> = connected.filter_map(|peer| peer.paths.primary()).collect();
-        let mut addresses = remotes.iter().filter_map(|remote| remote.address()).peekable();
-        let has_stream = remotes.iter().any(|remote| matches!(remote, Remote::Stream(_)));
+        let mut addresses = remotes
+            .iter()
+            .filter_map(|remote| remote.address())
+            .peekable();
+        let has_stream = remotes
+            .iter()
+            .any(|remote| matches!(remote, Remote::Stream(_)));
         let works = |is_so: bool| if is_so { Reach::Works } else { Reach::Unknown };
         let observed = |(node, address): (&NodeId, &SocketAddr)| Observed {
             address: *address,
@@ -247,7 +259,11 @@ impl StatusQueries<'_> {
             tcp: works(has_stream),
             ipv6: Ipv6View {
                 has_address: reachability.advertised.iter().any(is_global_ipv6),
-                reach: works(addresses.filter_map(Candidate::new).any(|remote| is_global_ipv6(&remote))),
+                reach: works(
+                    addresses
+                        .filter_map(Candidate::new)
+                        .any(|remote| is_global_ipv6(&remote)),
+                ),
             },
             anchors: peers
                 .anchors(self.node.peering.link_states.topology())
@@ -271,12 +287,21 @@ impl StatusQueries<'_> {
             nodes.extend((url.server().port == STREAM_PORT).then_some(node));
         }
         for (node, state) in self.node.peering.link_states.topology().states() {
-            let revisions = self.node.transport.peers.get(node).and_then(|peer| peer.revisions);
-            let has_tls = revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
+            let revisions = self
+                .node
+                .transport
+                .peers
+                .get(node)
+                .and_then(|peer| peer.revisions);
+            let has_tls =
+                revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
             nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
         }
         nodes.retain(|node| {
-            self.node.members().chain(node).is_some_and(|chain| !chain.claims().roles.is_public())
+            self.node
+                .members()
+                .chain(node)
+                .is_some_and(|chain| !chain.claims().roles.is_public())
         });
         nodes.iter().map(|node| self.node.name_of(node)).collect()
     }
@@ -284,9 +309,15 @@ impl StatusQueries<'_> {
     /// Explains how a node is reached. `None` for ourselves and for nodes that have never been members.
     #[must_use]
     pub fn why(self, node: &NodeId, now: Instant) -> Option<Why> {
-        let view = self.view(now).peers.into_iter().find(|peer| peer.node == *node)?;
+        let view = self
+            .view(now)
+            .peers
+            .into_iter()
+            .find(|peer| peer.node == *node)?;
         let peer = self.node.transport.peers.get(node);
-        let targets = peer.map(|peer| peer.paths.candidates.targets()).unwrap_or_default();
+        let targets = peer
+            .map(|peer| peer.paths.candidates.targets())
+            .unwrap_or_default();
         let netcheck = self.netcheck(now);
         let topology = self.node.peering.link_states.topology();
         let theirs = Side {
@@ -312,9 +343,16 @@ impl StatusQueries<'_> {
         let (mut attempts, next_handshake) =
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
         let escalation = peer.map(|peer| &peer.punching.escalation);
-        attempts.extend(escalation.into_iter().flat_map(|escalation| punch_attempts(escalation, now)));
-        let is_relayed = matches!(view.path, PathView::Via { .. }) && view.shaping.diversion.is_none();
-        let next_punch = escalation.filter(|_| is_relayed).and_then(nat::Escalation::next_try);
+        attempts.extend(
+            escalation
+                .into_iter()
+                .flat_map(|escalation| punch_attempts(escalation, now)),
+        );
+        let is_relayed =
+            matches!(view.path, PathView::Via { .. }) && view.shaping.diversion.is_none();
+        let next_punch = escalation
+            .filter(|_| is_relayed)
+            .and_then(nat::Escalation::next_try);
         let next_try = next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)));
         let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
             Some(problem) => advice::for_problem(&problem),
@@ -357,14 +395,21 @@ fn choice_reason(shaping: &ShapingView) -> Option<String> {
             )
         }
         (Some(Diversion::Stall), _) => "the usual path has stopped answering".to_owned(),
-        (None, ShapingState::On(paths @ 2..)) => format!("packets are spread over {paths} combined uplinks"),
+        (None, ShapingState::On(paths @ 2..)) => {
+            format!("packets are spread over {paths} combined uplinks")
+        }
         (None, _) => return None,
     })
 }
 
 /// All initiations since the session was lost, as one attempt; and the time until the next one.
 fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Option<Duration>) {
-    let ConnectState::Handshaking { attempts, since, next } = peer.connect_state else {
+    let ConnectState::Handshaking {
+        attempts,
+        since,
+        next,
+    } = peer.connect_state
+    else {
         return (vec![], None);
     };
     let took = now.saturating_duration_since(since);
@@ -376,12 +421,19 @@ fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, 
         result: "no answer yet".to_owned(),
         ago: took,
     };
-    let attempts = if attempt.probes > 0 { vec![attempt] } else { vec![] };
+    let attempts = if attempt.probes > 0 {
+        vec![attempt]
+    } else {
+        vec![]
+    };
     (attempts, Some(next.saturating_duration_since(now)))
 }
 
 /// Attempts at hole punching, latest first.
-fn punch_attempts(escalation: &nat::Escalation, now: Instant) -> impl Iterator<Item = WhyAttempt> + '_ {
+fn punch_attempts(
+    escalation: &nat::Escalation,
+    now: Instant,
+) -> impl Iterator<Item = WhyAttempt> + '_ {
     escalation.history().rev().map(move |attempt| WhyAttempt {
         strategy: attempt.strategy.to_string(),
         probes: attempt.probes,

@@ -57,7 +57,13 @@ impl StatusQueries<'_> {
             profile: state.profile,
             links: BTreeMap::new(),
         };
-        let others = self.node.peering.link_states.topology().states().filter(|(node, _)| **node != own.node);
+        let others = self
+            .node
+            .peering
+            .link_states
+            .topology()
+            .states()
+            .filter(|(node, _)| **node != own.node);
         let mut nodes: Vec<MeshNode> = others.map(advertised).collect();
         // Prefer anchors, because they connect the others.
         nodes.sort_by_cached_key(|node| (!node.is_anchor, node.name.clone(), node.node));
@@ -75,10 +81,18 @@ impl StatusQueries<'_> {
         let shown: BTreeSet<NodeId> = nodes.iter().map(|node| node.node).collect();
         let mut links = self.links_of_others(&shown);
         // For our own links only our own measurements count.
-        for (other, ms) in
-            self.node.transport.peers.links().into_iter().filter(|(other, _)| shown.contains(other))
+        for (other, ms) in self
+            .node
+            .transport
+            .peers
+            .links()
+            .into_iter()
+            .filter(|(other, _)| shown.contains(other))
         {
-            links.insert((own.min(other), own.max(other)), Duration::from_millis(ms.into()));
+            links.insert(
+                (own.min(other), own.max(other)),
+                Duration::from_millis(ms.into()),
+            );
         }
         let mut ends: BTreeMap<NodeId, BTreeMap<NodeId, Duration>> = BTreeMap::new();
         for ((a, b), round_trip) in links {
@@ -93,13 +107,21 @@ impl StatusQueries<'_> {
     /// Links between other nodes, with the lower id first.
     fn links_of_others(self, shown: &BTreeSet<NodeId>) -> BTreeMap<(NodeId, NodeId), Duration> {
         let own = self.node.identity.node();
-        let by_prefix: BTreeMap<u64, NodeId> =
-            shown.iter().filter(|node| **node != own).map(|node| (prefix_of(node), *node)).collect();
+        let by_prefix: BTreeMap<u64, NodeId> = shown
+            .iter()
+            .filter(|node| **node != own)
+            .map(|node| (prefix_of(node), *node))
+            .collect();
         let mut links = BTreeMap::new();
         let states = self.node.peering.link_states.topology().states();
         for (node, state) in states.filter(|(node, _)| shown.contains(*node)) {
-            let advertised = state.links.iter().filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
-            for (other, link) in advertised.filter(|(other, _)| other != node && !self.denies(other, node)) {
+            let advertised = state
+                .links
+                .iter()
+                .filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
+            for (other, link) in
+                advertised.filter(|(other, _)| other != node && !self.denies(other, node))
+            {
                 let round_trip = Duration::from_millis(link.round_trip_ms.into());
                 links.insert((*node.min(&other), *node.max(&other)), round_trip);
             }
@@ -113,8 +135,17 @@ impl StatusQueries<'_> {
             state.links.len() < LINKS_ADVERTISED_MAX
                 && state.links.iter().all(|link| link.node != prefix_of(other))
         };
-        self.node.peering.connections.is_full_mesh(&self.node.transport.peers)
-            && self.node.peering.link_states.topology().state(node).is_some_and(denies)
+        self.node
+            .peering
+            .connections
+            .is_full_mesh(&self.node.transport.peers)
+            && self
+                .node
+                .peering
+                .link_states
+                .topology()
+                .state(node)
+                .is_some_and(denies)
     }
 }
 
@@ -127,7 +158,9 @@ mod tests {
 
     fn ends(view: &MeshView, node: NodeId) -> Vec<NodeId> {
         let found = view.nodes.iter().find(|shown| shown.node == node);
-        found.map(|shown| shown.links.keys().copied().collect()).unwrap_or_default()
+        found
+            .map(|shown| shown.links.keys().copied().collect())
+            .unwrap_or_default()
     }
 
     #[test]
@@ -136,7 +169,13 @@ mod tests {
         lab.run(MINUTE);
         let [a, b, c] = [0, 1, 2].map(|at| lab.id(at));
         let view = lab.machines[0].node.status().mesh();
-        assert_eq!(view.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
+        assert_eq!(
+            view.nodes
+                .iter()
+                .map(|node| node.name.as_str())
+                .collect::<Vec<_>>(),
+            ["a", "b", "c"]
+        );
         for (node, mut others) in [(a, [b, c]), (b, [a, c]), (c, [a, b])] {
             others.sort();
             assert_eq!(ends(&view, node), others);
@@ -154,11 +193,21 @@ mod tests {
         lab.run(5 * MINUTE);
         let view = lab.machines[0].node.status().mesh();
         assert_eq!(ends(&view, a), [c]);
-        assert_eq!(ends(&view, b), [], "the links of a silent peer must be hidden");
+        assert_eq!(
+            ends(&view, b),
+            [],
+            "the links of a silent peer must be hidden"
+        );
         lab.command(0, |node, now| node.revoke("b", now)).unwrap();
         lab.run(MINUTE);
         let view = lab.machines[0].node.status().mesh();
-        assert_eq!(view.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>(), ["a", "c"]);
+        assert_eq!(
+            view.nodes
+                .iter()
+                .map(|node| node.name.as_str())
+                .collect::<Vec<_>>(),
+            ["a", "c"]
+        );
     }
 
     #[test]
@@ -180,7 +229,10 @@ mod tests {
             node.take_link_state(NodeId(id), state, now);
         }
         let view = node.status().mesh();
-        assert_eq!((view.nodes.len(), view.left_out), (MESH_SHOWN_MAX, 301 - MESH_SHOWN_MAX));
+        assert_eq!(
+            (view.nodes.len(), view.left_out),
+            (MESH_SHOWN_MAX, 301 - MESH_SHOWN_MAX)
+        );
         assert!(view.nodes.iter().any(|shown| shown.is_anchor));
     }
 }

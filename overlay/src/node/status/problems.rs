@@ -36,8 +36,11 @@ impl StatusQueries<'_> {
         problems.extend(self.refusals(now));
         problems.extend(self.revision_mismatches());
         problems.extend(clock_mismatches(peers));
-        problems
-            .extend(node.membership.withheld_epoch(now).map(|epoch| Problem::NetworkKeyMissing { epoch }));
+        problems.extend(
+            node.membership
+                .withheld_epoch(now)
+                .map(|epoch| Problem::NetworkKeyMissing { epoch }),
+        );
 
         // Names and routes.
         if node.directory.registry().overflows() {
@@ -55,20 +58,34 @@ impl StatusQueries<'_> {
     fn own_clock(self, peers: &[PeerView], now: Instant) -> Option<Problem> {
         let issued_s = self.node.claims().not_before_s;
         let early_s = issued_s.saturating_sub(self.node.clock.system_s(now));
-        let is_confirmed =
-            peers.iter().filter_map(|peer| peer.clock_ahead_s).any(|ahead_s| !is_apart(ahead_s));
-        (early_s > CLOCK_SKEW_S && !is_confirmed).then_some(Problem::ClockBeforeCredentials { early_s })
+        let is_confirmed = peers
+            .iter()
+            .filter_map(|peer| peer.clock_ahead_s)
+            .any(|ahead_s| !is_apart(ahead_s));
+        (early_s > CLOCK_SKEW_S && !is_confirmed)
+            .then_some(Problem::ClockBeforeCredentials { early_s })
     }
 
     /// Warns of the expiry date of our credential. It matters only to peers before [`Revision::FIFTH`].
     fn expiry(self, peers: &[PeerView], now: Instant) -> Option<Problem> {
         let own = self.node.members().own();
-        let expires_s = own.admin().into_iter().chain([own.claims()]).map(|claims| claims.expires_s).min()?;
+        let expires_s = own
+            .admin()
+            .into_iter()
+            .chain([own.claims()])
+            .map(|claims| claims.expires_s)
+            .min()?;
         let left_s = expires_s.checked_sub(self.node.network_s(now))?;
 
-        let is_old =
-            |peer: &&PeerView| peer.revisions.is_some_and(|theirs| theirs.highest() < Revision::FIFTH);
-        let machines: Vec<String> = peers.iter().filter(is_old).map(|peer| peer.name.to_string()).collect();
+        let is_old = |peer: &&PeerView| {
+            peer.revisions
+                .is_some_and(|theirs| theirs.highest() < Revision::FIFTH)
+        };
+        let machines: Vec<String> = peers
+            .iter()
+            .filter(is_old)
+            .map(|peer| peer.name.to_string())
+            .collect();
 
         let is_urgent =
             left_s < EXPIRY_WARNING_S && !machines.is_empty() && !self.node.membership.is_public();
@@ -77,9 +94,20 @@ impl StatusQueries<'_> {
 
     /// Machines that run with the same keys at the same time.
     fn duplicates(self, now: Instant) -> Vec<Problem> {
-        let own = self.node.membership.has_duplicate(now).then_some(Problem::OwnKeysDuplicated);
-        let copied = self.node.transport.peers.values().filter(|peer| peer.runs.has_duplicate(now));
-        let of_peers = copied.map(|peer| Problem::PeerKeysDuplicated { machine: self.name(peer) });
+        let own = self
+            .node
+            .membership
+            .has_duplicate(now)
+            .then_some(Problem::OwnKeysDuplicated);
+        let copied = self
+            .node
+            .transport
+            .peers
+            .values()
+            .filter(|peer| peer.runs.has_duplicate(now));
+        let of_peers = copied.map(|peer| Problem::PeerKeysDuplicated {
+            machine: self.name(peer),
+        });
         own.into_iter().chain(of_peers).collect()
     }
 
@@ -90,8 +118,14 @@ impl StatusQueries<'_> {
         for peer in self.node.transport.peers.values() {
             match peer.refusal {
                 Some(HandshakeRefusal::Revoked) => revoked.push(self.name(peer)),
-                Some(HandshakeRefusal::Expired | HandshakeRefusal::NotYetValid) => outdated.push(peer),
-                Some(HandshakeRefusal::Revision | HandshakeRefusal::Stale | HandshakeRefusal::Duplicate)
+                Some(HandshakeRefusal::Expired | HandshakeRefusal::NotYetValid) => {
+                    outdated.push(peer)
+                }
+                Some(
+                    HandshakeRefusal::Revision
+                    | HandshakeRefusal::Stale
+                    | HandshakeRefusal::Duplicate,
+                )
                 | None => {}
             }
         }
@@ -102,7 +136,11 @@ impl StatusQueries<'_> {
         }
         if let Some(first) = outdated.first() {
             let machines = outdated.iter().map(|peer| self.name(peer)).collect();
-            let ahead_s = self.node.clock().clock_ahead_s(first, now).filter(|ahead_s| is_apart(*ahead_s));
+            let ahead_s = self
+                .node
+                .clock()
+                .clock_ahead_s(first, now)
+                .filter(|ahead_s| is_apart(*ahead_s));
             problems.push(Problem::CredentialsRejected { machines, ahead_s });
         }
         problems
@@ -110,7 +148,9 @@ impl StatusQueries<'_> {
 
     /// The problem of a peer that has no session because of its revisions.
     pub(super) fn revision_mismatch(self, peer: &Peer, now: Instant) -> Option<Problem> {
-        if peer.state(now) == PeerState::Connected || peer.refusal != Some(HandshakeRefusal::Revision) {
+        if peer.state(now) == PeerState::Connected
+            || peer.refusal != Some(HandshakeRefusal::Revision)
+        {
             return None;
         }
         Some(self.no_common_revision(vec![self.name(peer)], peer.revisions?))
@@ -126,13 +166,24 @@ impl StatusQueries<'_> {
                 apart.entry(theirs).or_default().push(self.name(peer));
             }
         }
-        apart.into_iter().map(|(theirs, machines)| self.no_common_revision(machines, theirs)).collect()
+        apart
+            .into_iter()
+            .map(|(theirs, machines)| self.no_common_revision(machines, theirs))
+            .collect()
     }
 
     fn no_common_revision(self, machines: Vec<String>, theirs: Revisions) -> Problem {
-        let ours = self.node.members().usable(self.node.peering.initiator.revisions);
-        let [theirs, ours] = [theirs, ours].map(|range| [range.lowest().number(), range.highest().number()]);
-        Problem::NoCommonRevision { machines, theirs, ours }
+        let ours = self
+            .node
+            .members()
+            .usable(self.node.peering.initiator.revisions);
+        let [theirs, ours] =
+            [theirs, ours].map(|range| [range.lowest().number(), range.highest().number()]);
+        Problem::NoCommonRevision {
+            machines,
+            theirs,
+            ours,
+        }
     }
 
     /// Names that we publish under although they belong to other nodes: one problem for each owner, and one for names
@@ -142,7 +193,9 @@ impl StatusQueries<'_> {
         let mut of_machines = vec![];
         for (name, name_status) in self.node.naming.name_statuses() {
             match name_status {
-                NameStatus::Taken(holder) => holders.entry(holder).or_default().push(name.to_string()),
+                NameStatus::Taken(holder) => {
+                    holders.entry(holder).or_default().push(name.to_string())
+                }
                 NameStatus::NodeName(_) => of_machines.push(name.to_string()),
                 NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) => {}
             }
@@ -150,8 +203,10 @@ impl StatusQueries<'_> {
 
         let mut problems = vec![];
         for (holder, names) in holders {
-            problems
-                .push(Problem::ServiceNameTaken { names, holder: self.node.name_of(&holder).to_string() });
+            problems.push(Problem::ServiceNameTaken {
+                names,
+                holder: self.node.name_of(&holder).to_string(),
+            });
         }
         if !of_machines.is_empty() {
             problems.push(Problem::ServiceNamedLikeMachine { names: of_machines });
@@ -166,8 +221,9 @@ impl StatusQueries<'_> {
 
 /// Connected peers whose clocks differ from ours by more than credentials tolerate.
 fn clock_mismatches(peers: &[PeerView]) -> Option<Problem> {
-    let is_affected =
-        |peer: &&PeerView| peer.state == PeerState::Connected && peer.clock_ahead_s.is_some_and(is_apart);
+    let is_affected = |peer: &&PeerView| {
+        peer.state == PeerState::Connected && peer.clock_ahead_s.is_some_and(is_apart)
+    };
     let affected: Vec<&PeerView> = peers.iter().filter(is_affected).collect();
 
     let ahead_s = affected.first()?.clock_ahead_s?;

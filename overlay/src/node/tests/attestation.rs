@@ -29,13 +29,22 @@ fn add_admin(lab: &mut Lab, called: &str) -> usize {
 /// Claims `web` like a malicious node, although another node holds it.
 fn claim_anyway(lab: &mut Lab, at: usize) {
     let node = lab.id(at);
-    let content = Content::Claim { node, name: name("web"), sharing: Sharing::Owner };
+    let content = Content::Claim {
+        node,
+        name: name("web"),
+        sharing: Sharing::Owner,
+    };
     let key = key_of_claim(node, &name("web"));
-    lab.command(at, |node, now| node.publish_lease(&content, &key, TTL_S_MAX, BTreeMap::new(), now));
+    lab.command(at, |node, now| {
+        node.publish_lease(&content, &key, TTL_S_MAX, BTreeMap::new(), now)
+    });
 }
 
 fn unpublish(lab: &mut Lab, at: usize) {
-    lab.command(at, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
+    lab.command(at, |node, now| {
+        node.naming_mut().unpublish(&name("web"), None, now)
+    })
+    .unwrap();
 }
 
 /// The owner of `web` and the basis of its claim, as a machine sees them.
@@ -52,7 +61,8 @@ fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
 /// Whether all running machines see this holder.
 fn all_see(lab: &Lab, holder: usize, basis: OwnershipBasis) -> bool {
     let up = (0..lab.machines.len()).filter(|at| lab.machines[*at].is_up);
-    up.into_iter().all(|at| held(lab, at) == Some((lab.id(holder), basis)))
+    up.into_iter()
+        .all(|at| held(lab, at) == Some((lab.id(holder), basis)))
 }
 
 /// The attestations that a machine holds, as signer, name and attested node. Tombstones are omitted.
@@ -62,7 +72,11 @@ fn attestations(lab: &Lab, at: usize) -> Vec<(NodeId, Name, NodeId)> {
         Ok(Content::Attestation { by, node, name }) => Some((by, name, node)),
         _ => None,
     };
-    node.directory.registry().of_kind(Kind::Attestation).filter_map(said).collect()
+    node.directory
+        .registry()
+        .of_kind(Kind::Attestation)
+        .filter_map(said)
+        .collect()
 }
 
 #[test]
@@ -76,7 +90,10 @@ fn an_older_member_does_not_take_an_attested_name() {
     claim_anyway(&mut lab, 1);
     for _ in 0..30 {
         lab.run(SECOND);
-        assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the attested owner must never lose the name");
+        assert!(
+            all_see(&lab, 2, OwnershipBasis::Attested),
+            "the attested owner must never lose the name"
+        );
     }
     let c = lab.id(2);
     assert!((0..3).all(|at| seen(&lab, at) == Some((c, vec![c]))));
@@ -106,11 +123,17 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     lab.run(3 * HOUR);
     claim_anyway(&mut lab, 1);
     lab.run(2 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the attestation must outlast the admin's absence");
+    assert!(
+        all_see(&lab, 2, OwnershipBasis::Attested),
+        "the attestation must outlast the admin's absence"
+    );
     lab.run(60 * SECOND);
     lab.restart(0);
     lab.run(60 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the attestation must survive the admin's return");
+    assert!(
+        all_see(&lab, 2, OwnershipBasis::Attested),
+        "the attestation must survive the admin's return"
+    );
     (1..3).for_each(|at| lab.restart(at));
     lab.run(60 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
@@ -122,7 +145,10 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     lab.run(60 * SECOND);
     (1..3).for_each(|at| lab.restart(at));
     lab.run(20 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "all members must have persisted the attestation");
+    assert!(
+        all_see(&lab, 2, OwnershipBasis::Attested),
+        "all members must have persisted the attestation"
+    );
 }
 
 #[test]
@@ -149,7 +175,10 @@ fn a_withdrawn_name_is_free_at_once_and_attested_for_its_next_owner() {
     assert!(all_see(&lab, 1, OwnershipBasis::Attested));
     claim_anyway(&mut lab, 2);
     lab.run(6 * SECOND);
-    assert!(all_see(&lab, 1, OwnershipBasis::Attested), "the former owner must not regain the name");
+    assert!(
+        all_see(&lab, 1, OwnershipBasis::Attested),
+        "the former owner must not regain the name"
+    );
     let a = lab.id(0);
     let b = lab.id(1);
     assert!(
@@ -172,7 +201,10 @@ fn an_attestation_ends_with_its_claim() {
     lab.run(HOUR + 30 * SECOND);
     assert!((0..2).all(|at| held(&lab, at).is_none()));
     lab.run(90 * SECOND);
-    assert!((0..2).all(|at| attestations(&lab, at).is_empty()), "the crashed owner's lease has ended");
+    assert!(
+        (0..2).all(|at| attestations(&lab, at).is_empty()),
+        "the crashed owner's lease has ended"
+    );
 }
 
 #[test]
@@ -190,7 +222,10 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
         "the second admin must not attest the name again"
     );
     lab.machines[0].is_up = false;
-    let db = PublishedService { name: name("db"), ..web() };
+    let db = PublishedService {
+        name: name("db"),
+        ..web()
+    };
     publish(&mut lab, 2, db).unwrap();
     lab.run(20 * SECOND);
     lab.restart(0);
@@ -230,21 +265,31 @@ fn the_older_admins_attestation_wins_after_a_partition() {
 fn a_member_at_its_claim_limit_leaves_room_for_others() {
     let mut lab = lab();
     for n in 0..OWNER_CLAIMS_MAX {
-        let service = PublishedService { name: name(&format!("a{n}")), ..web() };
-        lab.command(1, |node, now| node.naming_mut().publish(service, now)).unwrap();
+        let service = PublishedService {
+            name: name(&format!("a{n}")),
+            ..web()
+        };
+        lab.command(1, |node, now| node.naming_mut().publish(service, now))
+            .unwrap();
     }
     lab.run(30 * SECOND);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
-    let of = |node| attestations(&lab, 0).iter().filter(|(.., of)| *of == node).count();
+    let of = |node| {
+        attestations(&lab, 0)
+            .iter()
+            .filter(|(.., of)| *of == node)
+            .count()
+    };
     assert_eq!((of(lab.id(1)), of(lab.id(2))), (ATTESTATIONS_PER_CLAIM, 1));
 }
 
 #[test]
 fn delegated_names_are_not_attested() {
     let mut lab = lab();
-    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now)).unwrap();
+    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now))
+        .unwrap();
     lab.run(2 * SECOND);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
@@ -266,7 +311,10 @@ fn an_isolated_admin_attests_nothing() {
     lab.machines[0].files.remove(&StateFile::Leases);
     lab.lose = Box::new(|_| true);
     lab.restart(0);
-    lab.command(0, |node, now| node.naming_mut().publish_configured(web(), now)).unwrap();
+    lab.command(0, |node, now| {
+        node.naming_mut().publish_configured(web(), now)
+    })
+    .unwrap();
     lab.run(900 * SECOND);
     assert_eq!(
         held(&lab, 0),
@@ -287,11 +335,24 @@ fn only_admins_attest() {
     lab.run(6 * SECOND);
     claim_anyway(&mut lab, 1);
     let b = lab.id(1);
-    let content = Content::Attestation { by: b, node: b, name: name("web") };
-    let lease = wire::record::Lease { sequence: 1, not_before_s: 1, ttl_s: 0, labels: BTreeMap::new() };
-    let record = content.sign_lease(lease, &lab.machines[1].identity().signing).unwrap();
+    let content = Content::Attestation {
+        by: b,
+        node: b,
+        name: name("web"),
+    };
+    let lease = wire::record::Lease {
+        sequence: 1,
+        not_before_s: 1,
+        ttl_s: 0,
+        labels: BTreeMap::new(),
+    };
+    let record = content
+        .sign_lease(lease, &lab.machines[1].identity().signing)
+        .unwrap();
     let before = lab.drops(0, DropReason::Record);
-    lab.command(0, |node, now| node.consume_record(record.bytes(), None, Some(b), now));
+    lab.command(0, |node, now| {
+        node.consume_record(record.bytes(), None, Some(b), now)
+    });
     assert_eq!(lab.drops(0, DropReason::Record), before + 1);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
 }
@@ -303,11 +364,24 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     publish(&mut lab, 1, web()).unwrap();
     lab.run(10 * SECOND);
     let key = key_of_attestation(lab.id(0), &name("web"));
-    let old = lab.machines[0].node.directory.registry().get(&key).unwrap().clone();
+    let old = lab.machines[0]
+        .node
+        .directory
+        .registry()
+        .get(&key)
+        .unwrap()
+        .clone();
     unpublish(&mut lab, 1);
     // Wait until all nodes have forgotten the tombstone.
     lab.run(2 * HOUR + 60 * SECOND);
-    assert!((0..4).all(|at| lab.machines[at].node.directory.registry().next_sequence(&key) == 1));
+    assert!((0..4).all(|at| {
+        lab.machines[at]
+            .node
+            .directory
+            .registry()
+            .next_sequence(&key)
+            == 1
+    }));
     lab.machines[0].is_up = false;
     publish(&mut lab, 2, web()).unwrap();
     lab.run(30 * SECOND);
@@ -318,13 +392,21 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     );
     claim_anyway(&mut lab, 1);
     let b = lab.id(1);
-    lab.command(d, |node, now| node.consume_record(old.bytes(), None, Some(b), now));
+    lab.command(d, |node, now| {
+        node.consume_record(old.bytes(), None, Some(b), now)
+    });
     lab.restart(0);
     lab.run(60 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the first admin must withdraw its old attestation");
+    assert!(
+        all_see(&lab, 2, OwnershipBasis::Attested),
+        "the first admin must withdraw its old attestation"
+    );
     let now = lab.now;
     let next = lab.machines[0].node.directory.next_sequence(&key, now);
-    assert!(next > old.body().sequence, "the next sequence must exceed the replayed one");
+    assert!(
+        next > old.body().sequence,
+        "the next sequence must exceed the replayed one"
+    );
 }
 
 #[test]

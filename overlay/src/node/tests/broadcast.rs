@@ -34,11 +34,18 @@ fn udp(source: IpAddr, destination: IpAddr, ports: [u16; 2]) -> Vec<u8> {
 /// A query of a machine from port 40000 to port 1900 of a group.
 fn query(lab: &Lab, from: usize, group: &str) -> Vec<u8> {
     let group = ip(group);
-    udp(lab.mesh(from)[usize::from(group.is_ipv6())], group, [40_000, 1900])
+    udp(
+        lab.mesh(from)[usize::from(group.is_ipv6())],
+        group,
+        [40_000, 1900],
+    )
 }
 
 fn switch(lab: &mut Lab, is_on: bool) {
-    lab.command(0, |node, now| node.broadcast_mut().switch_broadcast(is_on, now)).unwrap();
+    lab.command(0, |node, now| {
+        node.broadcast_mut().switch_broadcast(is_on, now)
+    })
+    .unwrap();
     lab.run(3 * SECOND);
 }
 
@@ -53,7 +60,13 @@ fn receivers(lab: &mut Lab, packet: &[u8]) -> Vec<usize> {
     lab.run(2 * SECOND);
     let mut all = vec![];
     for (at, machine) in lab.machines.iter_mut().enumerate() {
-        all.extend(machine.tun.drain(..).filter(|got| got == packet).map(|_| at));
+        all.extend(
+            machine
+                .tun
+                .drain(..)
+                .filter(|got| got == packet)
+                .map(|_| at),
+        );
     }
     all
 }
@@ -73,15 +86,35 @@ fn ask(lab: &mut Lab, from: usize, group: &str) -> Vec<usize> {
 /// Sends a packet like a modified member, which checks nothing.
 fn force(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
     let (remote, session) = (lab.machines[to].remote, lab.session(from, to).unwrap());
-    let mut bytes = [&[0; wire::datagram::HEADER_LENGTH], packet, &[0; wire::datagram::TAG_LENGTH]].concat();
-    session.seal(crate::session::PlaintextKind::Data, &mut bytes).unwrap();
-    lab.fly(super::lab::Flight { from: lab.machines[from].remote, to: remote, bytes, ttl: None });
+    let mut bytes = [
+        &[0; wire::datagram::HEADER_LENGTH],
+        packet,
+        &[0; wire::datagram::TAG_LENGTH],
+    ]
+    .concat();
+    session
+        .seal(crate::session::PlaintextKind::Data, &mut bytes)
+        .unwrap();
+    lab.fly(super::lab::Flight {
+        from: lab.machines[from].remote,
+        to: remote,
+        bytes,
+        ttl: None,
+    });
 }
 
 fn assert_refused(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
-    assert_eq!(send(lab, from, packet), NOBODY, "the sender must drop {packet:?}");
+    assert_eq!(
+        send(lab, from, packet),
+        NOBODY,
+        "the sender must drop {packet:?}"
+    );
     force(lab, from, to, packet);
-    assert_eq!(receivers(lab, packet), NOBODY, "the receiver must drop {packet:?}");
+    assert_eq!(
+        receivers(lab, packet),
+        NOBODY,
+        "the receiver must drop {packet:?}"
+    );
 }
 
 #[test]
@@ -90,23 +123,39 @@ fn only_an_admin_switches_it_on_and_every_other_member_gets_one_copy() {
     let packet = query(&lab, 1, SSDP);
     assert_refused(&mut lab, 1, 2, &packet);
     assert_eq!(
-        lab.command(1, |node, now| node.broadcast_mut().switch_broadcast(true, now)),
+        lab.command(1, |node, now| node
+            .broadcast_mut()
+            .switch_broadcast(true, now)),
         Err(CommandError::NotAdmin)
     );
     switch(&mut lab, true);
     lab.restart(2);
     lab.run(3 * SECOND);
-    for group in [SSDP, "224.0.0.251", "255.255.255.255", "10.7.0.255", "ff02::fb", "ff05::c"] {
+    for group in [
+        SSDP,
+        "224.0.0.251",
+        "255.255.255.255",
+        "10.7.0.255",
+        "ff02::fb",
+        "ff05::c",
+    ] {
         assert_eq!(ask(&mut lab, 1, group), [0, 2], "{group}");
     }
     force(&mut lab, 1, 2, &packet);
-    assert_eq!(receivers(&mut lab, &packet), [2], "a receiver must not pass a copy on");
+    assert_eq!(
+        receivers(&mut lab, &packet),
+        [2],
+        "a receiver must not pass a copy on"
+    );
     assert!(lab.machines[1].host_routes.carries_broadcast);
     switch(&mut lab, false);
     assert!(!lab.machines[1].host_routes.carries_broadcast);
     assert_refused(&mut lab, 1, 2, &packet);
     let sentences = log::sentences(&log::log(&lab, 2)).join("\n");
-    assert!(sentences.contains("multicast on") && sentences.contains("multicast off"), "{sentences}");
+    assert!(
+        sentences.contains("multicast on") && sentences.contains("multicast off"),
+        "{sentences}"
+    );
 }
 
 #[test]
@@ -132,20 +181,35 @@ fn packets_that_configure_a_link_never_cross() {
 fn only_the_own_address_of_a_node_may_be_the_source() {
     let mut lab = switched_on(&["b", "c"]);
     let prefix = "192.168.9.0/24".parse().unwrap();
-    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: false }];
+    let offers = vec![AdvertisedRoute {
+        prefix,
+        behind: None,
+        is_masqueraded: false,
+    }];
     lab.command(1, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(SECOND);
-    lab.command(0, |node, now| node.approve_route("b", prefix, now)).unwrap();
+    lab.command(0, |node, now| node.approve_route("b", prefix, now))
+        .unwrap();
     lab.run(3 * SECOND);
     let unicast = udp(ip("192.168.9.5"), lab.mesh(0)[0], [1, 2]);
-    assert_eq!(send(&mut lab, 1, &unicast), [0], "the subnet must pass the source check");
+    assert_eq!(
+        send(&mut lab, 1, &unicast),
+        [0],
+        "the subnet must pass the source check"
+    );
     for source in [ip("192.168.9.5"), lab.mesh(2)[0], ip("10.99.0.1")] {
         assert_refused(&mut lab, 1, 0, &udp(source, ip(SSDP), [1, 2]));
     }
     let mut packet = query(&lab, 1, SSDP);
     let tables = &lab.machines[1].tables;
-    let of_guest =
-        outbound(tables, Port::Guest(0), Offload::NONE, &mut packet, &mut SegmentBatches::new(), &mut |_| {});
+    let of_guest = outbound(
+        tables,
+        Port::Guest(0),
+        Offload::NONE,
+        &mut packet,
+        &mut SegmentBatches::new(),
+        &mut |_| {},
+    );
     assert_eq!(of_guest, Outbound::Drop(DropReason::Multicast));
 }
 
@@ -156,36 +220,64 @@ fn both_ends_apply_the_policy_and_replies_may_come_from_any_port() {
     policy::publish(&mut lab, 0, rules).unwrap();
     let [a, b, c] = [0, 1, 2].map(|at| lab.mesh(at)[0]);
     let reply = udp(b, a, [50_000, 40_000]);
-    assert_eq!(send(&mut lab, 1, &reply), NOBODY, "nothing has been asked yet");
+    assert_eq!(
+        send(&mut lab, 1, &reply),
+        NOBODY,
+        "nothing has been asked yet"
+    );
 
     assert_eq!(ask(&mut lab, 0, SSDP), [1]);
-    assert_eq!(lab.drops(2, DropReason::Policy), 0, "a forbidden member must not even get the datagram");
+    assert_eq!(
+        lab.drops(2, DropReason::Policy),
+        0,
+        "a forbidden member must not even get the datagram"
+    );
     assert_eq!(send(&mut lab, 1, &reply), [0]);
-    assert_eq!(send(&mut lab, 1, &udp(b, ip(SSDP), [1900, 40_000])), [0], "a reply may go to the group");
+    assert_eq!(
+        send(&mut lab, 1, &udp(b, ip(SSDP), [1900, 40_000])),
+        [0],
+        "a reply may go to the group"
+    );
     assert_eq!(send(&mut lab, 1, &udp(b, a, [1900, 22])), NOBODY);
     assert_eq!(send(&mut lab, 2, &udp(c, a, [1900, 40_000])), NOBODY);
     assert_refused(&mut lab, 0, 1, &udp(a, ip(SSDP), [40_000, 1901]));
     assert_refused(&mut lab, 0, 2, &udp(a, ip("10.7.0.255"), [40_000, 1901]));
 
     policy::publish(&mut lab, 0, &policy::only(&[])).unwrap();
-    assert_eq!(send(&mut lab, 1, &reply), NOBODY, "a new policy must end the replies");
+    assert_eq!(
+        send(&mut lab, 1, &reply),
+        NOBODY,
+        "a new policy must end the replies"
+    );
 }
 
 #[test]
 fn the_owner_filters_or_refuses_it() {
     let mut lab = switched_on(&["b", "c"]);
-    let closed = Exposure { has_published: false, ports: ::policy::Ports::default() };
+    let closed = Exposure {
+        has_published: false,
+        ports: ::policy::Ports::default(),
+    };
     lab.command(1, |node, _| node.access_mut().handle_exposure(Some(closed)));
     assert_eq!(ask(&mut lab, 0, SSDP), [2]);
     assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     let reply = udp(lab.mesh(2)[0], lab.mesh(1)[0], [50_000, 40_000]);
-    assert_eq!(send(&mut lab, 2, &reply), NOBODY, "an admin's switch must open nothing");
-    let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
+    assert_eq!(
+        send(&mut lab, 2, &reply),
+        NOBODY,
+        "an admin's switch must open nothing"
+    );
+    let ssdp = Exposure {
+        has_published: false,
+        ports: "udp/1900".parse().unwrap(),
+    };
     lab.command(1, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
     assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     assert_eq!(send(&mut lab, 2, &reply), [1]);
 
-    lab.command(2, |node, _| node.broadcast_mut().handle_broadcast_consent(false));
+    lab.command(2, |node, _| {
+        node.broadcast_mut().handle_broadcast_consent(false)
+    });
     assert_eq!(ask(&mut lab, 1, SSDP), [0]);
     assert_eq!(ask(&mut lab, 2, SSDP), NOBODY);
 }
@@ -195,7 +287,11 @@ fn assert_stays_closed(lab: &mut Lab, [server, announced]: [u16; 2]) {
     let [a, b] = [0, 1].map(|at| lab.mesh(at)[0]);
     assert_eq!(send(lab, 0, &udp(a, ip(SSDP), [server, announced])), [1]);
     for port in [announced, 50_000] {
-        assert_eq!(send(lab, 1, &udp(b, a, [port, server])), NOBODY, "from {port} to {server}");
+        assert_eq!(
+            send(lab, 1, &udp(b, a, [port, server])),
+            NOBODY,
+            "from {port} to {server}"
+        );
     }
 }
 
@@ -203,9 +299,15 @@ fn assert_stays_closed(lab: &mut Lab, [server, announced]: [u16; 2]) {
 fn an_announcement_does_not_open_the_port_of_its_server() {
     let servers = [[17_500, 17_500], [27_015, 1900], [57_621, 57_621]];
     let mut lab = switched_on(&["b"]);
-    let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
+    let ssdp = Exposure {
+        has_published: false,
+        ports: "udp/1900".parse().unwrap(),
+    };
     lab.command(0, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
-    for ports in servers.into_iter().chain([[34_197, 34_196], [34_197, 4445]]) {
+    for ports in servers
+        .into_iter()
+        .chain([[34_197, 34_196], [34_197, 4445]])
+    {
         assert_stays_closed(&mut lab, ports);
     }
 
@@ -223,7 +325,9 @@ fn an_unknown_setting_means_off() {
     let later = |node: &mut crate::Node, now| {
         let policy = node.access().policy().clone();
         let files = ::policy::files::with(&policy.files.unwrap(), "broadcast", "on\nonly mdns\n");
-        node.access_mut().set_policy(&files, policy.history.heads(), now).unwrap();
+        node.access_mut()
+            .set_policy(&files, policy.history.heads(), now)
+            .unwrap();
     };
     lab.command(0, later);
     lab.run(3 * SECOND);
@@ -237,13 +341,30 @@ fn each_segment_of_a_superpacket_counts_for_the_rate() {
     let header = [40_000, 1900, 8 + SEGMENTS, 0].map(u16::to_be_bytes);
     let payload = [header.as_flattened(), &[0; SEGMENTS as usize]].concat();
     let mut packet = of_protocol(lab.mesh(1)[0], ip(SSDP), UDP, &payload);
-    let segments = Some(Segments { kind: SegmentKind::Udp, size: 1, headers: 28 });
-    let offload = Offload { segments, ..Offload::NONE };
+    let segments = Some(Segments {
+        kind: SegmentKind::Udp,
+        size: 1,
+        headers: 28,
+    });
+    let offload = Offload {
+        segments,
+        ..Offload::NONE
+    };
     let tables = &lab.machines[1].tables;
     let mut batches = SegmentBatches::new();
-    let outcomes =
-        (0..10).map(|_| outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut |_| {}));
-    let passed = outcomes.filter(|outcome| *outcome == Outbound::Broadcast).count() as u32;
+    let outcomes = (0..10).map(|_| {
+        outbound(
+            tables,
+            Port::Host,
+            offload,
+            &mut packet,
+            &mut batches,
+            &mut |_| {},
+        )
+    });
+    let passed = outcomes
+        .filter(|outcome| *outcome == Outbound::Broadcast)
+        .count() as u32;
     assert_eq!(passed, BROADCASTS_PER_SECOND / u32::from(SEGMENTS));
 }
 
@@ -256,12 +377,18 @@ fn both_ends_limit_the_rate() {
             lab.outbound(1, &packet);
         }
         lab.command(1, |_, _| ());
-        assert_eq!(receivers(&mut lab, &packet).len(), BROADCASTS_PER_SECOND as usize);
+        assert_eq!(
+            receivers(&mut lab, &packet).len(),
+            BROADCASTS_PER_SECOND as usize
+        );
     }
     lab.command(0, |_, _| ());
     (0..1000).for_each(|_| force(&mut lab, 1, 0, &packet));
     let accepted = receivers(&mut lab, &packet).len() as u32;
-    assert!((1..=2 * BROADCASTS_ACCEPTED_PER_SECOND).contains(&accepted), "{accepted}");
+    assert!(
+        (1..=2 * BROADCASTS_ACCEPTED_PER_SECOND).contains(&accepted),
+        "{accepted}"
+    );
     assert_eq!(ask(&mut lab, 1, SSDP), [0], "the budget must return");
 }
 
@@ -272,9 +399,17 @@ fn public_members_neither_send_nor_receive() {
     policy::publish(&mut lab, 0, "default = 'allow'").unwrap();
     switch(&mut lab, true);
     assert_eq!(ask(&mut lab, 0, SSDP), [invited]);
-    assert_eq!(lab.drops(1, DropReason::Multicast), 0, "a public member must not even get the datagram");
+    assert_eq!(
+        lab.drops(1, DropReason::Multicast),
+        0,
+        "a public member must not even get the datagram"
+    );
     let unicast = udp(lab.mesh(1)[0], lab.mesh(0)[0], [40_000, 1900]);
-    assert_eq!(send(&mut lab, 1, &unicast), [0], "the policy must not be what stops it");
+    assert_eq!(
+        send(&mut lab, 1, &unicast),
+        [0],
+        "the policy must not be what stops it"
+    );
     let packet = query(&lab, 1, SSDP);
     assert_refused(&mut lab, 1, 0, &packet);
 }
@@ -288,11 +423,18 @@ fn older_and_offline_members_get_no_copy() {
     lab.run(120 * SECOND);
     assert_eq!(ask(&mut lab, 0, SSDP), [3]);
 
-    let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
+    let ssdp = Exposure {
+        has_published: false,
+        ports: "udp/1900".parse().unwrap(),
+    };
     lab.command(0, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
     assert_eq!(ask(&mut lab, 0, SSDP), [3]);
     let reply = udp(lab.mesh(1)[0], lab.mesh(0)[0], [1900, 40_000]);
-    assert_eq!(send(&mut lab, 1, &reply), NOBODY, "an older member must not count as a receiver");
+    assert_eq!(
+        send(&mut lab, 1, &reply),
+        NOBODY,
+        "an older member must not count as a receiver"
+    );
 }
 
 #[test]
@@ -300,6 +442,9 @@ fn a_broadcast_opens_the_sessions_that_a_larger_network_lacks() {
     let mut lab = machines::large();
     switch(&mut lab, true);
     let last = lab.machines.len() - 1;
-    assert!((0..last).any(|other| !lab.connected(last, other)), "some sessions must be closed");
+    assert!(
+        (0..last).any(|other| !lab.connected(last, other)),
+        "some sessions must be closed"
+    );
     assert_eq!(ask(&mut lab, last, SSDP), Vec::from_iter(0..last));
 }

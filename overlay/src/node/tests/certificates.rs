@@ -21,8 +21,13 @@ fn name(text: &str) -> Name {
 /// Does what the daemon does after it has created the Node.
 fn start(lab: &mut Lab, at: usize) {
     let saved = lab.machines[at].files.get(&StateFile::Certificates);
-    let saved = saved.map(|bytes| wire::cbor::decode(bytes).unwrap()).unwrap_or_default();
-    lab.command(at, |node, now| node.certificates_mut().start_certificates("internal", saved, now));
+    let saved = saved
+        .map(|bytes| wire::cbor::decode(bytes).unwrap())
+        .unwrap_or_default();
+    lab.command(at, |node, now| {
+        node.certificates_mut()
+            .start_certificates("internal", saved, now)
+    });
 }
 
 fn started(mut lab: Lab) -> Lab {
@@ -66,17 +71,27 @@ fn problems(lab: &Lab, at: usize) -> String {
 
 fn send(lab: &mut Lab, from: usize, to: usize, message: CertificateMessage) {
     let to = lab.id(to);
-    lab.command(from, |node, now| node.send(&to, &Message::Certificate(Box::new(message)), now));
+    lab.command(from, |node, now| {
+        node.send(&to, &Message::Certificate(Box::new(message)), now)
+    });
 }
 
 /// Sends a request to the founder that an honest node might not send. Returns whether the answer is long enough for a
 /// certificate.
 fn is_granted(lab: &mut Lab, from: usize, subject: Subject) -> bool {
-    let zone = lab.machines[0].node.certificates().certificate_zone().to_owned();
+    let zone = lab.machines[0]
+        .node
+        .certificates()
+        .certificate_zone()
+        .to_owned();
     let requester = lab.id(from);
     let founder = &mut lab.machines[0].node;
     let before = founder.peering().sent().bytes;
-    founder.consume_certificate(requester, CertificateMessage::Request { zone, subject }, lab.now);
+    founder.consume_certificate(
+        requester,
+        CertificateMessage::Request { zone, subject },
+        lab.now,
+    );
     founder.peering().sent().bytes - before > 300
 }
 
@@ -85,32 +100,67 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
     let mut lab = started(Lab::with(&["b", "c"]));
     serve(&mut lab, 1, web());
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
-    assert!(lab.machines[1].events.contains(&Event::Certified(name("web"))));
-    let refused = lab.command(2, |node, now| node.certificates_mut().request_certificate(&name("web"), now));
-    assert_eq!(refused, Err(CertificateError::NotOwn(name("web").to_string())));
+    assert!(
+        lab.machines[1]
+            .events
+            .contains(&Event::Certified(name("web")))
+    );
+    let refused = lab.command(2, |node, now| {
+        node.certificates_mut()
+            .request_certificate(&name("web"), now)
+    });
+    assert_eq!(
+        refused,
+        Err(CertificateError::NotOwn(name("web").to_string()))
+    );
     let key = Key::of_admin(&lab.machines[2].identity.signing, ZONE).public();
     assert!(is_granted(&mut lab, 2, Subject::Name(name("c"), key)));
     for other in ["web", "a", "b", "unused"] {
-        assert!(!is_granted(&mut lab, 2, Subject::Name(name(other), key)), "{other}");
+        assert!(
+            !is_granted(&mut lab, 2, Subject::Name(name(other), key)),
+            "{other}"
+        );
     }
-    assert!(!is_granted(&mut lab, 2, Subject::Admin(key)), "a member must not get an intermediate");
-    serve(&mut lab, 1, PublishedService { sharing: Sharing::Members, ..web() });
+    assert!(
+        !is_granted(&mut lab, 2, Subject::Admin(key)),
+        "a member must not get an intermediate"
+    );
+    serve(
+        &mut lab,
+        1,
+        PublishedService {
+            sharing: Sharing::Members,
+            ..web()
+        },
+    );
     serve(&mut lab, 2, web());
-    assert_eq!(days_left(&lab, 2, "web"), Ok(364), "a shared name is certified for each publisher");
+    assert_eq!(
+        days_left(&lab, 2, "web"),
+        Ok(364),
+        "a shared name is certified for each publisher"
+    );
 }
 
 #[test]
 fn a_public_member_gets_no_certificate() {
     let mut lab = started(super::open::garden().0);
     let own = lab.view(1).own.name;
-    let refused = lab.command(1, |node, now| node.certificates_mut().request_certificate(&own, now));
+    let refused = lab.command(1, |node, now| {
+        node.certificates_mut().request_certificate(&own, now)
+    });
     assert_eq!(refused, Err(CertificateError::NotAdmitted));
     let key = Key::of_admin(&lab.machines[1].identity.signing, ZONE).public();
     assert!(!is_granted(&mut lab, 1, Subject::Name(own, key)));
-    lab.command(1, |node, now| node.certificates_mut().request_authority(now));
+    lab.command(1, |node, now| {
+        node.certificates_mut().request_authority(now)
+    });
     lab.run(SECOND);
     assert!(
-        lab.machines[1].node.certificates().authority(lab.now).is_ok(),
+        lab.machines[1]
+            .node
+            .certificates()
+            .authority(lab.now)
+            .is_ok(),
         "it may still trust the network's services"
     );
 }
@@ -139,7 +189,14 @@ fn an_admin_issues_and_renews_while_the_root_key_is_offline() {
     lab.machines[0].is_up = false;
     restart(&mut lab, 1);
     serve(&mut lab, 2, web());
-    let key = |lab: &Lab| lab.machines[2].node.certificates().latest_certificate(&name("web")).unwrap().key;
+    let key = |lab: &Lab| {
+        lab.machines[2]
+            .node
+            .certificates()
+            .latest_certificate(&name("web"))
+            .unwrap()
+            .key
+    };
     let first = key(&lab);
     advance_to(&mut lab, 20);
     assert_eq!(days_left(&lab, 2, "web"), Ok(344));
@@ -149,10 +206,17 @@ fn an_admin_issues_and_renews_while_the_root_key_is_offline() {
     assert_eq!(problems(&lab, 1) + &problems(&lab, 2), "");
 
     advance_to(&mut lab, 700);
-    assert_eq!(days_left(&lab, 2, "web"), Ok(29), "a certificate must end with its intermediate");
+    assert_eq!(
+        days_left(&lab, 2, "web"),
+        Ok(29),
+        "a certificate must end with its intermediate"
+    );
     for at in [1, 2] {
         let text = problems(&lab, at);
-        assert!(text.contains("in 29 days") && text.contains("root key"), "{text}");
+        assert!(
+            text.contains("in 29 days") && text.contains("root key"),
+            "{text}"
+        );
     }
     restart(&mut lab, 0);
     assert_eq!(days_left(&lab, 2, "web"), Ok(364));
@@ -168,7 +232,8 @@ fn a_certificate_arrives_when_an_admin_returns_and_survives_a_restart() {
     lab.run(900 * SECOND);
     assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::NoAdmin));
     assert!(
-        problems(&lab, 1).starts_with("web.home.internal has no certificate yet, because no admin is online")
+        problems(&lab, 1)
+            .starts_with("web.home.internal has no certificate yet, because no admin is online")
     );
     restart(&mut lab, 0);
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
@@ -176,7 +241,11 @@ fn a_certificate_arrives_when_an_admin_returns_and_survives_a_restart() {
     restart(&mut lab, 1);
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
     advance_to(&mut lab, 310);
-    assert!(problems(&lab, 1).contains("loses its certificate in 54 days"), "{}", problems(&lab, 1));
+    assert!(
+        problems(&lab, 1).contains("loses its certificate in 54 days"),
+        "{}",
+        problems(&lab, 1)
+    );
 }
 
 #[test]
@@ -184,23 +253,51 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
     let mut lab = Lab::with_two_admins();
     let forged = x509::derive_authority(&lab.machines[1].identity.signing, ZONE).unwrap();
     start(&mut lab, 2);
-    send(&mut lab, 1, 2, CertificateMessage::Issued { authority: forged, intermediate: None, leaf: None });
+    send(
+        &mut lab,
+        1,
+        2,
+        CertificateMessage::Issued {
+            authority: forged,
+            intermediate: None,
+            leaf: None,
+        },
+    );
     lab.run(SECOND);
-    assert!(lab.machines[2].node.certificates().authority(lab.now).is_err());
+    assert!(
+        lab.machines[2]
+            .node
+            .certificates()
+            .authority(lab.now)
+            .is_err()
+    );
     start(&mut lab, 0);
     lab.run(10 * SECOND);
-    let genuine = lab.machines[0].node.certificates().authority(lab.now).unwrap();
-    let copies = lab.command(0, |node, now| node.recovery_keys(None, now)).unwrap();
+    let genuine = lab.machines[0]
+        .node
+        .certificates()
+        .authority(lab.now)
+        .unwrap();
+    let copies = lab
+        .command(0, |node, now| node.recovery_keys(None, now))
+        .unwrap();
     lab.machines[0].is_up = false;
     start(&mut lab, 1);
     lab.run(SECOND);
-    assert_eq!(lab.machines[1].node.certificates().authority(lab.now), Ok(genuine.clone()));
+    assert_eq!(
+        lab.machines[1].node.certificates().authority(lab.now),
+        Ok(genuine.clone())
+    );
 
     lab.machines[1].is_up = false;
     lab.machines[2].files.remove(&StateFile::Certificates);
     restart(&mut lab, 2);
-    assert_eq!(lab.machines[2].node.certificates().authority(lab.now), Err(CertificateError::NoAdmin));
-    lab.command(2, |node, now| node.recover(&copies, now)).unwrap();
+    assert_eq!(
+        lab.machines[2].node.certificates().authority(lab.now),
+        Err(CertificateError::NoAdmin)
+    );
+    lab.command(2, |node, now| node.recover(&copies, now))
+        .unwrap();
     lab.run(SECOND);
     assert_eq!(
         lab.machines[2].node.certificates().authority(lab.now),
@@ -213,10 +310,15 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
 fn another_suffix_and_an_old_admin_are_explained() {
     let mut lab = started(Lab::with(&["b"]));
     serve(&mut lab, 1, web());
-    lab.command(1, |node, now| node.certificates_mut().handle_suffix("example", now));
+    lab.command(1, |node, now| {
+        node.certificates_mut().handle_suffix("example", now)
+    });
     lab.run(SECOND);
     assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::OtherZone));
-    assert_eq!(lab.machines[1].node.certificates().authority(lab.now), Err(CertificateError::OtherZone));
+    assert_eq!(
+        lab.machines[1].node.certificates().authority(lab.now),
+        Err(CertificateError::OtherZone)
+    );
     lab.machines[0].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
     restart(&mut lab, 0);
     assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::OldAdmins));
@@ -230,7 +332,10 @@ fn a_flood_of_requests_is_limited() {
             &mut lab,
             1,
             0,
-            CertificateMessage::Request { zone: ZONE.to_owned(), subject: Subject::Authority },
+            CertificateMessage::Request {
+                zone: ZONE.to_owned(),
+                subject: Subject::Authority,
+            },
         );
     }
     lab.run(SECOND);
@@ -242,18 +347,34 @@ fn an_admin_certifies_names_in_other_shards() {
     let mut lab = started(super::sharding::crowded());
     let known = lab.machines[0].node.naming().zone().known;
     let is_elsewhere = |label: &String| !known.covers(wire::ShardKey::of_name(label));
-    let label = (0..100).map(|n| format!("web{n}")).find(is_elsewhere).unwrap();
-    serve(&mut lab, 1, PublishedService { name: name(&label), ..web() });
+    let label = (0..100)
+        .map(|n| format!("web{n}"))
+        .find(is_elsewhere)
+        .unwrap();
+    serve(
+        &mut lab,
+        1,
+        PublishedService {
+            name: name(&label),
+            ..web()
+        },
+    );
     assert_eq!(days_left(&lab, 1, &label), Ok(364));
 }
 
 #[test]
 fn the_log_shows_the_first_certificate_of_a_name_but_no_renewal() {
     let mut lab = started(Lab::with(&["b"]));
-    lab.command(1, |node, now| node.certificates_mut().request_certificate(&name("b"), now)).unwrap();
+    lab.command(1, |node, now| {
+        node.certificates_mut().request_certificate(&name("b"), now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
     advance_to(&mut lab, 40);
-    assert!(days_left(&lab, 1, "b").unwrap() > 360, "the certificate must have been renewed");
+    assert!(
+        days_left(&lab, 1, "b").unwrap() > 360,
+        "the certificate must have been renewed"
+    );
     let mut lines = sentences(&agreed(&lab, &[0, 1]));
     lines.retain(|line| line.contains("certificate"));
     assert_eq!(lines, ["a issued a certificate for b to b"]);

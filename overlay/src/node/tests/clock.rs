@@ -16,11 +16,21 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR_S: i64 = 3600;
 const DAY_S: i64 = 24 * HOUR_S;
 const YEAR_S: i64 = 365 * DAY_S;
-const ERRORS_S: [i64; 6] = [-56 * YEAR_S, -400 * DAY_S, -2 * HOUR_S, 2 * HOUR_S, YEAR_S, 10 * YEAR_S];
+const ERRORS_S: [i64; 6] = [
+    -56 * YEAR_S,
+    -400 * DAY_S,
+    -2 * HOUR_S,
+    2 * HOUR_S,
+    YEAR_S,
+    10 * YEAR_S,
+];
 
 /// Runs a test for each error on the founder and on a member, whose node has started with that clock.
 fn with_each_wrong_clock(others: &[&str], test: impl Fn(&mut Lab, usize)) {
-    for (ahead_s, wrong) in ERRORS_S.into_iter().flat_map(|ahead_s| [(ahead_s, 0), (ahead_s, 1)]) {
+    for (ahead_s, wrong) in ERRORS_S
+        .into_iter()
+        .flat_map(|ahead_s| [(ahead_s, 0), (ahead_s, 1)])
+    {
         println!("the clock of machine {wrong} is {ahead_s} s ahead");
         let mut lab = Lab::with(others);
         lab.machines[wrong].is_up = false;
@@ -42,7 +52,11 @@ fn a_machine_with_a_wrong_clock_stays_reachable_and_recovers() {
     with_each_wrong_clock(&["b"], |lab, wrong| {
         let other = 1 - wrong;
         assert!(reaches(lab, other, wrong) && reaches(lab, wrong, other));
-        assert!(lab.problems(wrong).iter().any(|problem| problem.contains("clock")));
+        assert!(
+            lab.problems(wrong)
+                .iter()
+                .any(|problem| problem.contains("clock"))
+        );
         lab.set_clock(wrong, 0);
         lab.run(2 * SECOND);
         assert!(reaches(lab, other, wrong));
@@ -95,18 +109,35 @@ fn a_policy_that_an_older_admin_numbered_by_a_fast_clock_can_be_replaced() {
     let by = lab.machines[0].node.membership.members().own().clone();
     let key = lab.machines[0].identity().signing;
     let files = files::with(&Default::default(), RULES, &only(&[]));
-    let header = VersionHeader { number, signed_s: number, parents: vec![] };
+    let header = VersionHeader {
+        number,
+        signed_s: number,
+        parents: vec![],
+    };
     for chunk in PolicyVersion::sign(header, &files, &by, &key).unwrap() {
-        let record =
-            Content::Policy { chunk, by: Box::new(by.clone()) }.sign(number, number, &key, None).unwrap();
-        lab.command(0, |node, now| node.consume_record(record.bytes(), None, None, now));
+        let record = Content::Policy {
+            chunk,
+            by: Box::new(by.clone()),
+        }
+        .sign(number, number, &key, None)
+        .unwrap();
+        lab.command(0, |node, now| {
+            node.consume_record(record.bytes(), None, None, now)
+        });
     }
     lab.run(SECOND);
     lab.restart(0);
     assert_eq!(document(&lab, 0), only(&[]));
     lab.run(5 * SECOND);
-    let warnings = lab.machines[0].node.access().policy_warnings(&files, &Default::default(), lab.now);
-    assert!(warnings.len() == 1 && warnings[0].contains("Hopmesh on old would ignore"), "{warnings:?}");
+    let warnings =
+        lab.machines[0]
+            .node
+            .access()
+            .policy_warnings(&files, &Default::default(), lab.now);
+    assert!(
+        warnings.len() == 1 && warnings[0].contains("Hopmesh on old would ignore"),
+        "{warnings:?}"
+    );
     publish(&mut lab, 0, &only(&["node:b"])).unwrap();
     assert!(reaches(&mut lab, 1, 0));
 }
@@ -143,7 +174,10 @@ fn status_warns_before_older_peers_reject_an_expiring_credential() {
     assert_eq!(lab.problems(1), [""; 0]);
     speak_up_to(&mut lab, 2, Revision::FOURTH);
     let problems = lab.problems(1);
-    assert!(problems[0].starts_with("In 15 days") && problems[0].contains("on old"), "{problems:?}");
+    assert!(
+        problems[0].starts_with("In 15 days") && problems[0].contains("on old"),
+        "{problems:?}"
+    );
 }
 
 #[test]
@@ -155,7 +189,13 @@ fn a_refused_node_sends_at_most_one_initiation_per_second() {
     // Both a beacon and a waiting packet bring the next initiation forward.
     for at in [0, 1] {
         lab.command(at, |node, now| {
-            node.peering_mut().handle_carriers(crate::Carriers { lan: true, dht: false }, now)
+            node.peering_mut().handle_carriers(
+                crate::Carriers {
+                    lan: true,
+                    dht: false,
+                },
+                now,
+            )
         });
     }
     lab.sent.clear();
@@ -165,7 +205,11 @@ fn a_refused_node_sends_at_most_one_initiation_per_second() {
     }
     let is_initiation = |bytes: &[u8]| bytes.len() == wire::datagram::INITIATION_LENGTH;
     let from = lab.machines[1].remote;
-    let count = lab.sent.iter().filter(|flight| flight.from == from && is_initiation(&flight.bytes)).count();
+    let count = lab
+        .sent
+        .iter()
+        .filter(|flight| flight.from == from && is_initiation(&flight.bytes))
+        .count();
     assert!((5..=15).contains(&count), "{count} in 10 s");
 }
 
@@ -189,7 +233,10 @@ fn nodes_with_different_dates_and_new_addresses_meet_through_the_dht() {
     enter_dht(&mut lab);
     let mut dht = Store::default();
     dht.run(&mut lab, 60);
-    assert!(!lab.connected(0, 1), "nodes with different dates must not meet at first");
+    assert!(
+        !lab.connected(0, 1),
+        "nodes with different dates must not meet at first"
+    );
     dht.run(&mut lab, 1200);
     assert!(lab.connected(0, 1));
 }
@@ -201,7 +248,10 @@ fn an_admin_with_a_wrong_clock_admits_machines_that_stay_members() {
         lab.set_clock(0, ahead_s);
         let joined = lab.enrol("b");
         lab.run(3 * SECOND);
-        assert!(lab.view(joined).own.not_before_s >= UNIX_S, "the joiner must not be senior to the founder");
+        assert!(
+            lab.view(joined).own.not_before_s >= UNIX_S,
+            "the joiner must not be senior to the founder"
+        );
         lab.set_clock(0, 0);
         lab.restart(joined);
         lab.run(3 * SECOND);
@@ -219,7 +269,10 @@ fn an_invite_from_a_fast_clock_ends_when_the_clock_is_corrected() {
         lab.set_clock(0, ahead_s);
         let late = lab.apply(&invite, "late");
         lab.run(10 * SECOND);
-        assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
+        assert_eq!(
+            lab.refusal_of(late),
+            JoinError::Refused(EnrolmentRefusal::Expired)
+        );
     }
 }
 
@@ -229,10 +282,16 @@ fn members_cannot_revive_an_invite_by_outvoting_the_clock_of_its_admin() {
     let invite = lab.invite(0, &any_member());
     lab.set_clock(0, 2 * HOUR_S);
     lab.run(3 * SECOND);
-    assert!(lab.machines[0].node.network_s(lab.now) < invite.expires_s, "the admin is outvoted");
+    assert!(
+        lab.machines[0].node.network_s(lab.now) < invite.expires_s,
+        "the admin is outvoted"
+    );
     let late = lab.apply(&invite, "late");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
+    assert_eq!(
+        lab.refusal_of(late),
+        JoinError::Refused(EnrolmentRefusal::Expired)
+    );
 }
 
 #[test]
@@ -252,9 +311,11 @@ fn status_names_peers_whose_clocks_differ() {
     ] {
         let mut lab = Lab::with(&["b", "c"]);
         let set = |lab: &mut Lab, unix_s| {
-            ahead
-                .iter()
-                .for_each(|at| lab.command(*at, |node, now| node.clock_mut().handle_wall_clock(unix_s, now)));
+            ahead.iter().for_each(|at| {
+                lab.command(*at, |node, now| {
+                    node.clock_mut().handle_wall_clock(unix_s, now)
+                })
+            });
         };
         set(&mut lab, UNIX_S + 7200);
         begin.iter().for_each(|at| lab.restart(*at));

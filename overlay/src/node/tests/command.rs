@@ -18,7 +18,13 @@ fn address(text: &str) -> IpAddr {
 /// The founder `a`, the admin `b` and the member `c` that `b` has invited.
 fn with_an_admin() -> Lab {
     let mut lab = Lab::new();
-    let invite = lab.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     let b = lab.move_in(b);
@@ -33,45 +39,83 @@ fn with_an_admin() -> Lab {
 #[test]
 fn an_unavailable_address_is_not_assigned() {
     let mut lab = Lab::with(&["b", "c"]);
-    let promised = InviteRequest { address: Some(address("10.7.0.60")), ..any_member() };
+    let promised = InviteRequest {
+        address: Some(address("10.7.0.60")),
+        ..any_member()
+    };
     lab.invite(0, &promised);
-    let mut assign = |to: &str| lab.command(0, |node, now| node.assign("b", address(to), now)).unwrap_err();
+    let mut assign = |to: &str| {
+        lab.command(0, |node, now| node.assign("b", address(to), now))
+            .unwrap_err()
+    };
     for taken in ["10.7.0.1", "10.7.0.3", "10.7.0.60"] {
-        assert!(matches!(assign(taken), CommandError::Address(AddressError::Taken { .. })), "{taken}");
+        assert!(
+            matches!(
+                assign(taken),
+                CommandError::Address(AddressError::Taken { .. })
+            ),
+            "{taken}"
+        );
     }
-    assert!(matches!(assign("10.8.0.1"), CommandError::Address(AddressError::OutsideRange { .. })));
-    assert!(matches!(assign("10.7.0.0"), CommandError::Address(AddressError::Reserved { .. })));
+    assert!(matches!(
+        assign("10.8.0.1"),
+        CommandError::Address(AddressError::OutsideRange { .. })
+    ));
+    assert!(matches!(
+        assign("10.7.0.0"),
+        CommandError::Address(AddressError::Reserved { .. })
+    ));
     assert!(matches!(assign("fd00::5"), CommandError::Ipv6(..)));
     lab.run(SECOND);
     assert_eq!(lab.mesh(1)[0], address("10.7.0.2"));
     let kept = lab.command(0, |node, now| node.assign("b", address("10.7.0.2"), now));
-    assert!(kept.is_ok(), "assigning a node its current address must succeed");
+    assert!(
+        kept.is_ok(),
+        "assigning a node its current address must succeed"
+    );
 }
 
 #[test]
 fn only_admins_invite_assign_and_revoke() {
     let mut lab = Lab::with(&["b", "c"]);
-    let invite = lab.command(1, |node, now| node.invite(&any_member(), now)).unwrap_err();
-    let assign = lab.command(1, |node, now| node.assign("c", address("10.7.0.9"), now)).unwrap_err();
-    let revoke = lab.command(1, |node, now| node.revoke("c", now)).unwrap_err();
+    let invite = lab
+        .command(1, |node, now| node.invite(&any_member(), now))
+        .unwrap_err();
+    let assign = lab
+        .command(1, |node, now| node.assign("c", address("10.7.0.9"), now))
+        .unwrap_err();
+    let revoke = lab
+        .command(1, |node, now| node.revoke("c", now))
+        .unwrap_err();
     assert_eq!(
         [invite, assign, revoke],
-        [CommandError::NotAdmin, CommandError::NotAdmin, CommandError::NotAdmin]
+        [
+            CommandError::NotAdmin,
+            CommandError::NotAdmin,
+            CommandError::NotAdmin
+        ]
     );
 }
 
 #[test]
 fn only_the_root_revokes_an_admin_and_its_invitees_stay() {
     let mut lab = with_an_admin();
-    let refused = lab.command(1, |node, now| node.revoke("a", now)).unwrap_err();
+    let refused = lab
+        .command(1, |node, now| node.revoke("a", now))
+        .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
-    let oneself = lab.command(0, |node, now| node.revoke("a", now)).unwrap_err();
+    let oneself = lab
+        .command(0, |node, now| node.revoke("a", now))
+        .unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(2 * SECOND);
     assert!(lab.view(1).is_revoked);
     assert!(!lab.connected(0, 1) && !lab.connected(2, 1));
-    assert!(lab.connected(0, 2) && lab.connected(2, 0), "c must stay connected with reissued credentials");
+    assert!(
+        lab.connected(0, 2) && lab.connected(2, 0),
+        "c must stay connected with reissued credentials"
+    );
     lab.restart(0);
     lab.restart(2);
     lab.run(2 * SECOND);
@@ -87,15 +131,25 @@ fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
     let founder = lab.machines[0].remote;
     lab.lose = Box::new(move |flight| flight.from == founder || flight.to == founder);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-    lab.command(1, |node, now| node.assign("c", address("10.7.0.99"), now)).unwrap();
+    lab.command(1, |node, now| node.assign("c", address("10.7.0.99"), now))
+        .unwrap();
     lab.run(SECOND);
-    assert_eq!(lab.mesh(2)[0], address("10.7.0.99"), "c must accept the assignment during the partition");
+    assert_eq!(
+        lab.mesh(2)[0],
+        address("10.7.0.99"),
+        "c must accept the assignment during the partition"
+    );
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
     assert!(lab.view(1).is_revoked && lab.connected(0, 2) && lab.connected(2, 0));
     assert_eq!(lab.mesh(2)[0], before);
     let c = lab.id(2);
-    assert!(lab.view(0).peers.iter().any(|peer| peer.node == c && peer.addresses.contains(&before)));
+    assert!(
+        lab.view(0)
+            .peers
+            .iter()
+            .any(|peer| peer.node == c && peer.addresses.contains(&before))
+    );
     lab.restart(2);
     assert_eq!(lab.mesh(2)[0], before);
 }
@@ -108,21 +162,38 @@ fn a_leaving_node_is_removed_everywhere() {
     assert_eq!(lab.machines[1].events.last(), Some(&Event::SelfRevoked));
     for at in [0, 2] {
         assert!(!lab.connected(at, 1));
-        assert!(lab.machines[at].tables.routes.table.lookup(address("10.7.0.2")).is_none());
+        assert!(
+            lab.machines[at]
+                .tables
+                .routes
+                .table
+                .lookup(address("10.7.0.2"))
+                .is_none()
+        );
     }
     assert!(lab.connected(0, 2));
-    let again = lab.command(1, |node, now| node.peering_mut().ping("a", SECOND, now)).unwrap_err();
+    let again = lab
+        .command(1, |node, now| node.peering_mut().ping("a", SECOND, now))
+        .unwrap_err();
     assert_eq!(again, CommandError::Revoked);
     let d = lab.enrol("d");
-    assert_eq!(lab.mesh(d)[0], address("10.7.0.2"), "the address must be free again");
+    assert_eq!(
+        lab.mesh(d)[0],
+        address("10.7.0.2"),
+        "the address must be free again"
+    );
 }
 
 #[test]
 fn the_last_root_leaves_only_by_force() {
     let mut lab = Lab::new();
-    lab.command(0, |node, now| node.leave(false, now)).expect("a root without members may leave");
+    lab.command(0, |node, now| node.leave(false, now))
+        .expect("a root without members may leave");
     let mut lab = Lab::with(&["b"]);
-    assert_eq!(lab.command(0, |node, now| node.leave(false, now)), Err(CommandError::LastRoot));
+    assert_eq!(
+        lab.command(0, |node, now| node.leave(false, now)),
+        Err(CommandError::LastRoot)
+    );
     assert!(lab.connected(0, 1));
     lab.command(0, |node, now| node.leave(true, now)).unwrap();
     lab.run(SECOND);
@@ -133,18 +204,37 @@ fn the_last_root_leaves_only_by_force() {
 fn a_node_is_selected_by_name_address_or_id_prefix() {
     let mut lab = Lab::with(&["b", "c"]);
     let id = lab.id(1).to_string();
-    let expected = Selected { node: lab.id(1), name: "b".parse().unwrap() };
+    let expected = Selected {
+        node: lab.id(1),
+        name: "b".parse().unwrap(),
+    };
     let [ipv4, ipv6] = lab.mesh(1).map(|address| address.to_string());
-    for selector in ["b", &ipv4, &ipv6, &id, &id[..8], &id[..4].to_ascii_uppercase()] {
-        let (_, selected) =
-            lab.command(0, |node, now| node.peering_mut().ping(selector, SECOND, now)).unwrap();
+    for selector in [
+        "b",
+        &ipv4,
+        &ipv6,
+        &id,
+        &id[..8],
+        &id[..4].to_ascii_uppercase(),
+    ] {
+        let (_, selected) = lab
+            .command(0, |node, now| {
+                node.peering_mut().ping(selector, SECOND, now)
+            })
+            .unwrap();
         assert_eq!(selected, expected, "{selector}");
     }
     for selector in ["d", "10.7.0.99", "fd00::9", &id[..3], "", "2222222222"] {
-        let error = lab.command(0, |node, now| node.peering_mut().ping(selector, SECOND, now)).unwrap_err();
+        let error = lab
+            .command(0, |node, now| {
+                node.peering_mut().ping(selector, SECOND, now)
+            })
+            .unwrap_err();
         assert_eq!(error, CommandError::NoSuchNode(selector.to_owned()));
     }
-    let oneself = lab.command(0, |node, now| node.peering_mut().ping("a", SECOND, now)).unwrap_err();
+    let oneself = lab
+        .command(0, |node, now| node.peering_mut().ping("a", SECOND, now))
+        .unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
 }
 
@@ -157,12 +247,15 @@ fn an_ambiguous_id_prefix_is_rejected() {
         seed[..4].copy_from_slice(&n.to_be_bytes());
         let identity = Identity::generate(seed);
         let prefix = identity.node().to_string()[..4].to_owned();
-        twins = seen.insert(prefix.clone(), identity.clone()).map(|other| (prefix, [identity, other]));
+        twins = seen
+            .insert(prefix.clone(), identity.clone())
+            .map(|other| (prefix, [identity, other]));
         if twins.is_some() {
             break;
         }
     }
-    let (prefix, identities) = twins.expect("among ten thousand ids two begin with the same 20 bits");
+    let (prefix, identities) =
+        twins.expect("among ten thousand ids two begin with the same 20 bits");
     let mut lab = Lab::new();
     let ids = identities.map(|identity| {
         let invite = lab.invite(0, &any_member());
@@ -171,9 +264,15 @@ fn an_ambiguous_id_prefix_is_rejected() {
         lab.run(SECOND);
         id
     });
-    let mut select =
-        |selector: &str| lab.command(0, |node, now| node.peering_mut().ping(selector, SECOND, now));
-    assert_eq!(select(&prefix), Err(CommandError::Ambiguous(prefix.clone())));
+    let mut select = |selector: &str| {
+        lab.command(0, |node, now| {
+            node.peering_mut().ping(selector, SECOND, now)
+        })
+    };
+    assert_eq!(
+        select(&prefix),
+        Err(CommandError::Ambiguous(prefix.clone()))
+    );
     for id in ids {
         assert_eq!(select(&id[..16]).unwrap().1.node.to_string(), id);
     }
@@ -182,11 +281,18 @@ fn an_ambiguous_id_prefix_is_rejected() {
 #[test]
 fn a_ping_measures_the_round_trip_or_times_out() {
     let mut lab = Lab::with(&["b"]);
-    let (ticket, _) = lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).unwrap();
+    let (ticket, _) = lab
+        .command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
+        .unwrap();
     lab.run(SECOND / 10);
-    assert_eq!(lab.machines[0].pings, [(ticket, Some((2 * lab.latency, lab.machines[1].remote)))]);
+    assert_eq!(
+        lab.machines[0].pings,
+        [(ticket, Some((2 * lab.latency, lab.machines[1].remote)))]
+    );
     lab.machines[1].is_up = false;
-    let (ticket, _) = lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).unwrap();
+    let (ticket, _) = lab
+        .command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
+        .unwrap();
     lab.run(SECOND - SECOND / 100);
     assert_eq!(lab.machines[0].pings.len(), 1);
     lab.run(SECOND / 50);
@@ -200,7 +306,9 @@ fn a_ping_waits_for_the_session() {
     lab.run(200 * SECOND);
     lab.machines[1].is_up = true;
     assert!(!lab.connected(0, 1));
-    let (ticket, _) = lab.command(0, |node, now| node.peering_mut().ping("b", 2 * SECOND, now)).unwrap();
+    let (ticket, _) = lab
+        .command(0, |node, now| node.peering_mut().ping("b", 2 * SECOND, now))
+        .unwrap();
     lab.run(SECOND);
     let [(done, Some((round_trip, _)))] = lab.machines[0].pings[..] else {
         panic!("{:?}", lab.machines[0].pings)
@@ -217,7 +325,8 @@ fn pings_have_a_limit() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     for _ in 0..PINGS_MAX {
-        lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).unwrap();
+        lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
+            .unwrap();
     }
     assert_eq!(
         lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)),
@@ -225,5 +334,8 @@ fn pings_have_a_limit() {
     );
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[0].pings.len(), PINGS_MAX);
-    assert!(lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).is_ok());
+    assert!(
+        lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
+            .is_ok()
+    );
 }

@@ -2,8 +2,8 @@
 
 use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, ping_answer, tell};
 use crate::limits::{
-    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS, ADDRESS_RECORD_URGENT_TIME,
-    BEACON_INTERVAL, BEACON_INTERVAL_IDLE, DHT_LOOKUPS_MAX,
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS,
+    ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL, BEACON_INTERVAL_IDLE, DHT_LOOKUPS_MAX,
 };
 use crate::node::peering::{AddressRecordSource, Received};
 use crate::{Carriers, DhtEvent, DhtRequest, DropReason, Identity};
@@ -11,12 +11,17 @@ use nat::Remote;
 use std::net::SocketAddr;
 use std::time::Duration;
 use wire::address_record::{AddressRecord, AddressRecordBody, SealKey};
-use wire::datagram::{ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordStage, Datagram, write_address_record};
+use wire::datagram::{
+    ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordStage, Datagram, write_address_record,
+};
 use wire::rendezvous::{self, Slot};
 use wire::{Candidate, NoisePublicKey};
 
 const SECOND: Duration = Duration::from_secs(1);
-const LAN: Carriers = Carriers { lan: true, dht: false };
+const LAN: Carriers = Carriers {
+    lan: true,
+    dht: false,
+};
 
 fn stage(flight: &Flight) -> Option<AddressRecordStage> {
     match Datagram::parse(&flight.bytes) {
@@ -26,19 +31,25 @@ fn stage(flight: &Flight) -> Option<AddressRecordStage> {
 }
 
 fn count(lab: &Lab, wanted: AddressRecordStage) -> usize {
-    lab.sent.iter().filter(|flight| stage(flight) == Some(wanted)).count()
+    lab.sent
+        .iter()
+        .filter(|flight| stage(flight) == Some(wanted))
+        .count()
 }
 
 fn initiations_to(lab: &Lab, to: SocketAddr) -> usize {
     let is_match = |f: &&Flight| {
-        f.to == Remote::udp(to) && matches!(Datagram::parse(&f.bytes), Some(Datagram::Initiation(_)))
+        f.to == Remote::udp(to)
+            && matches!(Datagram::parse(&f.bytes), Some(Datagram::Initiation(_)))
     };
     lab.sent.iter().filter(is_match).count()
 }
 
 fn carriers(lab: &mut Lab, carriers: Carriers) {
     for at in 0..lab.machines.len() {
-        lab.command(at, |node, now| node.peering_mut().handle_carriers(carriers, now));
+        lab.command(at, |node, now| {
+            node.peering_mut().handle_carriers(carriers, now)
+        });
     }
 }
 
@@ -70,7 +81,11 @@ fn body(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecordB
 
 /// An address record signed by machine `of`.
 fn address_record(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecord {
-    signed(lab, &body(lab, of, addresses, unix_s), &lab.machines[of].identity())
+    signed(
+        lab,
+        &body(lab, of, addresses, unix_s),
+        &lab.machines[of].identity(),
+    )
 }
 
 fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRecord {
@@ -80,30 +95,50 @@ fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRe
 fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: AddressRecordSource) {
     let received = Received::new(address_record, source, None);
     lab.command(at, |node, now| {
-        node.with_peering(|peering, context| peering.route_record(Ok(received), context, now), now)
+        node.with_peering(
+            |peering, context| peering.route_record(Ok(received), context, now),
+            now,
+        )
     });
 }
 
 /// Delivers another machine's address record with this address and creation time.
-fn told(lab: &mut Lab, at: usize, of: usize, address: &str, unix_s: u64, source: AddressRecordSource) {
+fn told(
+    lab: &mut Lab,
+    at: usize,
+    of: usize,
+    address: &str,
+    unix_s: u64,
+    source: AddressRecordSource,
+) {
     let address_record = address_record(lab, of, &[address], unix_s);
     take(lab, at, &address_record, source);
 }
 
 fn beacon(lab: &Lab, address_record: &AddressRecord) -> Vec<u8> {
     let key = SealKey::lan(lab.machines[0].network().secrets.current());
-    write_address_record(AddressRecordStage::Beacon, 1, &address_record.seal(&key, [7; 12]))
+    write_address_record(
+        AddressRecordStage::Beacon,
+        1,
+        &address_record.seal(&key, [7; 12]),
+    )
 }
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
-    lab.command(at, |node, now| node.peering_mut().handle_group(bytes, from.parse().unwrap(), now));
+    lab.command(at, |node, now| {
+        node.peering_mut()
+            .handle_group(bytes, from.parse().unwrap(), now)
+    });
 }
 
 #[test]
 fn beacons_alone_find_a_node_with_stale_addresses() {
     let mut lab = scattered(&["b", "c"]);
     lab.run(20 * SECOND);
-    assert!(!lab.connected(0, 1), "the nodes must not meet without beacons");
+    assert!(
+        !lab.connected(0, 1),
+        "the nodes must not meet without beacons"
+    );
     carriers(&mut lab, LAN);
     lab.run(2 * SECOND);
     for (a, b) in [(0, 1), (1, 2), (2, 0)] {
@@ -125,10 +160,15 @@ fn netcheck_counts_the_beacons_of_other_members() {
 fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| {
-        node.peering_mut().handle_dht(DhtEvent::State(entered()), now);
+        node.peering_mut()
+            .handle_dht(DhtEvent::State(entered()), now);
     });
     lab.run(600 * SECOND);
-    assert!(lab.sent.iter().all(|flight| stage(flight).is_none() && flight.bytes[0] != b'd'));
+    assert!(
+        lab.sent
+            .iter()
+            .all(|flight| stage(flight).is_none() && flight.bytes[0] != b'd')
+    );
     assert!(lab.machines.iter().all(|machine| machine.dht.is_empty()));
 }
 
@@ -137,7 +177,11 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     let mut lab = Lab::with(&["b"]);
     carriers(&mut lab, LAN);
     lab.run(12 * SECOND);
-    assert_eq!(count(&lab, AddressRecordStage::Beacon), 6, "each node must send three initial beacons");
+    assert_eq!(
+        count(&lab, AddressRecordStage::Beacon),
+        6,
+        "each node must send three initial beacons"
+    );
     lab.sent.clear();
     lab.run(4 * BEACON_INTERVAL_IDLE);
     let few = count(&lab, AddressRecordStage::Beacon);
@@ -151,7 +195,11 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     lab.sent.clear();
     lab.carry(0, 77);
     lab.run(SECOND);
-    assert_eq!(count(&lab, AddressRecordStage::Beacon), 1, "an address change must trigger a beacon at once");
+    assert_eq!(
+        count(&lab, AddressRecordStage::Beacon),
+        1,
+        "an address change must trigger a beacon at once"
+    );
 }
 
 #[test]
@@ -159,7 +207,11 @@ fn beacons_of_non_members_are_counted_and_dropped() {
     let mut lab = scattered(&["b"]);
     let address_record = address_record(&lab, 1, &["192.0.2.101:7000"], 1);
     let other = SealKey::lan(&wire::NetworkSecret::new(1, [9; 32]));
-    let strange = write_address_record(AddressRecordStage::Beacon, 1, &address_record.seal(&other, [7; 12]));
+    let strange = write_address_record(
+        AddressRecordStage::Beacon,
+        1,
+        &address_record.seal(&other, [7; 12]),
+    );
     for bytes in [&strange[..], b"", b"d1:ad2:id", &strange[..100]] {
         hear(&mut lab, 0, bytes, "192.0.2.99:41819");
     }
@@ -191,15 +243,43 @@ fn a_flood_of_a_members_beacons_is_bounded() {
 #[test]
 fn a_stale_address_record_does_not_win() {
     let mut lab = scattered(&["b"]);
-    told(&mut lab, 0, 1, "192.0.2.50:7000", 100, AddressRecordSource::Dht);
-    told(&mut lab, 0, 1, "192.0.2.51:7000", 99, AddressRecordSource::Dht);
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.50:7000",
+        100,
+        AddressRecordSource::Dht,
+    );
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.51:7000",
+        99,
+        AddressRecordSource::Dht,
+    );
     assert_eq!(lab.drops(0, DropReason::AddressRecord), 1);
     lab.run(5 * SECOND);
     assert!(initiations_to(&lab, "192.0.2.50:7000".parse().unwrap()) > 0);
     assert_eq!(initiations_to(&lab, "192.0.2.51:7000".parse().unwrap()), 0);
     // A record dated far in the future must not block later ones.
-    told(&mut lab, 0, 1, "192.0.2.52:7000", u64::MAX, AddressRecordSource::Dht);
-    told(&mut lab, 0, 1, "192.0.2.101:7000", 101, AddressRecordSource::Dht);
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.52:7000",
+        u64::MAX,
+        AddressRecordSource::Dht,
+    );
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.101:7000",
+        101,
+        AddressRecordSource::Dht,
+    );
     lab.run(10 * SECOND);
     assert!(lab.connected(0, 1));
 }
@@ -210,18 +290,38 @@ fn revoked_own_and_wrongly_keyed_address_records_are_ignored() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     lab.sent.clear();
-    told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Lan);
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.50:7000",
+        1,
+        AddressRecordSource::Lan,
+    );
     assert!(lab.drops(0, DropReason::Revoked) > 0);
-    told(&mut lab, 0, 0, "192.0.2.51:7000", 1, AddressRecordSource::Lan);
+    told(
+        &mut lab,
+        0,
+        0,
+        "192.0.2.51:7000",
+        1,
+        AddressRecordSource::Lan,
+    );
     lab.machines[2].is_up = false;
     lab.run(40 * SECOND);
-    let wrong =
-        AddressRecordBody { noise_key: NoisePublicKey([9; 32]), ..body(&lab, 2, &["192.0.2.52:7000"], 1) };
+    let wrong = AddressRecordBody {
+        noise_key: NoisePublicKey([9; 32]),
+        ..body(&lab, 2, &["192.0.2.52:7000"], 1)
+    };
     let wrong = signed(&lab, &wrong, &lab.machines[2].identity());
     take(&mut lab, 0, &wrong, AddressRecordSource::Dht);
     lab.run(20 * SECOND);
     for host in [50, 51, 52] {
-        assert_eq!(initiations_to(&lab, SocketAddr::from(([192, 0, 2, host], 7000))), 0, "{host}");
+        assert_eq!(
+            initiations_to(&lab, SocketAddr::from(([192, 0, 2, host], 7000))),
+            0,
+            "{host}"
+        );
     }
 }
 
@@ -233,7 +333,14 @@ fn invented_nodes_are_limited_and_expire() {
         let identity = Identity::generate([n; 32]);
         let node = identity.node();
         let noise_key = identity.noise_key();
-        (AddressRecordBody { node, noise_key, ..body(&Lab::new(), 0, &["192.0.2.50:7000"], 1) }, identity)
+        (
+            AddressRecordBody {
+                node,
+                noise_key,
+                ..body(&Lab::new(), 0, &["192.0.2.50:7000"], 1)
+            },
+            identity,
+        )
     };
     for n in 100..200 {
         let (body, identity) = made_up(n);
@@ -254,17 +361,34 @@ fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
     let mut lab = scattered(&["b"]);
     lab.run(60 * SECOND);
     let there: SocketAddr = "192.0.2.50:7000".parse().unwrap();
-    told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Dht);
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.50:7000",
+        1,
+        AddressRecordSource::Dht,
+    );
     lab.sent.clear();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
     let asked = initiations_to(&lab, there);
     assert!((13..=17).contains(&asked), "{asked}");
     lab.sent.clear();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
-    assert!(initiations_to(&lab, there) <= 6, "attempts must return to their normal rate");
+    assert!(
+        initiations_to(&lab, there) <= 6,
+        "attempts must return to their normal rate"
+    );
     let mut lab = Lab::with(&["b"]);
     let before = lab.peer(0, 1).unwrap().remote;
-    told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Lan);
+    told(
+        &mut lab,
+        0,
+        1,
+        "192.0.2.50:7000",
+        1,
+        AddressRecordSource::Lan,
+    );
     lab.run(60 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().remote, before);
 }
@@ -272,23 +396,44 @@ fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
 #[test]
 fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
     let mut lab = scattered(&["b"]);
-    let seeds: Vec<SocketAddr> = vec![([192, 0, 2, 101], 7000).into(), ([192, 0, 2, 60], 7000).into()];
+    let seeds: Vec<SocketAddr> = vec![
+        ([192, 0, 2, 101], 7000).into(),
+        ([192, 0, 2, 60], 7000).into(),
+    ];
     lab.command(0, |node, now| node.peering_mut().handle_seed(&seeds, now));
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1));
-    let of = |wanted| lab.sent.iter().filter(move |f| stage(f) == Some(wanted)).map(|f| f.bytes.len());
-    assert_eq!(of(AddressRecordStage::Ask).collect::<Vec<_>>(), [ASK_LENGTH; 2]);
-    assert_eq!(of(AddressRecordStage::Answer).collect::<Vec<_>>(), [ADDRESS_RECORD_LENGTH]);
+    let of = |wanted| {
+        lab.sent
+            .iter()
+            .filter(move |f| stage(f) == Some(wanted))
+            .map(|f| f.bytes.len())
+    };
+    assert_eq!(
+        of(AddressRecordStage::Ask).collect::<Vec<_>>(),
+        [ASK_LENGTH; 2]
+    );
+    assert_eq!(
+        of(AddressRecordStage::Answer).collect::<Vec<_>>(),
+        [ADDRESS_RECORD_LENGTH]
+    );
     const { assert!(ADDRESS_RECORD_LENGTH * 2 <= ASK_LENGTH) };
     lab.sent.clear();
     lab.run(600 * SECOND);
-    assert_eq!(count(&lab, AddressRecordStage::Ask), 0, "seed queries must stop once a peer is connected");
+    assert_eq!(
+        count(&lab, AddressRecordStage::Ask),
+        0,
+        "seed queries must stop once a peer is connected"
+    );
 }
 
 #[test]
 fn queries_to_silent_seeds_back_off() {
     let mut lab = scattered(&["b"]);
-    lab.command(0, |node, now| node.peering_mut().handle_seed(&[([192, 0, 2, 60], 7000).into()], now));
+    lab.command(0, |node, now| {
+        node.peering_mut()
+            .handle_seed(&[([192, 0, 2, 60], 7000).into()], now)
+    });
     lab.run(60 * SECOND);
     let first = count(&lab, AddressRecordStage::Ask);
     assert!((3..=5).contains(&first), "{first}");
@@ -300,16 +445,30 @@ fn queries_to_silent_seeds_back_off() {
 #[test]
 fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
     let mut lab = scattered(&["b"]);
-    lab.command(0, |node, now| node.peering_mut().handle_seed(&[([192, 0, 2, 101], 7000).into()], now));
-    let ask = lab.sent.iter().find(|flight| stage(flight) == Some(AddressRecordStage::Ask)).unwrap().clone();
+    lab.command(0, |node, now| {
+        node.peering_mut()
+            .handle_seed(&[([192, 0, 2, 101], 7000).into()], now)
+    });
+    let ask = lab
+        .sent
+        .iter()
+        .find(|flight| stage(flight) == Some(AddressRecordStage::Ask))
+        .unwrap()
+        .clone();
     lab.lose = Box::new(|_| true);
     lab.sent.clear();
     // An attacker has captured it, and replays it from another address.
-    let copy = Flight { from: Remote::udp("198.51.100.7:9".parse().unwrap()), ..ask };
+    let copy = Flight {
+        from: Remote::udp("198.51.100.7:9".parse().unwrap()),
+        ..ask
+    };
     for _ in 0..1000 {
         lab.arrive(&copy);
     }
-    assert_eq!(count(&lab, AddressRecordStage::Answer), ADDRESS_RECORD_LIMITS.per_block as usize);
+    assert_eq!(
+        count(&lab, AddressRecordStage::Answer),
+        ADDRESS_RECORD_LIMITS.per_block as usize
+    );
     assert_eq!(
         lab.drops(1, DropReason::AddressRecordFlood),
         1000 - u64::from(ADDRESS_RECORD_LIMITS.per_block)
@@ -322,7 +481,12 @@ fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
     let ask = address_record(&lab, 1, &["192.0.2.50:7000"], 1).seal_ask(&key, [7; 12]);
     let bytes = write_address_record(AddressRecordStage::Ask, 1, &ask);
     lab.sent.clear();
-    lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes, ttl: None });
+    lab.arrive(&Flight {
+        from: lab.machines[1].remote,
+        to: lab.machines[0].remote,
+        bytes,
+        ttl: None,
+    });
     assert_eq!(count(&lab, AddressRecordStage::Answer), 0);
     assert_eq!(lab.drops(0, DropReason::AddressRecord), 1);
 }
@@ -339,7 +503,12 @@ fn unsolicited_answers_are_dropped_early() {
         &address_record.seal(&key.answer_to(&[1; 12]), [7; 12]),
     );
     for bytes in [answer, beaconed] {
-        lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes, ttl: None });
+        lab.arrive(&Flight {
+            from: lab.machines[1].remote,
+            to: lab.machines[0].remote,
+            bytes,
+            ttl: None,
+        });
     }
     assert_eq!(lab.drops(0, DropReason::BadMac1), 2);
 }
@@ -360,8 +529,12 @@ fn a_node_without_records_finds_the_others_at_the_rendezvous() {
     // They know only the founder, which stays offline.
     for at in [1, 2] {
         lab.machines[at].is_up = false;
-        lab.machines[at].files.remove(&crate::state::StateFile::Records);
-        lab.machines[at].files.remove(&crate::state::StateFile::Contacts);
+        lab.machines[at]
+            .files
+            .remove(&crate::state::StateFile::Records);
+        lab.machines[at]
+            .files
+            .remove(&crate::state::StateFile::Contacts);
         lab.restart(at);
     }
     lab.machines[0].is_up = false;
@@ -387,7 +560,9 @@ fn our_address_record_is_published_on_change_and_every_half_hour() {
         &lab.id(0),
     );
     let first = lab.machines[0].dht.iter().find_map(|request| {
-        let DhtRequest::Put { seed, value, .. } = request else { return None };
+        let DhtRequest::Put { seed, value, .. } = request else {
+            return None;
+        };
         (seed == own.seed()).then(|| value.clone())
     });
     let network = lab.machines[0].network().id();
@@ -396,11 +571,22 @@ fn our_address_record_is_published_on_change_and_every_half_hour() {
     assert_eq!(puts(&mut lab, 1700), 0);
     assert_eq!(puts(&mut lab, 200), 1);
     lab.carry(0, 70);
-    assert_eq!(puts(&mut lab, 30), 0, "the record must not be published twice in a minute");
+    assert_eq!(
+        puts(&mut lab, 30),
+        0,
+        "the record must not be published twice in a minute"
+    );
     lab.carry(0, 71);
     lab.carry(0, 72);
     assert_eq!(puts(&mut lab, 60), 1);
-    tell(&mut lab, 0, DhtEvent::Put { seed: *own.seed(), nodes: 0 });
+    tell(
+        &mut lab,
+        0,
+        DhtEvent::Put {
+            seed: *own.seed(),
+            nodes: 0,
+        },
+    );
     assert_eq!(puts(&mut lab, 70), 1, "a failed put must be retried");
 }
 
@@ -419,15 +605,26 @@ fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     store.gets.clear();
     store.run(&mut lab, 3600);
     // Each search now uses two keys: that of the day, and the undated one.
-    assert!((20..=28).contains(&store.gets.len()), "{}", store.gets.len());
+    assert!(
+        (20..=28).contains(&store.gets.len()),
+        "{}",
+        store.gets.len()
+    );
 
     let mut lab = Lab::with(&["b", "c", "d", "e", "f", "g"]);
     (1..7).for_each(|at| lab.machines[at].is_up = false);
     lab.run(40 * SECOND);
     enter_dht(&mut lab);
     lab.run(20 * SECOND);
-    let gets = lab.machines[0].dht.iter().filter(|r| matches!(r, DhtRequest::Get { .. })).count();
-    assert_eq!(gets, DHT_LOOKUPS_MAX, "unanswered lookups must stay within the limit");
+    let gets = lab.machines[0]
+        .dht
+        .iter()
+        .filter(|r| matches!(r, DhtRequest::Get { .. }))
+        .count();
+    assert_eq!(
+        gets, DHT_LOOKUPS_MAX,
+        "unanswered lookups must stay within the limit"
+    );
 }
 
 #[test]
@@ -440,7 +637,14 @@ fn foreign_values_in_a_slot_are_ignored() {
     // Any member could write there: its own address record, or garbage.
     let foreign = address_record(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
     for bytes in [foreign, vec![], vec![7; 352]] {
-        tell(&mut lab, 0, DhtEvent::Value { seed: *slot.seed(), bytes });
+        tell(
+            &mut lab,
+            0,
+            DhtEvent::Value {
+                seed: *slot.seed(),
+                bytes,
+            },
+        );
     }
     assert_eq!(lab.drops(0, DropReason::AddressRecord), 3);
     lab.run(10 * SECOND);
@@ -452,10 +656,17 @@ fn only_queried_dht_nodes_can_report_our_address() {
     let mut lab = Lab::new();
     enter_dht(&mut lab);
     lab.run(SECOND);
-    let pings: Vec<Flight> = lab.sent.iter().filter(|f| f.bytes[0] == b'd').cloned().collect();
+    let pings: Vec<Flight> = lab
+        .sent
+        .iter()
+        .filter(|f| f.bytes[0] == b'd')
+        .cloned()
+        .collect();
     assert_eq!(pings.len(), 3);
-    let answer =
-        |ping: &Flight, from: Remote| Flight { from, ..ping_answer(ping, "55.1.2.3:7000".parse().unwrap()) };
+    let answer = |ping: &Flight, from: Remote| Flight {
+        from,
+        ..ping_answer(ping, "55.1.2.3:7000".parse().unwrap())
+    };
     let stranger = Remote::udp("15.0.0.1:6881".parse().unwrap());
     lab.arrive(&answer(&pings[0], stranger));
     assert_eq!(lab.drops(0, DropReason::Unknown), 1);
@@ -467,10 +678,17 @@ fn only_queried_dht_nodes_can_report_our_address() {
     );
     lab.arrive(&answer(&pings[0], pings[0].to));
     lab.arrive(&answer(&pings[0], pings[0].to));
-    assert_eq!(lab.drops(0, DropReason::Unknown), 3, "a duplicate answer must be dropped");
+    assert_eq!(
+        lab.drops(0, DropReason::Unknown),
+        3,
+        "a duplicate answer must be dropped"
+    );
     lab.arrive(&answer(&pings[1], pings[1].to));
     let seen = lab.view(0).candidates;
-    assert!(seen.iter().any(|c| c.to_string() == "55.1.2.3:7000"), "{seen:?}");
+    assert!(
+        seen.iter().any(|c| c.to_string() == "55.1.2.3:7000"),
+        "{seen:?}"
+    );
 }
 
 #[test]
@@ -487,7 +705,11 @@ fn a_joiner_finds_its_issuer_on_the_lan() {
     lab.move_in(applicant);
     lab.run(SECOND);
     assert!(lab.connected(0, 1));
-    let first = lab.sent.iter().find(|flight| flight.to == Remote::udp(GROUP)).unwrap();
+    let first = lab
+        .sent
+        .iter()
+        .find(|flight| flight.to == Remote::udp(GROUP))
+        .unwrap();
     let mut bytes = first.bytes.clone();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;

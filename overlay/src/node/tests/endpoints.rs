@@ -14,21 +14,39 @@ fn parse(texts: &[&str]) -> Vec<Endpoint> {
 }
 
 fn publish(lab: &mut Lab, at: usize, texts: &[&str]) {
-    lab.command(at, |node, now| node.peering_mut().handle_endpoints(parse(texts), now));
+    lab.command(at, |node, now| {
+        node.peering_mut().handle_endpoints(parse(texts), now)
+    });
     lab.run(5 * SECOND);
 }
 
 fn known(lab: &Lab, at: usize) -> Vec<Endpoint> {
-    lab.machines[at].node.peering().endpoints().map(|(_, endpoint)| endpoint).collect()
+    lab.machines[at]
+        .node
+        .peering()
+        .endpoints()
+        .map(|(_, endpoint)| endpoint)
+        .collect()
 }
 
 #[test]
 fn endpoints_spread_survive_a_restart_and_can_be_removed() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, &[]);
-    assert_eq!(lab.machines[1].node.directory.registry().of_kind(Kind::Endpoints).count(), 0);
+    assert_eq!(
+        lab.machines[1]
+            .node
+            .directory
+            .registry()
+            .of_kind(Kind::Endpoints)
+            .count(),
+        0
+    );
     publish(&mut lab, 1, &["b.example:1"]);
-    assert!(known(&lab, 1).is_empty(), "a node must not list its own endpoints");
+    assert!(
+        known(&lab, 1).is_empty(),
+        "a node must not list its own endpoints"
+    );
     lab.run(60 * SECOND);
     lab.restart(0);
     assert_eq!(known(&lab, 0), parse(&["b.example:1"]));
@@ -54,8 +72,17 @@ fn a_node_replaces_the_record_that_it_has_lost_in_a_crash() {
 fn an_invite_has_the_issuers_endpoints_first_and_always_a_url() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &["a.example:1", "a.example:2"]);
-    publish(&mut lab, 1, &["b.example:1", "b.example:2", "wss://b.example"]);
-    let expected = parse(&["a.example:1", "a.example:2", "b.example:1", "wss://b.example"]);
+    publish(
+        &mut lab,
+        1,
+        &["b.example:1", "b.example:2", "wss://b.example"],
+    );
+    let expected = parse(&[
+        "a.example:1",
+        "a.example:2",
+        "b.example:1",
+        "wss://b.example",
+    ]);
     assert_eq!(lab.invite(0, &any_member()).endpoints, expected);
 }
 
@@ -98,17 +125,31 @@ fn move_founder(lab: &mut Lab) -> SocketAddr {
 fn a_name_is_resolved_only_while_its_member_is_missing() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 0, &["a.example:7000", "wss://a.example"]);
-    assert!(lab.machines[1].node.peering().names_of_missing_peers().is_empty());
+    assert!(
+        lab.machines[1]
+            .node
+            .peering()
+            .names_of_missing_peers()
+            .is_empty()
+    );
     let address = move_founder(&mut lab);
     let founder = lab.id(0);
     assert_eq!(
         lab.machines[1].node.peering().names_of_missing_peers(),
         [(founder, "a.example:7000".parse().unwrap())]
     );
-    lab.command(1, |node, now| node.peering_mut().handle_resolved(founder, &[address], now));
+    lab.command(1, |node, now| {
+        node.peering_mut().handle_resolved(founder, &[address], now)
+    });
     lab.run(SECOND);
     assert!(lab.connected(1, 0));
-    assert!(lab.machines[1].node.peering().names_of_missing_peers().is_empty());
+    assert!(
+        lab.machines[1]
+            .node
+            .peering()
+            .names_of_missing_peers()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -117,8 +158,15 @@ fn a_seed_leads_to_a_missing_member_while_others_are_connected() {
     assert!(!lab.machines[1].node.peering().needs_seed(&[]));
     let address = move_founder(&mut lab);
     assert!(lab.machines[1].node.peering().needs_seed(&[]));
-    assert!(!lab.machines[1].node.peering().needs_seed(&[lab.machines[2].remote.address().unwrap()]));
-    lab.command(1, |node, now| node.peering_mut().handle_seed(&[address], now));
+    assert!(
+        !lab.machines[1]
+            .node
+            .peering()
+            .needs_seed(&[lab.machines[2].remote.address().unwrap()])
+    );
+    lab.command(1, |node, now| {
+        node.peering_mut().handle_seed(&[address], now)
+    });
     lab.run(3 * SECOND);
     assert!(lab.connected(1, 0));
 }
@@ -134,11 +182,20 @@ fn a_hostile_name_causes_no_flood_and_reaches_neither_loopback_nor_the_mesh() {
     let victim = |round: u8| SocketAddr::from(([198, 51, 100, round], 53));
     for round in 1..=30 {
         lab.command(1, |node, now| {
-            node.peering_mut().handle_resolved(hostile, &[forbidden[0], forbidden[1], victim(round)], now)
+            node.peering_mut().handle_resolved(
+                hostile,
+                &[forbidden[0], forbidden[1], victim(round)],
+                now,
+            )
         });
         lab.run(20 * SECOND);
     }
-    let sent_to = |address| lab.sent.iter().filter(|flight| flight.to == Remote::udp(address)).count();
+    let sent_to = |address| {
+        lab.sent
+            .iter()
+            .filter(|flight| flight.to == Remote::udp(address))
+            .count()
+    };
     assert_eq!(forbidden.map(sent_to), [0, 0]);
     let in_ten_minutes: usize = (1..=30).map(victim).map(sent_to).sum();
     assert!((1..=60).contains(&in_ten_minutes), "{in_ten_minutes}");

@@ -15,7 +15,9 @@ use wire::{Invite, InviteId};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn stage(flight: &Flight) -> Option<u8> {
-    let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&flight.bytes) else { return None };
+    let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&flight.bytes) else {
+        return None;
+    };
     Some(enrolment.stage)
 }
 
@@ -30,7 +32,10 @@ fn a_founder_and_a_joiner_become_a_network() {
     lab.run(SECOND);
     assert_eq!(stages_sent(&lab), [1, 2, 3, 4]);
     let own = lab.view(b).own;
-    assert_eq!((own.name.as_str(), own.ipv4.to_string().as_str()), ("b", "10.7.0.2/24"));
+    assert_eq!(
+        (own.name.as_str(), own.ipv4.to_string().as_str()),
+        ("b", "10.7.0.2/24")
+    );
     assert_eq!((own.roles.admin, lab.view(b).has_root_key), (false, false));
     assert!(lab.connected(0, b) && lab.connected(b, 0));
     let enrolled = Event::Enrolled(lab.id(b), own.name);
@@ -50,7 +55,10 @@ fn a_used_invite_is_refused_to_others_and_idempotent_for_its_joiner() {
     lab.run(SECOND);
     let other = lab.apply(&invite, "c");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(other), JoinError::Refused(EnrolmentRefusal::Used));
+    assert_eq!(
+        lab.refusal_of(other),
+        JoinError::Refused(EnrolmentRefusal::Used)
+    );
     let again = lab.apply_as(lab.identity_of(first), &invite, "b", false);
     lab.run(SECOND);
     lab.restart(0);
@@ -61,7 +69,10 @@ fn a_used_invite_is_refused_to_others_and_idempotent_for_its_joiner() {
         _ => panic!("applicant {a} was not accepted"),
     });
     assert_eq!(chains[0], chains[1]);
-    assert_eq!(chains[0], chains[2], "the credential must be the same after the issuer restarts");
+    assert_eq!(
+        chains[0], chains[2],
+        "the credential must be the same after the issuer restarts"
+    );
 }
 
 #[test]
@@ -71,7 +82,8 @@ fn an_address_assigned_during_enrolment_applies_on_all_nodes() {
     let lost = lab.apply(&invite, "b");
     lab.run(SECOND);
     let address = "10.7.0.77".parse().unwrap();
-    lab.command(0, |node, now| node.assign("b", address, now)).unwrap();
+    lab.command(0, |node, now| node.assign("b", address, now))
+        .unwrap();
     let again = lab.apply_as(lab.identity_of(lost), &invite, "b", false);
     lab.run(SECOND);
     let b = lab.move_in(again);
@@ -88,27 +100,45 @@ fn an_address_assigned_during_enrolment_applies_on_all_nodes() {
 #[test]
 fn an_invite_expires_by_the_issuers_clock() {
     let mut lab = Lab::new();
-    let invite = lab.invite(0, &InviteRequest { life: 60 * SECOND, ..any_member() });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            life: 60 * SECOND,
+            ..any_member()
+        },
+    );
     assert_eq!(invite.expires_s, UNIX_S + 60);
     lab.run(62 * SECOND);
     let late = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
+    assert_eq!(
+        lab.refusal_of(late),
+        JoinError::Refused(EnrolmentRefusal::Expired)
+    );
 }
 
 #[test]
 fn a_joiner_without_the_secret_gets_no_answer() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
-    let guessed = Invite { secret: [7; 16].into(), ..invite.clone() };
-    let unknown = Invite { id: InviteId([7; 16]), ..invite };
+    let guessed = Invite {
+        secret: [7; 16].into(),
+        ..invite.clone()
+    };
+    let unknown = Invite {
+        id: InviteId([7; 16]),
+        ..invite
+    };
     let applicants = [lab.apply(&guessed, "b"), lab.apply(&unknown, "c")];
     lab.run(21 * SECOND);
     for applicant in applicants {
         assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
     }
     assert!(stages_sent(&lab).iter().all(|stage| *stage == 1));
-    assert_eq!(lab.drops(0, DropReason::BadMac1), stages_sent(&lab).len() as u64);
+    assert_eq!(
+        lab.drops(0, DropReason::BadMac1),
+        stages_sent(&lab).len() as u64
+    );
 }
 
 #[test]
@@ -118,13 +148,20 @@ fn a_taken_name_is_refused_if_required_and_numbered_otherwise() {
     let firm = lab.apply_as(Identity::generate([50; 32]), &invites[0], "a", true);
     let soft = lab.apply_as(Identity::generate([51; 32]), &invites[1], "a", false);
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(firm), JoinError::Refused(EnrolmentRefusal::NameTaken));
+    assert_eq!(
+        lab.refusal_of(firm),
+        JoinError::Refused(EnrolmentRefusal::NameTaken)
+    );
     let second = lab.move_in(soft);
     assert_eq!(lab.view(second).own.name.as_str(), "a-2");
     let other = lab.apply_as(Identity::generate([50; 32]), &invites[0], "b", true);
     lab.run(SECOND);
     let other = lab.move_in(other);
-    assert_eq!(lab.view(other).own.name.as_str(), "b", "a refusal must not use up the invite");
+    assert_eq!(
+        lab.view(other).own.name.as_str(),
+        "b",
+        "a refusal must not use up the invite"
+    );
 }
 
 #[test]
@@ -132,12 +169,23 @@ fn an_invite_reserves_its_name_and_address() {
     let mut lab = Lab::new();
     let name = Some("printer".parse().unwrap());
     let address = Some("10.7.0.2".parse().unwrap());
-    let promise = InviteRequest { name, address, ..any_member() };
+    let promise = InviteRequest {
+        name,
+        address,
+        ..any_member()
+    };
     let invite = lab.invite(0, &promise);
-    let again = lab.command(0, |node, now| node.invite(&promise, now)).unwrap_err();
+    let again = lab
+        .command(0, |node, now| node.invite(&promise, now))
+        .unwrap_err();
     assert_eq!(again, CommandError::NameTaken("printer".parse().unwrap()));
-    let unnamed = InviteRequest { name: None, ..promise };
-    let again = lab.command(0, |node, now| node.invite(&unnamed, now)).unwrap_err();
+    let unnamed = InviteRequest {
+        name: None,
+        ..promise
+    };
+    let again = lab
+        .command(0, |node, now| node.invite(&unnamed, now))
+        .unwrap_err();
     assert!(matches!(again, CommandError::Address(_)), "{again}");
     let b = lab.enrol("printer");
     assert_eq!(lab.view(b).own.name.as_str(), "printer-2");
@@ -152,36 +200,69 @@ fn an_invite_reserves_its_name_and_address() {
 #[test]
 fn an_invite_with_an_invalid_address_or_expiry_is_rejected() {
     let mut lab = Lab::new();
-    let mut ask =
-        |request: InviteRequest| lab.command(0, |node, now| node.invite(&request, now)).unwrap_err();
+    let mut ask = |request: InviteRequest| {
+        lab.command(0, |node, now| node.invite(&request, now))
+            .unwrap_err()
+    };
     for address in ["10.7.0.1", "10.7.0.255", "10.8.0.1"] {
-        let request = InviteRequest { address: Some(address.parse().unwrap()), ..any_member() };
-        assert!(matches!(ask(request), CommandError::Address(_)), "{address}");
+        let request = InviteRequest {
+            address: Some(address.parse().unwrap()),
+            ..any_member()
+        };
+        assert!(
+            matches!(ask(request), CommandError::Address(_)),
+            "{address}"
+        );
     }
-    let request = InviteRequest { address: Some("fd00::1".parse().unwrap()), ..any_member() };
+    let request = InviteRequest {
+        address: Some("fd00::1".parse().unwrap()),
+        ..any_member()
+    };
     assert!(matches!(ask(request), CommandError::Ipv6(..)));
-    assert_eq!(ask(InviteRequest { life: 31 * 24 * 3600 * SECOND, ..any_member() }), CommandError::Expiry);
-    assert_eq!(ask(InviteRequest { life: Duration::ZERO, ..any_member() }), CommandError::Expiry);
+    assert_eq!(
+        ask(InviteRequest {
+            life: 31 * 24 * 3600 * SECOND,
+            ..any_member()
+        }),
+        CommandError::Expiry
+    );
+    assert_eq!(
+        ask(InviteRequest {
+            life: Duration::ZERO,
+            ..any_member()
+        }),
+        CommandError::Expiry
+    );
 }
 
 #[test]
 fn an_invited_admin_can_invite_members_but_not_admins() {
     let mut lab = Lab::new();
-    let admin = InviteRequest { role: InviteRole::Admin, ..any_member() };
+    let admin = InviteRequest {
+        role: InviteRole::Admin,
+        ..any_member()
+    };
     let invite = lab.invite(0, &admin);
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     let b = lab.move_in(b);
     assert!(lab.view(b).own.roles.admin);
-    let refused = lab.command(b, |node, now| node.invite(&admin, now)).unwrap_err();
+    let refused = lab
+        .command(b, |node, now| node.invite(&admin, now))
+        .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
     let invite = lab.invite(b, &any_member());
     let c = lab.apply(&invite, "c");
     lab.run(SECOND);
     let c = lab.move_in(c);
     lab.run(3 * SECOND);
-    assert!(lab.connected(c, b) && lab.connected(c, 0), "the founder must accept credentials from its admin");
-    let refused = lab.command(c, |node, now| node.invite(&any_member(), now)).unwrap_err();
+    assert!(
+        lab.connected(c, b) && lab.connected(c, 0),
+        "the founder must accept credentials from its admin"
+    );
+    let refused = lab
+        .command(c, |node, now| node.invite(&any_member(), now))
+        .unwrap_err();
     assert_eq!(refused, CommandError::NotAdmin);
 }
 
@@ -192,8 +273,14 @@ fn the_credential_waits_for_the_journal() {
     lab.machines[0].disk = None;
     let b = lab.apply(&invite, "b");
     lab.run(2 * SECOND);
-    assert!(!stages_sent(&lab).contains(&4), "the credential must not be sent before the write completes");
-    assert!(lab.view(0).peers.is_empty(), "the joiner must not be a member before the write completes");
+    assert!(
+        !stages_sent(&lab).contains(&4),
+        "the credential must not be sent before the write completes"
+    );
+    assert!(
+        lab.view(0).peers.is_empty(),
+        "the joiner must not be a member before the write completes"
+    );
     let ticket = lab.machines[0].held_writes[0];
     lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
     lab.run(SECOND);
@@ -207,12 +294,19 @@ fn a_failed_write_refuses_the_joiner_and_leaves_the_invite_usable() {
     lab.machines[0].disk = Some(false);
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(b), JoinError::Refused(EnrolmentRefusal::Unable));
+    assert_eq!(
+        lab.refusal_of(b),
+        JoinError::Refused(EnrolmentRefusal::Unable)
+    );
     lab.machines[0].disk = Some(true);
     let c = lab.apply(&invite, "c");
     lab.run(SECOND);
     let c = lab.move_in(c);
-    assert_eq!(lab.view(c).own.name.as_str(), "c", "another machine must be able to use the invite");
+    assert_eq!(
+        lab.view(c).own.name.as_str(),
+        "c",
+        "another machine must be able to use the invite"
+    );
 }
 
 #[test]
@@ -225,11 +319,14 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.run(SECOND);
     lab.invite(0, &any_member());
     let tickets = std::mem::take(&mut lab.machines[0].held_writes);
-    let [mark, other, ..] = tickets[..] else { panic!("expected two writes of the invites") };
+    let [mark, other, ..] = tickets[..] else {
+        panic!("expected two writes of the invites")
+    };
     lab.machines[0].disk = Some(true);
     lab.command(0, |node, now| node.handle_persisted(mark, false, now));
     lab.command(0, |node, now| node.handle_persisted(other, true, now));
-    let written = state::decode::<state::IssuedInvite>(&lab.machines[0].files[&StateFile::Invites]).unwrap();
+    let written =
+        state::decode::<state::IssuedInvite>(&lab.machines[0].files[&StateFile::Invites]).unwrap();
     assert_eq!(written.len(), 2);
     assert!(written.iter().all(|invite| invite.used_by.is_none()));
 }
@@ -265,9 +362,16 @@ fn exactly_one_of_two_simultaneous_joiners_is_admitted() {
         }
         lab.run(SECOND);
         let accepted = both.map(|a| matches!(lab.applicants[a].outcome, Some(Ok(_))));
-        assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1, "slow disk: {slow_disk}");
+        assert_eq!(
+            accepted.iter().filter(|accepted| **accepted).count(),
+            1,
+            "slow disk: {slow_disk}"
+        );
         let refused = both[accepted.iter().position(|accepted| !accepted).unwrap()];
-        assert_eq!(lab.refusal_of(refused), JoinError::Refused(EnrolmentRefusal::Used));
+        assert_eq!(
+            lab.refusal_of(refused),
+            JoinError::Refused(EnrolmentRefusal::Used)
+        );
         assert_eq!(lab.view(0).peers.len(), 1);
     }
 }
@@ -302,7 +406,10 @@ fn tampered_messages_are_ignored_and_genuine_ones_still_work() {
         for at in (0..flight.bytes.len()).step_by(7) {
             let mut bytes = flight.bytes.clone();
             bytes[at] ^= 1;
-            lab.arrive(&Flight { bytes, ..flight.clone() });
+            lab.arrive(&Flight {
+                bytes,
+                ..flight.clone()
+            });
         }
         assert!(
             flights.borrow().is_empty() && lab.applicants[b].outcome.is_none(),

@@ -30,7 +30,11 @@ fn cut_off(lab: &mut Lab, at: usize) {
     let issuer = lab.machines[at].remote;
     let members: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
     lab.lose = Box::new(move |flight| {
-        let other = if flight.from == issuer { flight.to } else { flight.from };
+        let other = if flight.from == issuer {
+            flight.to
+        } else {
+            flight.from
+        };
         (flight.from == issuer || flight.to == issuer) && !members.contains(&other)
     });
 }
@@ -50,7 +54,12 @@ fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
 /// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.
 fn first(lab: &Lab, at: usize, n: u8, invite: InviteId, key: [u8; 32]) -> Flight {
     let bytes = write_enrolment(1, &invite, u32::from(n), &[7; 32], &key);
-    Flight { from: Remote::udp(([198, 51, 100, n], 9).into()), to: lab.machines[at].remote, bytes, ttl: None }
+    Flight {
+        from: Remote::udp(([198, 51, 100, n], 9).into()),
+        to: lab.machines[at].remote,
+        bytes,
+        ttl: None,
+    }
 }
 
 fn sent_to(lab: &Lab, remote: Remote) -> usize {
@@ -71,7 +80,10 @@ fn a_machine_joins_through_a_member_and_reaches_the_issuer_over_it() {
     let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else {
         panic!("the joiner must be accepted")
     };
-    let contacts: Vec<_> = contacts.iter().map(|c| (c.node, c.candidates.clone())).collect();
+    let contacts: Vec<_> = contacts
+        .iter()
+        .map(|c| (c.node, c.candidates.clone()))
+        .collect();
     assert_eq!(contacts, [(lab.id(0), vec![a]), (lab.id(1), vec![b])]);
     let c = lab.move_in(applicant);
     lab.run(5 * SECOND);
@@ -88,8 +100,13 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     let mut lab = settled(&["b", "c"]);
     let [b, c] = [1, 2].map(|at| lab.id(at));
     lab.command(0, |node, now| {
-        let mut state =
-            node.peering.link_states.topology().state(&b).expect("b must have advertised its links").clone();
+        let mut state = node
+            .peering
+            .link_states
+            .topology()
+            .state(&b)
+            .expect("b must have advertised its links")
+            .clone();
         (state.is_anchor, state.profile.translates) = (false, true);
         node.take_link_state(b, state, now);
     });
@@ -101,7 +118,10 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else {
         panic!("the joiner must be accepted")
     };
-    let contacts: Vec<_> = contacts.iter().map(|contact| (contact.node, &contact.candidates[..])).collect();
+    let contacts: Vec<_> = contacts
+        .iter()
+        .map(|contact| (contact.node, &contact.candidates[..]))
+        .collect();
     assert_eq!(contacts, [(lab.id(0), &[at_a][..]), (c, &[at_c])]);
 }
 
@@ -110,8 +130,11 @@ fn three_members_relay_an_invite_and_a_lost_one_is_replaced() {
     let mut lab = settled(&["b", "c", "d", "e"]);
     lab.invite(0, &any_member());
     lab.run(SECOND);
-    let telling =
-        |lab: &Lab| -> Vec<usize> { (1..5).filter(|at| relayed_invite_count(lab, *at) == 1).collect() };
+    let telling = |lab: &Lab| -> Vec<usize> {
+        (1..5)
+            .filter(|at| relayed_invite_count(lab, *at) == 1)
+            .collect()
+    };
     let told = telling(&lab);
     assert_eq!(told.len(), ENROLMENT_RELAYING_MEMBERS_MAX);
     lab.command(told[0], |node, now| node.close(now));
@@ -148,7 +171,10 @@ fn an_invite_that_could_not_be_saved_is_no_longer_relayed() {
     let applicant = lab.apply(&invite, "c");
     lab.run(21 * SECOND);
     assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
-    assert!(lab.drops(1, DropReason::BadMac1) > 0, "the member's worker must drop the message");
+    assert!(
+        lab.drops(1, DropReason::BadMac1) > 0,
+        "the member's worker must drop the message"
+    );
 }
 
 #[test]
@@ -162,10 +188,20 @@ fn a_used_invite_is_rejected_and_soon_ignored() {
     let accepted = applicants.map(|a| matches!(lab.applicants[a].outcome, Some(Ok(_))));
     assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1);
     let refused = applicants[usize::from(accepted[0])];
-    assert_eq!(lab.refusal_of(refused), JoinError::Refused(EnrolmentRefusal::Used));
-    assert_eq!(relayed_invite_count(&lab, 1), 1, "the relay must remain for retries by the accepted joiner");
+    assert_eq!(
+        lab.refusal_of(refused),
+        JoinError::Refused(EnrolmentRefusal::Used)
+    );
+    assert_eq!(
+        relayed_invite_count(&lab, 1),
+        1,
+        "the relay must remain for retries by the accepted joiner"
+    );
     lab.run(ENROLMENT_LIFE + SECOND);
-    assert_eq!((relayed_invite_count(&lab, 1), numbers(&lab, 1).len()), (0, 0));
+    assert_eq!(
+        (relayed_invite_count(&lab, 1), numbers(&lab, 1).len()),
+        (0, 0)
+    );
 }
 
 #[test]
@@ -190,7 +226,13 @@ fn a_lost_answer_is_retried_through_the_relay() {
 #[test]
 fn an_invite_expires_at_the_member_too() {
     let mut lab = settled(&["b"]);
-    lab.invite(0, &InviteRequest { life: 60 * SECOND, ..any_member() });
+    lab.invite(
+        0,
+        &InviteRequest {
+            life: 60 * SECOND,
+            ..any_member()
+        },
+    );
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.run(58 * SECOND);
@@ -203,22 +245,39 @@ fn an_invite_expires_at_the_member_too() {
 fn only_admins_can_request_enrolment_relaying() {
     let mut lab = settled(&["b", "c"]);
     let to = lab.id(2);
-    let message = Message::RelayEnrolment { invite: InviteId([9; 16]), mac_key: [9; 32].into(), open_s: 60 };
+    let message = Message::RelayEnrolment {
+        invite: InviteId([9; 16]),
+        mac_key: [9; 32].into(),
+        open_s: 60,
+    };
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
-    assert_eq!((relayed_invite_count(&lab, 2), lab.drops(2, DropReason::Control)), (0, 1));
+    assert_eq!(
+        (
+            relayed_invite_count(&lab, 2),
+            lab.drops(2, DropReason::Control)
+        ),
+        (0, 1)
+    );
     lab.arrive(&first(&lab, 2, 1, InviteId([9; 16]), [9; 32]));
     assert_eq!(lab.drops(2, DropReason::BadMac1), 1);
     let to = lab.id(2);
     lab.command(0, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
-    assert_eq!(relayed_invite_count(&lab, 2), 1, "an admin's request must be accepted");
+    assert_eq!(
+        relayed_invite_count(&lab, 2),
+        1,
+        "an admin's request must be accepted"
+    );
 }
 
 #[test]
 fn relaying_for_an_admin_ends_with_its_revocation() {
     let mut lab = settled(&["b"]);
-    let admin = InviteRequest { role: InviteRole::Admin, ..any_member() };
+    let admin = InviteRequest {
+        role: InviteRole::Admin,
+        ..any_member()
+    };
     let invite = lab.invite(0, &admin);
     let d = lab.apply(&invite, "d");
     lab.run(SECOND);
@@ -230,10 +289,16 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
     assert_eq!(relayed_invite_count(&lab, 1), 1);
     let flight = first(&lab, 1, 1, invite.id, invite.mac_key());
     lab.arrive(&flight);
-    assert_eq!((numbers(&lab, 1).len(), lab.drops(1, DropReason::BadMac1)), (1, 0));
+    assert_eq!(
+        (numbers(&lab, 1).len(), lab.drops(1, DropReason::BadMac1)),
+        (1, 0)
+    );
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
     lab.run(SECOND);
-    assert_eq!((relayed_invite_count(&lab, 1), numbers(&lab, 1).len()), (0, 0));
+    assert_eq!(
+        (relayed_invite_count(&lab, 1), numbers(&lab, 1).len()),
+        (0, 0)
+    );
     lab.arrive(&flight);
     assert_eq!(lab.drops(1, DropReason::BadMac1), 1);
 }
@@ -242,14 +307,22 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
 fn relayed_invites_joiners_and_messages_are_bounded() {
     let mut lab = settled(&["b"]);
     let to = lab.id(1);
-    let invites: Vec<_> =
-        (0..ENROLMENT_RELAYED_PER_ADMIN_MAX as u8 + 10).map(|n| (InviteId([n; 16]), [n; 32])).collect();
+    let invites: Vec<_> = (0..ENROLMENT_RELAYED_PER_ADMIN_MAX as u8 + 10)
+        .map(|n| (InviteId([n; 16]), [n; 32]))
+        .collect();
     for (invite, key) in &invites {
-        let message = Message::RelayEnrolment { invite: *invite, mac_key: (*key).into(), open_s: u64::MAX };
+        let message = Message::RelayEnrolment {
+            invite: *invite,
+            mac_key: (*key).into(),
+            open_s: u64::MAX,
+        };
         lab.command(0, |node, now| node.send(&to, &message, now));
     }
     lab.run(SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), ENROLMENT_RELAYED_PER_ADMIN_MAX);
+    assert_eq!(
+        relayed_invite_count(&lab, 1),
+        ENROLMENT_RELAYED_PER_ADMIN_MAX
+    );
     for n in 0..JOINERS_PER_INVITE_MAX as u8 + 10 {
         let (id, mac_key) = invites[0];
         lab.arrive(&first(&lab, 1, n, id, mac_key));
@@ -280,32 +353,59 @@ fn a_relay_neither_amplifies_nor_misdirects_answers() {
     let to = lab.id(1);
     let invite = InviteId([9; 16]);
     let key = [9; 32];
-    let message = Message::RelayEnrolment { invite, mac_key: key.into(), open_s: 60 };
+    let message = Message::RelayEnrolment {
+        invite,
+        mac_key: key.into(),
+        open_s: 60,
+    };
     lab.command(0, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
     let forged = first(&lab, 1, 1, invite, [8; 32]);
     lab.arrive(&forged);
-    assert!(numbers(&lab, 1).is_empty(), "a joiner with a wrong MAC must get no entry");
+    assert!(
+        numbers(&lab, 1).is_empty(),
+        "a joiner with a wrong MAC must get no entry"
+    );
     let flight = first(&lab, 1, 1, invite, key);
     lab.arrive(&flight);
     lab.run(SECOND);
-    let [joiner] = numbers(&lab, 1)[..] else { panic!("expected one joiner") };
+    let [joiner] = numbers(&lab, 1)[..] else {
+        panic!("expected one joiner")
+    };
     let mut answer = |joiner: u64, conversation: u32, stage: u8, length: usize, key: &[u8; 32]| {
         let bytes = write_enrolment(stage, &invite, conversation, &vec![1; length], key).into();
-        lab.command(0, |node, now| node.send(&to, &Message::Enrolment { joiner, bytes }, now));
+        lab.command(0, |node, now| {
+            node.send(&to, &Message::Enrolment { joiner, bytes }, now)
+        });
         lab.run(SECOND);
         sent_to(&lab, flight.from)
     };
-    assert_eq!(answer(joiner + 1, 1, 2, 96, &key), 0, "an answer for another joiner must be dropped");
-    assert_eq!(answer(joiner, 2, 2, 96, &key), 0, "an answer for another conversation must be dropped");
-    assert_eq!(answer(joiner, 1, 2, 96, &[8; 32]), 0, "an answer under another key must be dropped");
+    assert_eq!(
+        answer(joiner + 1, 1, 2, 96, &key),
+        0,
+        "an answer for another joiner must be dropped"
+    );
+    assert_eq!(
+        answer(joiner, 2, 2, 96, &key),
+        0,
+        "an answer for another conversation must be dropped"
+    );
+    assert_eq!(
+        answer(joiner, 1, 2, 96, &[8; 32]),
+        0,
+        "an answer under another key must be dropped"
+    );
     assert_eq!(
         answer(joiner, 1, 2, ENROLMENT_FIRST_LENGTH / 2, &key),
         0,
         "an answer above half the request's size must be dropped"
     );
     assert_eq!(answer(joiner, 1, 2, 96, &key), 1);
-    assert_eq!(answer(joiner, 1, 2, 96, &key), 1, "each request must get at most one answer");
+    assert_eq!(
+        answer(joiner, 1, 2, 96, &key),
+        1,
+        "each request must get at most one answer"
+    );
 }
 
 #[test]
@@ -322,12 +422,23 @@ fn an_issuer_verifies_the_mac_of_relayed_messages() {
     let forged = [&good[..good.len() - 1], &[good[good.len() - 1] ^ 1]].concat();
     // The second message, 96 bytes of Noise, inside a session.
     let second = write_enrolment(2, &invite.id, 1, &[0; 96], &[0; 32]).into();
-    let length = cbor::encode(&Message::Enrolment { joiner: 1, bytes: second }).len() + OVERHEAD;
+    let length = cbor::encode(&Message::Enrolment {
+        joiner: 1,
+        bytes: second,
+    })
+    .len()
+        + OVERHEAD;
     let mut answers = |bytes: Vec<u8>| {
-        let message = Message::Enrolment { joiner: 1, bytes: bytes.into() };
+        let message = Message::Enrolment {
+            joiner: 1,
+            bytes: bytes.into(),
+        };
         lab.command(1, |node, now| node.send(&to, &message, now));
         lab.run(SECOND / 10);
-        lab.sent.iter().filter(|flight| flight.to == member && flight.bytes.len() == length).count()
+        lab.sent
+            .iter()
+            .filter(|flight| flight.to == member && flight.bytes.len() == length)
+            .count()
     };
     assert_eq!(answers(forged), 0);
     assert_eq!(answers(good), 1);
@@ -357,7 +468,13 @@ fn a_joiner_retries_all_addresses_when_the_first_responder_falls_silent() {
         matches!(lab.applicants[applicant].outcome, Some(Ok(_))),
         "the joiner must fall back to the issuer"
     );
-    assert!(lab.sent.iter().filter(|flight| is_enrolment(flight)).count() < 30);
+    assert!(
+        lab.sent
+            .iter()
+            .filter(|flight| is_enrolment(flight))
+            .count()
+            < 30
+    );
 }
 
 #[test]
@@ -378,16 +495,29 @@ fn a_joiner_restarts_when_the_issuer_has_forgotten_it() {
 fn an_invite_lists_public_addresses_first_and_at_least_two_of_members() {
     let mut lab = settled(&["b"]);
     let list = |texts: &[&str]| -> Vec<Candidate> {
-        texts.iter().map(|text| Candidate::new(text.parse().unwrap()).unwrap()).collect()
+        texts
+            .iter()
+            .map(|text| Candidate::new(text.parse().unwrap()).unwrap())
+            .collect()
     };
     let own: Vec<String> = (1..=6).map(|n| format!("203.0.113.{n}:1")).collect();
-    let own =
-        [&["192.168.1.1:1", "[fd12::1]:1"][..], &own.iter().map(String::as_str).collect::<Vec<_>>()].concat();
-    lab.command(0, |node, now| node.peering_mut().handle_candidates(list(&own), now));
+    let own = [
+        &["192.168.1.1:1", "[fd12::1]:1"][..],
+        &own.iter().map(String::as_str).collect::<Vec<_>>(),
+    ]
+    .concat();
+    lab.command(0, |node, now| {
+        node.peering_mut().handle_candidates(list(&own), now)
+    });
     let theirs = ["10.0.0.1:2", "198.51.100.1:2", "192.168.7.1:2"];
-    lab.command(1, |node, now| node.peering_mut().handle_candidates(list(&theirs), now));
+    lab.command(1, |node, now| {
+        node.peering_mut().handle_candidates(list(&theirs), now)
+    });
     lab.run(SECOND);
     let Invite { addresses, .. } = lab.invite(0, &any_member());
     let expected = [&own[2..], &["198.51.100.1:2", "10.0.0.1:2"]].concat();
-    assert_eq!((addresses.len(), addresses), (ADDRESSES_MAX, list(&expected)));
+    assert_eq!(
+        (addresses.len(), addresses),
+        (ADDRESSES_MAX, list(&expected))
+    );
 }

@@ -18,7 +18,10 @@ const MINUTE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(EPHEMERAL_TTL_S as u64);
 
 pub(super) fn ephemeral() -> InviteRequest {
-    InviteRequest { is_ephemeral: true, ..any_member() }
+    InviteRequest {
+        is_ephemeral: true,
+        ..any_member()
+    }
 }
 
 /// Lets a machine join with an invite of the founder, and returns its position.
@@ -37,8 +40,14 @@ fn lab_with_runner() -> Lab {
     let runner = join(&mut lab, &ephemeral(), "ci");
     publish(&mut lab, runner, web()).unwrap();
     let prefix = "192.168.5.0/24".parse().unwrap();
-    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
-    lab.command(runner, |node, now| node.naming_mut().handle_offers(offers, now));
+    let offers = vec![AdvertisedRoute {
+        prefix,
+        behind: None,
+        is_masqueraded: true,
+    }];
+    lab.command(runner, |node, now| {
+        node.naming_mut().handle_offers(offers, now)
+    });
     lab.run(MINUTE);
     assert_eq!(seen(&lab, 1), Some((lab.id(runner), vec![lab.id(runner)])));
     lab
@@ -66,15 +75,37 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
     let node = &lab.machines[at].node;
     assert!(node.members().chain(&gone).is_none(), "credential at {at}");
     assert!(!node.transport.peers.contains_key(&gone), "peer at {at}");
-    assert!(node.peering.link_states.topology().state(&gone).is_none(), "links at {at}");
-    assert!(node.naming().zone().nodes.values().all(|named| named.node != gone), "name at {at}");
+    assert!(
+        node.peering.link_states.topology().state(&gone).is_none(),
+        "links at {at}"
+    );
+    assert!(
+        node.naming()
+            .zone()
+            .nodes
+            .values()
+            .all(|named| named.node != gone),
+        "name at {at}"
+    );
     // The use of an invite with a limit must outlast its machine.
-    let is_trace = |record: &Record| record.body().kind != Kind::InviteUse && mentions(record.bytes());
-    let records = node.directory.registry().iter().filter(|record| is_trace(record));
-    assert_eq!(records.map(Record::key).collect::<Vec<_>>(), [], "records at {at}");
+    let is_trace =
+        |record: &Record| record.body().kind != Kind::InviteUse && mentions(record.bytes());
+    let records = node
+        .directory
+        .registry()
+        .iter()
+        .filter(|record| is_trace(record));
+    assert_eq!(
+        records.map(Record::key).collect::<Vec<_>>(),
+        [],
+        "records at {at}"
+    );
     for (file, bytes) in &lab.machines[at].files {
         let has_trace = if *file == crate::state::StateFile::Records {
-            crate::state::decode_records(bytes).unwrap().iter().any(is_trace)
+            crate::state::decode_records(bytes)
+                .unwrap()
+                .iter()
+                .any(is_trace)
         } else {
             mentions(bytes)
         };
@@ -88,7 +119,12 @@ fn it_stays_a_member_while_all_admins_are_off() {
     lab.machines[0].is_up = false;
     lab.run(4 * LEASE);
     assert!(lab.machines[1].node.directory.has_lease(lab.id(2)));
-    assert!(!lab.machines[1].events.iter().any(|event| matches!(event, Event::Vanished(..))));
+    assert!(
+        !lab.machines[1]
+            .events
+            .iter()
+            .any(|event| matches!(event, Event::Vanished(..)))
+    );
     assert!(reaches(&mut lab, 1, 2) && reaches(&mut lab, 2, 1));
     lab.restart(0);
     lab.run(10 * SECOND);
@@ -99,7 +135,13 @@ fn it_stays_a_member_while_all_admins_are_off() {
 #[test]
 fn its_leases_add_up_to_less_than_two_bytes_a_second() {
     let lab = lab_with_runner();
-    let lease = lab.machines[0].node.directory.registry().of_owner(Kind::Member, lab.id(2)).next().unwrap();
+    let lease = lab.machines[0]
+        .node
+        .directory
+        .registry()
+        .of_owner(Kind::Member, lab.id(2))
+        .next()
+        .unwrap();
     // On average, each node forwards one copy of a new record.
     let length = lease.bytes().len() as u64;
     assert!(length < 2 * EPHEMERAL_RENEWAL.as_secs(), "{length} bytes");
@@ -111,15 +153,26 @@ fn it_disappears_after_a_crash_without_a_new_secret() {
     let address = lab.mesh(2)[0];
     lab.machines[2].is_up = false;
     lab.run(LEASE - EPHEMERAL_RENEWAL);
-    assert!(knows(&lab, 0, 2) && knows(&lab, 1, 2), "a reboot must not end the lease");
+    assert!(
+        knows(&lab, 0, 2) && knows(&lab, 1, 2),
+        "a reboot must not end the lease"
+    );
     lab.run(EPHEMERAL_RENEWAL + LEASES_DELAY);
     for at in 0..2 {
         assert_no_trace(&lab, at, lab.id(2));
         assert_eq!((lab.view(at).epoch, seen(&lab, at)), (1, None));
-        assert!(lab.machines[at].events.contains(&Event::Vanished(lab.id(2), name("ci"))));
+        assert!(
+            lab.machines[at]
+                .events
+                .contains(&Event::Vanished(lab.id(2), name("ci")))
+        );
     }
 
-    let request = InviteRequest { name: Some(name("ci")), address: Some(address), ..ephemeral() };
+    let request = InviteRequest {
+        name: Some(name("ci")),
+        address: Some(address),
+        ..ephemeral()
+    };
     let next = join(&mut lab, &request, "other");
     publish(&mut lab, next, web()).unwrap();
     lab.run(15 * SECOND);
@@ -151,12 +204,18 @@ fn a_joiner_that_never_starts_disappears_too() {
     let invite = lab.invite(0, &ephemeral());
     let applicant = lab.apply(&invite, "ci");
     lab.run(MINUTE);
-    assert!(lab.machines[1].node.select("ci").is_ok(), "its name must be reserved");
+    assert!(
+        lab.machines[1].node.select("ci").is_ok(),
+        "its name must be reserved"
+    );
     lab.machines[0].is_up = false;
     lab.run(LEASE);
     lab.restart(0);
     lab.run(SECOND);
-    assert!(lab.machines[0].node.select("ci").is_err(), "the used invite must not bring it back");
+    assert!(
+        lab.machines[0].node.select("ci").is_err(),
+        "the used invite must not bring it back"
+    );
     lab.run(MINUTE);
     (0..2).for_each(|at| assert_no_trace(&lab, at, lab.identity_of(applicant).node()));
 }
@@ -194,7 +253,10 @@ fn a_wrong_clock_neither_ends_nor_prolongs_the_lease() {
         lab.set_clock(2, ahead_s);
         lab.restart(2);
         lab.run(2 * LEASE);
-        assert!((0..2).all(|at| lab.machines[at].node.directory.has_lease(lab.id(2))), "{ahead_s}");
+        assert!(
+            (0..2).all(|at| lab.machines[at].node.directory.has_lease(lab.id(2))),
+            "{ahead_s}"
+        );
         lab.machines[2].is_up = false;
         lab.run(LEASE + MINUTE);
         (0..2).for_each(|at| assert_no_trace(&lab, at, lab.id(2)));
@@ -210,16 +272,31 @@ fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u1
         for number in group {
             let mut seed = [0xee; 32];
             seed[..2].copy_from_slice(&number.to_le_bytes());
-            lab.apply_as(Identity::generate(seed), invite, &format!("ci-{number}"), true);
+            lab.apply_as(
+                Identity::generate(seed),
+                invite,
+                &format!("ci-{number}"),
+                true,
+            );
         }
         lab.run(SECOND);
         for (place, number) in group.iter().enumerate() {
             let at = lab.move_in(applicants + place);
-            publish(lab, at, PublishedService { name: name(&format!("job-{number}")), ..web() }).unwrap();
+            publish(
+                lab,
+                at,
+                PublishedService {
+                    name: name(&format!("job-{number}")),
+                    ..web()
+                },
+            )
+            .unwrap();
         }
         lab.run(15 * SECOND);
         assert!((machines..lab.machines.len()).all(|at| knows(lab, 1, at)));
-        (machines..lab.machines.len()).step_by(2).for_each(|at| shut_down(lab, at));
+        (machines..lab.machines.len())
+            .step_by(2)
+            .for_each(|at| shut_down(lab, at));
         lab.machines.truncate(machines);
         lab.applicants.truncate(applicants);
         lab.run(MINUTE);
@@ -232,7 +309,12 @@ fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u1
 fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
     let node = &lab.machines[at].node;
     let registry = node.directory.registry();
-    let remembered = |kind: Kind| registry.sequences().filter(|it| it.key.kind == kind).count();
+    let remembered = |kind: Kind| {
+        registry
+            .sequences()
+            .filter(|it| it.key.kind == kind)
+            .count()
+    };
     assert!(remembered(Kind::Member).max(remembered(Kind::Reissue)) <= ENDED_EPHEMERALS_MAX);
     // Each permanent member has an empty page, once it has been the first to report an absence.
     let sighting_pages = registry.of_kind(Kind::Sightings).count();
@@ -252,14 +334,24 @@ fn assert_state_is_bounded(joins: u16) {
     /// The contacts of the two permanent members may gain an address.
     const SLACK_BYTES: usize = 64;
     let mut lab = Lab::with(&["b"]);
-    let invite = lab.invite(0, &InviteRequest { uses: None, life: 24 * 60 * MINUTE, ..ephemeral() });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            uses: None,
+            life: 24 * 60 * MINUTE,
+            ..ephemeral()
+        },
+    );
     come_and_go(&mut lab, &invite, 0..joins / 2);
     let halfway = [0, 1].map(|at| state_of(&lab, at));
     come_and_go(&mut lab, &invite, joins / 2..joins);
     for (at, (counts, bytes)) in halfway.into_iter().enumerate() {
         let (final_counts, final_bytes) = state_of(&lab, at);
         assert_eq!(final_counts, counts, "at {at}");
-        assert!(final_bytes <= bytes + SLACK_BYTES, "{bytes} bytes have grown to {final_bytes} at {at}");
+        assert!(
+            final_bytes <= bytes + SLACK_BYTES,
+            "{bytes} bytes have grown to {final_bytes} at {at}"
+        );
         assert_eq!((lab.view(at).peers.len(), lab.view(at).epoch), (1, 1));
     }
 }

@@ -20,12 +20,18 @@ fn epoch(lab: &Lab, at: usize) -> u32 {
 }
 
 fn secret(lab: &mut Lab, at: usize) -> [u8; 32] {
-    lab.command(at, |node, _| *node.membership.members().network.secrets.current().bytes())
+    lab.command(at, |node, _| {
+        *node.membership.members().network.secrets.current().bytes()
+    })
 }
 
 fn records_of_epochs(lab: &mut Lab, at: usize) -> Vec<u64> {
     lab.command(at, |node, _| {
-        node.directory.registry().of_kind(Kind::Epoch).map(|r| r.body().sequence).collect()
+        node.directory
+            .registry()
+            .of_kind(Kind::Epoch)
+            .map(|r| r.body().sequence)
+            .collect()
     })
 }
 
@@ -49,7 +55,9 @@ fn roll(lab: &mut Lab, name: &str) {
 
 fn tell(lab: &mut Lab, from: usize, to: usize, message: EpochMessage) {
     let to = lab.id(to);
-    lab.command(from, |node, now| node.send(&to, &Message::Epoch(message), now));
+    lab.command(from, |node, now| {
+        node.send(&to, &Message::Epoch(message), now)
+    });
     lab.run(SECOND / 10);
 }
 
@@ -59,14 +67,21 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
     let before = secret(&mut lab, 0);
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
     lab.run(SECOND);
-    assert_eq!((0..4).map(|at| epoch(&lab, at)).collect::<Vec<_>>(), [2, 2, 2, 1]);
+    assert_eq!(
+        (0..4).map(|at| epoch(&lab, at)).collect::<Vec<_>>(),
+        [2, 2, 2, 1]
+    );
     assert_ne!(secret(&mut lab, 0), before);
     for at in 1..3 {
         assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
         assert_eq!(records_of_epochs(&mut lab, at), [2]);
         assert!(lab.machines[at].events.contains(&Event::Epoch(2)));
     }
-    assert_eq!(secret(&mut lab, 3), before, "the revoked node must not have the new secret");
+    assert_eq!(
+        secret(&mut lab, 3),
+        before,
+        "the revoked node must not have the new secret"
+    );
     lab.send(1, 2, b"as before");
     lab.run(SECOND);
     assert_eq!(lab.received(2), [b"as before"]);
@@ -78,11 +93,17 @@ fn a_new_secret_is_persisted_before_it_is_announced() {
     lab.machines[0].disk = None;
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
-    assert_eq!(epoch(&lab, 0), 1, "the epoch must not change before the write completes");
+    assert_eq!(
+        epoch(&lab, 0),
+        1,
+        "the epoch must not change before the write completes"
+    );
     assert!(records_of_epochs(&mut lab, 1).is_empty());
     let tickets = std::mem::take(&mut lab.machines[0].held_writes);
     lab.machines[0].disk = Some(true);
-    tickets.iter().for_each(|ticket| lab.command(0, |node, now| node.handle_persisted(*ticket, true, now)));
+    tickets
+        .iter()
+        .for_each(|ticket| lab.command(0, |node, now| node.handle_persisted(*ticket, true, now)));
     lab.run(SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (2, 2));
 }
@@ -98,7 +119,10 @@ fn secret_and_record_survive_a_kill_at_any_moment() {
     lab.run(3 * SECOND);
     for at in 0..2 {
         lab.restart(at);
-        assert_eq!((epoch(&lab, at), records_of_epochs(&mut lab, at)), (2, vec![2]));
+        assert_eq!(
+            (epoch(&lab, at), records_of_epochs(&mut lab, at)),
+            (2, vec![2])
+        );
         lab.run(SECOND);
     }
     assert!(lab.connected(0, 1));
@@ -132,7 +156,11 @@ fn a_burst_of_revocations_causes_few_rotations() {
         lab.run(SECOND / 2);
     }
     lab.run(2 * EPOCH_PAUSE);
-    assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (3, 3), "the revocations must cause exactly two rotations");
+    assert_eq!(
+        (epoch(&lab, 0), epoch(&lab, 1)),
+        (3, 3),
+        "the revocations must cause exactly two rotations"
+    );
     lab.run(60 * SECOND);
     assert_eq!(epoch(&lab, 1), 3, "no further rotation must follow");
 }
@@ -212,7 +240,11 @@ fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
         lab.restart(1);
         let c = lab.machines[2].remote;
         let begins = move |flight: &Flight| {
-            flight.from == c && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
+            flight.from == c
+                && matches!(
+                    Datagram::parse(&flight.bytes),
+                    Some(Datagram::Initiation(_))
+                )
         };
         lab.lose = Box::new(begins);
         lab.restart(2);
@@ -228,12 +260,19 @@ fn a_node_that_missed_too_many_epochs_reports_the_possible_cause() {
     lab.machines[1].is_up = false;
     (0..=EARLIER_SECRETS_MAX).for_each(|n| roll(&mut lab, &format!("x{n}")));
     // The first revoked node shares a secret with the returning node, and would answer it.
-    lab.machines[2..].iter_mut().for_each(|machine| machine.is_up = false);
+    lab.machines[2..]
+        .iter_mut()
+        .for_each(|machine| machine.is_up = false);
     lab.restart(1);
     lab.run(30 * SECOND);
     assert!(!lab.connected(1, 0));
     let problems = lab.problems(1);
-    assert!(problems.iter().any(|problem| problem.contains("new invite")), "{problems:?}");
+    assert!(
+        problems
+            .iter()
+            .any(|problem| problem.contains("new invite")),
+        "{problems:?}"
+    );
 }
 
 #[test]
@@ -257,7 +296,11 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
     let d = lab.enrol("d");
     let e = lab.enrol("e");
     lab.run(5 * SECOND);
-    let side = [lab.machines[0].remote, lab.machines[2].remote, lab.machines[d].remote];
+    let side = [
+        lab.machines[0].remote,
+        lab.machines[2].remote,
+        lab.machines[d].remote,
+    ];
     lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
     lab.command(1, |node, now| node.revoke("e", now)).unwrap();
@@ -280,14 +323,28 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
 /// An epoch record that the founder has signed, with any commitment.
 fn founders_epoch_record(lab: &mut Lab, number: u32, commitment: Commitment) -> Vec<u8> {
     lab.command(0, |node, _| {
-        let epoch = Epoch { number, commitment, nodes: vec![], revocations: 9 };
-        let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
-        content.sign(number.into(), UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
+        let epoch = Epoch {
+            number,
+            commitment,
+            nodes: vec![],
+            revocations: 9,
+        };
+        let content = Content::Epoch {
+            epoch,
+            by: Box::new(node.membership.members().own().clone()),
+        };
+        content
+            .sign(number.into(), UNIX_S, &node.identity.signing, None)
+            .unwrap()
+            .bytes()
+            .to_vec()
     })
 }
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8]) {
-    lab.command(at, |node: &mut Node, now| node.consume_record(bytes, None, None, now));
+    lab.command(at, |node: &mut Node, now| {
+        node.consume_record(bytes, None, None, now)
+    });
 }
 
 #[test]
@@ -296,12 +353,18 @@ fn the_lower_commitment_wins_within_an_epoch_in_any_order() {
         let secret = NetworkSecret::new(2, [byte; 32]);
         (
             Commitment::of(&lab.view(0).own.network, &secret),
-            EpochMessage::Secret { epoch: 2, secret: [byte; 32].into() },
+            EpochMessage::Secret {
+                epoch: 2,
+                secret: [byte; 32].into(),
+            },
         )
     };
     for order in [[1, 2], [2, 1]] {
         let mut lab = Lab::with(&["b"]);
-        let lowest = [1, 2].into_iter().min_by_key(|byte| of(&lab, *byte).0).unwrap();
+        let lowest = [1, 2]
+            .into_iter()
+            .min_by_key(|byte| of(&lab, *byte).0)
+            .unwrap();
         for byte in order {
             let (commitment, secret) = of(&lab, byte);
             let record = founders_epoch_record(&mut lab, 2, commitment);
@@ -317,18 +380,40 @@ fn the_lower_commitment_wins_within_an_epoch_in_any_order() {
 fn a_secret_without_a_matching_commitment_is_rejected() {
     let mut lab = Lab::with(&["b", "c"]);
     let before = secret(&mut lab, 1);
-    let lie = || EpochMessage::Secret { epoch: 2, secret: [9; 32].into() };
+    let lie = || EpochMessage::Secret {
+        epoch: 2,
+        secret: [9; 32].into(),
+    };
     let refused = lab.drops(1, DropReason::Control);
     tell(&mut lab, 2, 1, lie());
-    assert_eq!((epoch(&lab, 1), lab.drops(1, DropReason::Control)), (1, refused + 1));
+    assert_eq!(
+        (epoch(&lab, 1), lab.drops(1, DropReason::Control)),
+        (1, refused + 1)
+    );
     // The secret is also rejected if another one is expected, or if its epoch number is wrong.
     let commitment = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [8; 32]));
     let record = founders_epoch_record(&mut lab, 2, commitment);
     hear(&mut lab, 1, &record);
     tell(&mut lab, 2, 1, lie());
-    tell(&mut lab, 2, 1, EpochMessage::Secret { epoch: 3, secret: [8; 32].into() });
+    tell(
+        &mut lab,
+        2,
+        1,
+        EpochMessage::Secret {
+            epoch: 3,
+            secret: [8; 32].into(),
+        },
+    );
     assert_eq!(secret(&mut lab, 1), before);
-    tell(&mut lab, 2, 1, EpochMessage::Secret { epoch: 2, secret: [8; 32].into() });
+    tell(
+        &mut lab,
+        2,
+        1,
+        EpochMessage::Secret {
+            epoch: 2,
+            secret: [8; 32].into(),
+        },
+    );
     assert_eq!((epoch(&lab, 1), secret(&mut lab, 1)), (2, [8; 32]));
 }
 
@@ -340,12 +425,32 @@ fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
     let secret = NetworkSecret::new(2, [8; 32]);
     let commitment = Commitment::of(&lab.view(0).own.network, &secret);
     let record = lab.command(0, |node, _| {
-        let epoch = Epoch { number: 2, commitment, nodes: vec![c], revocations: 0 };
-        let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
-        content.sign(2, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
+        let epoch = Epoch {
+            number: 2,
+            commitment,
+            nodes: vec![c],
+            revocations: 0,
+        };
+        let content = Content::Epoch {
+            epoch,
+            by: Box::new(node.membership.members().own().clone()),
+        };
+        content
+            .sign(2, UNIX_S, &node.identity.signing, None)
+            .unwrap()
+            .bytes()
+            .to_vec()
     });
     hear(&mut lab, 1, &record);
-    tell(&mut lab, 0, 1, EpochMessage::Secret { epoch: 2, secret: [8; 32].into() });
+    tell(
+        &mut lab,
+        0,
+        1,
+        EpochMessage::Secret {
+            epoch: 2,
+            secret: [8; 32].into(),
+        },
+    );
     assert_eq!(epoch(&lab, 1), 2);
     assert!(lab.connected(1, 2));
     for _ in 0..5 {
@@ -371,16 +476,36 @@ fn a_node_shares_the_secret_only_after_receiving_all_its_revocations() {
     let commitment = Commitment::of(&lab.view(0).own.network, &secret);
     let word = |lab: &mut Lab, content: &dyn Fn(&Node) -> Content| {
         lab.command(0, |node, _| {
-            content(node).sign(2, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
+            content(node)
+                .sign(2, UNIX_S, &node.identity.signing, None)
+                .unwrap()
+                .bytes()
+                .to_vec()
         })
     };
     let by = |node: &Node| Box::new(node.membership.members().own().clone());
     let record = word(&mut lab, &|node| {
-        let epoch = Epoch { number: 2, commitment, nodes: vec![], revocations: 1 };
-        Content::Epoch { epoch, by: by(node) }
+        let epoch = Epoch {
+            number: 2,
+            commitment,
+            nodes: vec![],
+            revocations: 1,
+        };
+        Content::Epoch {
+            epoch,
+            by: by(node),
+        }
     });
     hear(&mut lab, 1, &record);
-    tell(&mut lab, 0, 1, EpochMessage::Secret { epoch: 2, secret: [8; 32].into() });
+    tell(
+        &mut lab,
+        0,
+        1,
+        EpochMessage::Secret {
+            epoch: 2,
+            secret: [8; 32].into(),
+        },
+    );
     assert_eq!(epoch(&lab, 1), 2);
     // The request may come from the revoked node.
     for _ in 0..5 {
@@ -388,10 +513,18 @@ fn a_node_shares_the_secret_only_after_receiving_all_its_revocations() {
         lab.run(SECOND);
     }
     assert_eq!((epoch(&lab, 2), epoch(&lab, 3)), (1, 1));
-    let revocation = word(&mut lab, &|node| Content::Revocation { node: d, by: by(node), by_root: false });
+    let revocation = word(&mut lab, &|node| Content::Revocation {
+        node: d,
+        by: by(node),
+        by_root: false,
+    });
     hear(&mut lab, 1, &revocation);
     lab.run(10 * SECOND);
-    assert_eq!((epoch(&lab, 2), epoch(&lab, 3)), (2, 1), "{c} must get the secret and {d} must not");
+    assert_eq!(
+        (epoch(&lab, 2), epoch(&lab, 3)),
+        (2, 1),
+        "{c} must get the secret and {d} must not"
+    );
 }
 
 #[test]
@@ -400,21 +533,33 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
     lab.machines[2].is_up = false;
-    let old = lab.command(2, |node, _| node.membership.members().network.secrets.current().clone());
+    let old = lab.command(2, |node, _| {
+        node.membership.members().network.secrets.current().clone()
+    });
     let from = lab.machines[2].remote;
     let to = lab.machines[1].remote;
     let keys = MacKeys::of_receiver(&old, &lab.machines[1].noise_key());
     let flood = |lab: &mut Lab, count: u32| {
         for sender in 0..count {
             let bytes = write_initiation(sender, b"", &keys, None);
-            lab.arrive(&Flight { from, to, bytes, ttl: None });
+            lab.arrive(&Flight {
+                from,
+                to,
+                bytes,
+                ttl: None,
+            });
         }
     };
     // The revoked node cannot pass by putting the new epoch in its header.
     let mut pretended = write_initiation(1, b"", &keys, None);
     pretended[3] = 2;
     let gated = lab.drops(1, DropReason::BadMac1);
-    lab.arrive(&Flight { from, to, bytes: pretended, ttl: None });
+    lab.arrive(&Flight {
+        from,
+        to,
+        bytes: pretended,
+        ttl: None,
+    });
     assert_eq!(lab.drops(1, DropReason::BadMac1), gated + 1);
     let floods = lab.drops(1, DropReason::HandshakeFlood);
     flood(&mut lab, 200);
@@ -447,7 +592,11 @@ fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
     lab.run(20 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
     assert!(!lab.connected(2, 0) && !lab.connected(2, 1));
-    assert!(lab.problems(2).iter().any(|problem| problem.contains("that this machine was revoked")));
+    assert!(
+        lab.problems(2)
+            .iter()
+            .any(|problem| problem.contains("that this machine was revoked"))
+    );
 }
 
 #[test]
@@ -459,23 +608,39 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     lab.machines[2].is_up = false;
     let beacon = |lab: &mut Lab, at: usize| {
         lab.sent.clear();
-        let carriers = crate::Carriers { lan: true, dht: false };
-        lab.command(at, |node, now| node.peering_mut().handle_carriers(carriers, now));
+        let carriers = crate::Carriers {
+            lan: true,
+            dht: false,
+        };
+        lab.command(at, |node, now| {
+            node.peering_mut().handle_carriers(carriers, now)
+        });
         let is_beacon = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::AddressRecord(h)) if h.stage == AddressRecordStage::Beacon);
         let found = lab.sent.iter().find(is_beacon).cloned();
         found.expect("a beacon must be sent")
     };
     let have = beacon(&mut lab, 0);
     let old_beacon_key = {
-        let first = lab.command(3, |node, _| node.membership.members().network.secrets.current().clone());
+        let first = lab.command(3, |node, _| {
+            node.membership.members().network.secrets.current().clone()
+        });
         wire::SealKey::lan(&first)
     };
-    let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&have.bytes) else { panic!() };
-    assert!(!old_beacon_key.opens(address_record.sealed), "the first secret must not open the beacon");
+    let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&have.bytes) else {
+        panic!()
+    };
+    assert!(
+        !old_beacon_key.opens(address_record.sealed),
+        "the first secret must not open the beacon"
+    );
     // The returning member cannot read the others' beacons either, but they can read its beacons.
     let c = lab.machines[3].remote;
     lab.lose = Box::new(move |flight| {
-        flight.from == c && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
+        flight.from == c
+            && matches!(
+                Datagram::parse(&flight.bytes),
+                Some(Datagram::Initiation(_))
+            )
     });
     lab.restart(3);
     lab.carry(3, 77);
@@ -496,7 +661,11 @@ fn epochs_of_a_revoked_admin_are_dropped() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     let owners = |node: &mut Node, _| -> Vec<_> {
-        node.directory.registry().of_kind(Kind::Epoch).map(|record| record.body().owner).collect()
+        node.directory
+            .registry()
+            .of_kind(Kind::Epoch)
+            .map(|record| record.body().owner)
+            .collect()
     };
     for at in [0, 2] {
         assert_eq!(epoch(&lab, at), 3, "{at}");
@@ -505,9 +674,21 @@ fn epochs_of_a_revoked_admin_are_dropped() {
     }
     // Its messages are now ignored.
     let word = lab.command(1, |node, _| {
-        let epoch = Epoch { number: 9, commitment: Commitment([1; 32]), nodes: vec![], revocations: 0 };
-        let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
-        content.sign(9, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
+        let epoch = Epoch {
+            number: 9,
+            commitment: Commitment([1; 32]),
+            nodes: vec![],
+            revocations: 0,
+        };
+        let content = Content::Epoch {
+            epoch,
+            by: Box::new(node.membership.members().own().clone()),
+        };
+        content
+            .sign(9, UNIX_S, &node.identity.signing, None)
+            .unwrap()
+            .bytes()
+            .to_vec()
     });
     hear(&mut lab, 2, &word);
     assert_eq!(records_of_epochs(&mut lab, 2), [3]);
@@ -523,7 +704,11 @@ fn a_lost_secret_is_replaced() {
     }
     lab.run(6 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
-    assert!(lab.problems(2).iter().any(|problem| problem.contains("epoch 2")));
+    assert!(
+        lab.problems(2)
+            .iter()
+            .any(|problem| problem.contains("epoch 2"))
+    );
     lab.run(SECRET_LOST_AFTER + 10 * SECOND);
     for at in 0..3 {
         assert_eq!(epoch(&lab, at), 3, "{at}");
@@ -571,7 +756,10 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
     }
     assert_eq!(epoch(&lab, 2), 4);
     lab.run(20 * SECOND);
-    assert!(lab.connected(2, 1), "the node must find the others through the anchor");
+    assert!(
+        lab.connected(2, 1),
+        "the node must find the others through the anchor"
+    );
 }
 
 #[test]
@@ -585,7 +773,11 @@ fn an_admin_listed_as_revoked_by_another_still_gets_the_secret() {
             by: Box::new(node.membership.members().own().clone()),
             by_root: false,
         };
-        content.sign(1 << 40, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
+        content
+            .sign(1 << 40, UNIX_S, &node.identity.signing, None)
+            .unwrap()
+            .bytes()
+            .to_vec()
     });
     for at in 0..3 {
         hear(&mut lab, at, &word);
@@ -621,7 +813,10 @@ fn initiations_to_an_offline_peer_use_few_secrets_at_a_time() {
     let [from, to] = [0, 1].map(|at| lab.machines[at].remote);
     let is_initiation = |flight: &&Flight| {
         (flight.from, flight.to) == (from, to)
-            && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
+            && matches!(
+                Datagram::parse(&flight.bytes),
+                Some(Datagram::Initiation(_))
+            )
     };
     let count = lab.sent.iter().filter(is_initiation).count();
     // One attempt every 30 s to 37.5 s, under the latest secret, the one that the peer last used, and up to

@@ -16,8 +16,10 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn offer(lab: &mut Lab, at: usize, defaults: &[&str]) {
-    let offers =
-        defaults.iter().map(|default| AdvertisedRoute::exit(default.parse::<IpNet>().unwrap())).collect();
+    let offers = defaults
+        .iter()
+        .map(|default| AdvertisedRoute::exit(default.parse::<IpNet>().unwrap()))
+        .collect();
     lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(SECOND);
 }
@@ -29,7 +31,11 @@ fn choose(lab: &mut Lab, at: usize, exit: Option<usize>) {
 
 /// Sends a packet to a site, and returns the machine whose interface it left through.
 fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
-    let own = lab.mesh(from).into_iter().find(|own| own.is_ipv4() == ip(site).is_ipv4()).unwrap();
+    let own = lab
+        .mesh(from)
+        .into_iter()
+        .find(|own| own.is_ipv4() == ip(site).is_ipv4())
+        .unwrap();
     lab.outbound(from, &packet(own, ip(site), b"hello"));
     lab.run(SECOND / 10);
     (0..lab.machines.len()).find(|at| lab.received(*at) == [b"hello"])
@@ -37,13 +43,24 @@ fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
 
 /// Whether a packet to a site is dropped, and its sender receives an error.
 fn stays(lab: &mut Lab, from: usize, site: &str) -> bool {
-    let own = lab.mesh(from).into_iter().find(|own| own.is_ipv4() == ip(site).is_ipv4()).unwrap();
-    matches!(lab.outbound(from, &packet(own, ip(site), b"hello")), Outbound::Unreachable(..))
+    let own = lab
+        .mesh(from)
+        .into_iter()
+        .find(|own| own.is_ipv4() == ip(site).is_ipv4())
+        .unwrap();
+    matches!(
+        lab.outbound(from, &packet(own, ip(site), b"hello")),
+        Outbound::Unreachable(..)
+    )
 }
 
 /// Sends a reply from the site through a machine, and returns whether it arrives.
 fn is_answered(lab: &mut Lab, by: usize, to: usize, site: &str) -> bool {
-    let own = lab.mesh(to).into_iter().find(|own| own.is_ipv4() == ip(site).is_ipv4()).unwrap();
+    let own = lab
+        .mesh(to)
+        .into_iter()
+        .find(|own| own.is_ipv4() == ip(site).is_ipv4())
+        .unwrap();
     lab.outbound(by, &packet(ip(site), own, b"welcome"));
     lab.run(SECOND / 10);
     lab.received(to) == [b"welcome"]
@@ -60,15 +77,31 @@ fn a_user_learns_why_its_exit_cannot_forward_unless_it_only_lacks_ipv6() {
             FaultCause::Refused,
             Some("exit b cannot forward traffic to the internet, because its system"),
         ),
-        ("::/0", FaultCause::Firewall, Some("IPv6 traffic to the internet, because its firewall")),
+        (
+            "::/0",
+            FaultCause::Firewall,
+            Some("IPv6 traffic to the internet, because its firewall"),
+        ),
         ("::/0", FaultCause::NoRoute, None),
     ] {
-        let faults = vec![ForwardingFault { prefix: prefix.parse().unwrap(), cause }];
-        lab.command(1, |node, now| node.naming_mut().handle_forwarding_faults(faults, now));
+        let faults = vec![ForwardingFault {
+            prefix: prefix.parse().unwrap(),
+            cause,
+        }];
+        lab.command(1, |node, now| {
+            node.naming_mut().handle_forwarding_faults(faults, now)
+        });
         lab.run(SECOND);
         let problems = lab.problems(2).concat();
-        assert!(expected.map_or(problems.is_empty(), |text| problems.contains(text)), "{problems}");
-        assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(1), "a fault must not end the use of an exit");
+        assert!(
+            expected.map_or(problems.is_empty(), |text| problems.contains(text)),
+            "{problems}"
+        );
+        assert_eq!(
+            came_by(&mut lab, 2, SITES[0]),
+            Some(1),
+            "a fault must not end the use of an exit"
+        );
     }
 }
 
@@ -77,8 +110,15 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
     for site in SITES {
-        assert_eq!(came_by(&mut lab, 2, site), None, "an exit must not be used before it is selected");
-        assert!(!is_answered(&mut lab, 1, 2, site), "packets from an unselected exit must be dropped");
+        assert_eq!(
+            came_by(&mut lab, 2, site),
+            None,
+            "an exit must not be used before it is selected"
+        );
+        assert!(
+            !is_answered(&mut lab, 1, 2, site),
+            "packets from an unselected exit must be dropped"
+        );
     }
     assert_eq!(lab.drops(2, DropReason::SourceCheck), 2);
     assert_eq!(lab.machines[1].host_routes.served.len(), 2);
@@ -90,8 +130,14 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
         assert!(is_answered(&mut lab, 1, 2, site));
     }
     let view = lab.machines[2].node.naming().exit().unwrap();
-    assert_eq!((view.state, view.families), (ExitState::Reached, ByFamily { v4: true, v6: true }));
-    assert!(lab.machines[2].node.naming().routes().is_empty(), "an exit must not be listed as a subnet");
+    assert_eq!(
+        (view.state, view.families),
+        (ExitState::Reached, ByFamily { v4: true, v6: true })
+    );
+    assert!(
+        lab.machines[2].node.naming().routes().is_empty(),
+        "an exit must not be listed as a subnet"
+    );
     choose(&mut lab, 2, None);
     assert_eq!(came_by(&mut lab, 2, SITES[0]), None);
     assert!(!is_answered(&mut lab, 1, 2, SITES[0]));
@@ -102,14 +148,23 @@ fn private_and_mesh_addresses_are_not_routed_through_an_exit() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
     choose(&mut lab, 2, Some(1));
-    for near in ["192.168.1.1", "10.99.1.1", "169.254.169.254", "100.64.0.1", "fd00::1", "10.7.0.200"] {
+    for near in [
+        "192.168.1.1",
+        "10.99.1.1",
+        "169.254.169.254",
+        "100.64.0.1",
+        "fd00::1",
+        "10.7.0.200",
+    ] {
         assert_eq!(came_by(&mut lab, 2, near), None, "{near}");
         assert!(!is_answered(&mut lab, 1, 2, near), "{near}");
     }
     // If a node sends them anyway, the exit drops them.
     let own = lab.mesh(2)[0];
     let near = ip("192.168.1.1");
-    let liar = lab.machines[2].tables.with_spoofed_route(own, near, lab.mesh(1)[0]);
+    let liar = lab.machines[2]
+        .tables
+        .with_spoofed_route(own, near, lab.mesh(1)[0]);
     lab.machines[2].tables = liar.into();
     lab.outbound(2, &packet(own, near, b"router"));
     lab.run(SECOND / 10);
@@ -136,8 +191,16 @@ fn a_lost_exit_is_reported_and_not_replaced() {
         offer(&mut lab, exit, &["0.0.0.0/0"]);
     }
     choose(&mut lab, 2, Some(1));
-    assert_eq!(came_by(&mut lab, 2, SITES[1]), None, "a family that the exit lacks must not be routed");
-    let problem = |lab: &Lab| lab.problems(2).into_iter().find(|problem| problem.contains("uses the exit b"));
+    assert_eq!(
+        came_by(&mut lab, 2, SITES[1]),
+        None,
+        "a family that the exit lacks must not be routed"
+    );
+    let problem = |lab: &Lab| {
+        lab.problems(2)
+            .into_iter()
+            .find(|problem| problem.contains("uses the exit b"))
+    };
     assert_eq!(problem(&lab), None);
     lab.machines[1].is_up = false;
     lab.run(60 * SECOND);
@@ -154,9 +217,15 @@ fn a_lost_exit_is_reported_and_not_replaced() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     assert!(stays(&mut lab, 2, SITES[0]));
-    assert_eq!(lab.machines[2].node.naming().exit().unwrap().state, ExitState::Gone);
+    assert_eq!(
+        lab.machines[2].node.naming().exit().unwrap().state,
+        ExitState::Gone
+    );
     choose(&mut lab, 2, Some(3));
-    assert_eq!((came_by(&mut lab, 2, SITES[0]), problem(&lab)), (Some(3), None));
+    assert_eq!(
+        (came_by(&mut lab, 2, SITES[0]), problem(&lab)),
+        (Some(3), None)
+    );
 }
 
 #[test]
@@ -164,15 +233,31 @@ fn only_an_advertised_exit_can_be_selected() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["::/0"]);
     let node = &lab.machines[2].node;
-    assert_eq!(node.naming().select_exit("a"), Err(CommandError::NoExit("a".parse().unwrap())));
-    assert_eq!(node.naming().select_exit("c"), Err(CommandError::Oneself("c".parse().unwrap())));
-    assert!(matches!(node.naming().select_exit("nobody"), Err(CommandError::NoSuchNode(_))));
+    assert_eq!(
+        node.naming().select_exit("a"),
+        Err(CommandError::NoExit("a".parse().unwrap()))
+    );
+    assert_eq!(
+        node.naming().select_exit("c"),
+        Err(CommandError::Oneself("c".parse().unwrap()))
+    );
+    assert!(matches!(
+        node.naming().select_exit("nobody"),
+        Err(CommandError::NoSuchNode(_))
+    ));
     assert!(node.naming().select_exit("b").is_ok());
-    let exits: Vec<_> =
-        node.naming().exits().into_iter().map(|exit| (exit.name.to_string(), exit.is_chosen)).collect();
+    let exits: Vec<_> = node
+        .naming()
+        .exits()
+        .into_iter()
+        .map(|exit| (exit.name.to_string(), exit.is_chosen))
+        .collect();
     assert_eq!(exits, [("b".to_owned(), false)]);
     assert!(stays(&mut lab, 0, SITES[0]));
     choose(&mut lab, 2, Some(1));
-    assert!(stays(&mut lab, 2, SITES[0]), "a family that the exit lacks must not be sent");
+    assert!(
+        stays(&mut lab, 2, SITES[0]),
+        "a family that the exit lacks must not be sent"
+    );
     assert_eq!(came_by(&mut lab, 2, SITES[1]), Some(1));
 }

@@ -29,7 +29,9 @@ fn site() -> IpAddr {
 fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     let mut lab = Lab::with(&[&["b"], users].concat());
     let offer = AdvertisedRoute::exit("0.0.0.0/0".parse().unwrap());
-    lab.command(EXIT, |node, now| node.naming_mut().handle_offers(vec![offer], now));
+    lab.command(EXIT, |node, now| {
+        node.naming_mut().handle_offers(vec![offer], now)
+    });
     set_rate(&mut lab, rate_max);
     lab.run(SECOND);
     let exit = lab.id(EXIT);
@@ -41,7 +43,9 @@ fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
 
 fn set_rate(lab: &mut Lab, rate_max: Option<u64>) {
     let exit = ExitParams { rate_max };
-    lab.command(EXIT, |node, now| node.handle_settings(REKEY_AFTER, HopParams::default(), exit, now));
+    lab.command(EXIT, |node, now| {
+        node.handle_settings(REKEY_AFTER, HopParams::default(), exit, now)
+    });
 }
 
 /// Sends one packet from or to a user.
@@ -61,12 +65,20 @@ fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
     let users = 2..lab.machines.len();
     let to_all = |packets: Vec<Vec<u8>>| packets.iter().map(|packet| packet.len() as u64).sum();
     match way {
-        Way::Back => users.map(|user| to_all(std::mem::take(&mut lab.machines[user].tun))).collect(),
+        Way::Back => users
+            .map(|user| to_all(std::mem::take(&mut lab.machines[user].tun)))
+            .collect(),
         Way::ToTheInternet => {
             let packets = std::mem::take(&mut lab.machines[EXIT].tun);
             let of = |user: usize| {
-                let IpAddr::V4(own) = lab.mesh(user)[0] else { panic!("the first is IPv4") };
-                packets.iter().filter(|packet| packet[12..16] == own.octets()).cloned().collect()
+                let IpAddr::V4(own) = lab.mesh(user)[0] else {
+                    panic!("the first is IPv4")
+                };
+                packets
+                    .iter()
+                    .filter(|packet| packet[12..16] == own.octets())
+                    .cloned()
+                    .collect()
             };
             users.map(|user| to_all(of(user))).collect()
         }
@@ -133,7 +145,8 @@ fn each_direction_has_its_own_rate_and_idle_users_take_no_share() {
         assert!(is_near(arrived[1], 2 * RATE, 10), "{way:?}: {arrived:?}");
     }
     let both = [Way::ToTheInternet, Way::Back];
-    both.iter().for_each(|way| drop(take_arrived(&mut lab, *way)));
+    both.iter()
+        .for_each(|way| drop(take_arrived(&mut lab, *way)));
     for _ in 0..2000 {
         both.iter().for_each(|way| send(&mut lab, *way, 2));
         lab.run(TICK);
@@ -176,7 +189,10 @@ fn an_exit_is_unlimited_without_a_rate_and_applies_a_new_rate_at_once() {
         for rate in [RATE, RATE * 2, RATE / 2] {
             set_rate(&mut lab, Some(rate));
             let (_, arrived) = load(&mut lab, way, &[400_000, 400_000], 2 * SECOND);
-            assert!(is_near(arrived.iter().sum(), 2 * rate, 10), "{way:?} at {rate}: {arrived:?}");
+            assert!(
+                is_near(arrived.iter().sum(), 2 * rate, 10),
+                "{way:?} at {rate}: {arrived:?}"
+            );
         }
         set_rate(&mut lab, None);
         let (offered, arrived) = load(&mut lab, way, &[400_000, 400_000], SECOND);
@@ -193,8 +209,13 @@ fn budgets_apply_only_to_exit_traffic_on_exits() {
         lab.send(EXIT, 2, &[7; 1000]);
     }
     lab.run(SECOND / 10);
-    assert_eq!((lab.received(EXIT).len(), lab.received(2).len()), (200, 200));
-    lab.command(EXIT, |node, now| node.naming_mut().handle_offers(vec![], now));
+    assert_eq!(
+        (lab.received(EXIT).len(), lab.received(2).len()),
+        (200, 200)
+    );
+    lab.command(EXIT, |node, now| {
+        node.naming_mut().handle_offers(vec![], now)
+    });
     assert!(lab.machines[EXIT].tables.routes.shares.is_empty());
 }
 
@@ -214,17 +235,33 @@ fn an_idle_exit_sleeps_and_wakes_for_either_direction() {
         assert_eq!(arrived, offered, "{way:?}");
         lab.run(2 * SECOND);
         let then = wake_ups(&mut lab);
-        assert!(then < idle + 20, "{way:?}: {then} times in 30 s, and {idle} before");
+        assert!(
+            then < idle + 20,
+            "{way:?}: {then} times in 30 s, and {idle} before"
+        );
     }
 }
 
 #[test]
 fn a_lost_budget_notice_does_not_block_a_user() {
     let mut lab = lab(&["c"], Some(RATE));
-    let position = lab.machines[EXIT].tables.routes.table.lookup(lab.mesh(2)[0]).unwrap();
-    let share = lab.machines[EXIT].tables.routes.share(position).unwrap().clone();
+    let position = lab.machines[EXIT]
+        .tables
+        .routes
+        .table
+        .lookup(lab.mesh(2)[0])
+        .unwrap();
+    let share = lab.machines[EXIT]
+        .tables
+        .routes
+        .share(position)
+        .unwrap()
+        .clone();
     while share.got.take(LENGTH) {}
-    assert!(share.got.should_notify(), "a notice must be due, which this test discards");
+    assert!(
+        share.got.should_notify(),
+        "a notice must be due, which this test discards"
+    );
     send(&mut lab, Way::Back, 2);
     assert_eq!(lab.drops(EXIT, DropReason::ExitBudget), 1);
     lab.run(6 * SECOND);

@@ -14,7 +14,10 @@ use wire::mac::{MAC_LENGTH, MacKeys};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn is_initiation(flight: &Flight) -> bool {
-    matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
+    matches!(
+        Datagram::parse(&flight.bytes),
+        Some(Datagram::Initiation(_))
+    )
 }
 
 fn is_response(flight: &Flight) -> bool {
@@ -22,7 +25,10 @@ fn is_response(flight: &Flight) -> bool {
 }
 
 fn is_cookie_reply(flight: &Flight) -> bool {
-    matches!(Datagram::parse(&flight.bytes), Some(Datagram::CookieReply(_)))
+    matches!(
+        Datagram::parse(&flight.bytes),
+        Some(Datagram::CookieReply(_))
+    )
 }
 
 /// Two machines, of which `b` has just restarted. The log of earlier datagrams is cleared.
@@ -35,13 +41,25 @@ fn restarted_b() -> Lab {
 
 /// Floods a machine with a member's initiations until other senders need a cookie.
 fn keep_busy(lab: &mut Lab, at: usize) {
-    let secret = lab.machines[at].node.membership.members().network.secrets.current().clone();
+    let secret = lab.machines[at]
+        .node
+        .membership
+        .members()
+        .network
+        .secrets
+        .current()
+        .clone();
     let keys = MacKeys::of_receiver(&secret, &lab.machines[at].noise_key());
     let from = nat::Remote::udp("198.51.100.1:9".parse().unwrap());
     let to = lab.machines[at].remote;
     for n in 0..INITIATIONS_WITHOUT_COOKIE {
         let bytes = write_initiation(n, b"", &keys, None);
-        lab.arrive(&Flight { from, to, bytes, ttl: None });
+        lab.arrive(&Flight {
+            from,
+            to,
+            bytes,
+            ttl: None,
+        });
     }
 }
 
@@ -65,7 +83,10 @@ fn simultaneous_initiations_agree_on_one_session() {
     lab.restart(1);
     lab.restart(2);
     lab.run(SECOND);
-    assert_eq!(lab.sent.iter().filter(|flight| is_response(flight)).count(), 2);
+    assert_eq!(
+        lab.sent.iter().filter(|flight| is_response(flight)).count(),
+        2
+    );
     let a = lab.session(1, 2).unwrap();
     let b = lab.session(2, 1).unwrap();
     assert_eq!(
@@ -73,8 +94,14 @@ fn simultaneous_initiations_agree_on_one_session() {
         (b.remote_index, b.local_index),
         "both sides must use the same session"
     );
-    let initiators = [a.role, b.role].into_iter().filter(|role| *role == Role::Initiator).count();
-    assert_eq!(initiators, 1, "exactly one side must be the initiator, which starts the rekey");
+    let initiators = [a.role, b.role]
+        .into_iter()
+        .filter(|role| *role == Role::Initiator)
+        .count();
+    assert_eq!(
+        initiators, 1,
+        "exactly one side must be the initiator, which starts the rekey"
+    );
 }
 
 #[test]
@@ -89,12 +116,20 @@ fn a_restart_is_noticed_at_once_by_the_other_side() {
 fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
     let mut lab = restarted_b();
     lab.run(SECOND);
-    let old = lab.sent.iter().find(|flight| is_initiation(flight)).unwrap().clone();
+    let old = lab
+        .sent
+        .iter()
+        .find(|flight| is_initiation(flight))
+        .unwrap()
+        .clone();
     lab.sent.clear();
     let refused = lab.drops(0, DropReason::Handshake);
     let session = lab.session(0, 1).unwrap();
     lab.arrive(&old);
-    lab.arrive(&Flight { from: nat::Remote::udp("198.51.100.1:9".parse().unwrap()), ..old });
+    lab.arrive(&Flight {
+        from: nat::Remote::udp("198.51.100.1:9".parse().unwrap()),
+        ..old
+    });
     assert_eq!(lab.drops(0, DropReason::Handshake), refused + 2);
     assert!(lab.sent.is_empty());
     assert_eq!(lab.session(0, 1).unwrap().local_index, session.local_index);
@@ -105,9 +140,15 @@ fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
 fn a_late_response_does_not_count_as_a_lost_packet() {
     let mut lab = restarted_b();
     lab.run(SECOND);
-    let late = lab.sent.iter().find(|flight| is_response(flight)).unwrap().clone();
+    let late = lab
+        .sent
+        .iter()
+        .find(|flight| is_response(flight))
+        .unwrap()
+        .clone();
     let count = |lab: &Lab, reason| lab.drops(0, reason) + lab.drops(1, reason);
-    let [handshakes, lost] = [DropReason::Handshake, DropReason::NoSession].map(|reason| count(&lab, reason));
+    let [handshakes, lost] =
+        [DropReason::Handshake, DropReason::NoSession].map(|reason| count(&lab, reason));
 
     lab.arrive(&late);
 
@@ -133,7 +174,10 @@ fn a_tampered_response_leaves_the_attempt_alive() {
     for at in 0..truth.bytes.len() - 2 * MAC_LENGTH {
         let mut bytes = truth.bytes.clone();
         bytes[at] ^= 1;
-        let tampered = Flight { bytes, ..truth.clone() };
+        let tampered = Flight {
+            bytes,
+            ..truth.clone()
+        };
         lab.arrive(&tampered);
         // The epoch mark and the sender index are outside the Noise message: only the MACs cover them.
         if !(3..8).contains(&at) {
@@ -153,15 +197,27 @@ fn a_tampered_response_leaves_the_attempt_alive() {
 fn a_corrupted_initiation_from_a_member_gets_no_answer() {
     let mut lab = restarted_b();
     lab.run(SECOND);
-    let old = lab.sent.iter().find(|flight| is_initiation(flight)).unwrap().clone();
+    let old = lab
+        .sent
+        .iter()
+        .find(|flight| is_initiation(flight))
+        .unwrap()
+        .clone();
     lab.sent.clear();
     for at in (10..400).step_by(3) {
         lab.run(SECOND / 20);
         let mut bytes = old.bytes.clone();
         bytes[at] ^= 1;
-        lab.arrive_unchecked(&Flight { bytes, ..old.clone() });
+        lab.arrive_unchecked(&Flight {
+            bytes,
+            ..old.clone()
+        });
     }
-    assert!(!lab.sent.iter().any(|flight| is_response(flight) || is_cookie_reply(flight)));
+    assert!(
+        !lab.sent
+            .iter()
+            .any(|flight| is_response(flight) || is_cookie_reply(flight))
+    );
 }
 
 #[test]
@@ -174,8 +230,19 @@ fn a_cookie_reply_is_answered_at_once() {
     lab.restart(1);
     lab.run(SECOND / 10);
     let b = lab.machines[1].remote;
-    let initiations: Vec<_> = lab.sent.iter().filter(|f| f.from == b && is_initiation(f)).cloned().collect();
-    assert_eq!(lab.sent.iter().filter(|flight| is_cookie_reply(flight)).count(), 1);
+    let initiations: Vec<_> = lab
+        .sent
+        .iter()
+        .filter(|f| f.from == b && is_initiation(f))
+        .cloned()
+        .collect();
+    assert_eq!(
+        lab.sent
+            .iter()
+            .filter(|flight| is_cookie_reply(flight))
+            .count(),
+        1
+    );
     assert_eq!(initiations.len(), 2);
     let body = INITIATION_LENGTH - 2 * MAC_LENGTH;
     let shown = INITIATION_LENGTH - MAC_LENGTH;
@@ -201,22 +268,42 @@ fn a_cookie_reply_causes_no_traffic_to_uncontacted_addresses() {
     lab.lose = Box::new(is_cookie_reply);
     lab.restart(1);
     lab.run(SECOND / 10);
-    let reply = lab.sent.iter().find(|flight| is_cookie_reply(flight)).unwrap().clone();
+    let reply = lab
+        .sent
+        .iter()
+        .find(|flight| is_cookie_reply(flight))
+        .unwrap()
+        .clone();
     lab.sent.clear();
-    lab.arrive(&Flight { from: nat::Remote::udp("203.0.113.9:9".parse().unwrap()), ..reply.clone() });
-    assert!(lab.sent.is_empty(), "nothing must be sent to an uncontacted address");
+    lab.arrive(&Flight {
+        from: nat::Remote::udp("203.0.113.9:9".parse().unwrap()),
+        ..reply.clone()
+    });
+    assert!(
+        lab.sent.is_empty(),
+        "nothing must be sent to an uncontacted address"
+    );
     for _ in 0..20 {
         lab.arrive(&reply);
     }
-    let answers = lab.sent.iter().filter(|flight| flight.from == b && is_initiation(flight)).count();
-    assert!((1..=8).contains(&answers), "{answers} answers to one cookie reply that was copied");
+    let answers = lab
+        .sent
+        .iter()
+        .filter(|flight| flight.from == b && is_initiation(flight))
+        .count();
+    assert!(
+        (1..=8).contains(&answers),
+        "{answers} answers to one cookie reply that was copied"
+    );
 }
 
 #[test]
 fn a_forged_cookie_reply_causes_no_traffic() {
     let mut lab = restarted_b();
     let reply = {
-        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&lab.sent[0].bytes) else { panic!() };
+        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&lab.sent[0].bytes) else {
+            panic!()
+        };
         let receiver = initiation.sender;
         wire::datagram::write_cookie_reply(&wire::datagram::CookieReply {
             mark: 1,
@@ -229,7 +316,12 @@ fn a_forged_cookie_reply_causes_no_traffic() {
     let from = lab.machines[0].remote;
     let to = lab.machines[1].remote;
     lab.sent.clear();
-    lab.arrive(&Flight { from, to, bytes: reply, ttl: None });
+    lab.arrive(&Flight {
+        from,
+        to,
+        bytes: reply,
+        ttl: None,
+    });
     assert!(lab.sent.is_empty());
     assert_eq!(lab.drops(1, DropReason::BadMac1), 1);
 }
@@ -243,14 +335,29 @@ fn no_reply_to_an_unproved_address_is_longer_than_half_of_the_initiation() {
         lab.run(SECOND);
     }
     let mut asked_for_cookies = 0;
-    for (at, reply) in lab.sent.iter().enumerate().filter(|(_, f)| is_response(f) || is_cookie_reply(f)) {
-        let initiation = lab.sent[..at].iter().rfind(|f| is_initiation(f) && f.from == reply.to).unwrap();
+    for (at, reply) in lab
+        .sent
+        .iter()
+        .enumerate()
+        .filter(|(_, f)| is_response(f) || is_cookie_reply(f))
+    {
+        let initiation = lab.sent[..at]
+            .iter()
+            .rfind(|f| is_initiation(f) && f.from == reply.to)
+            .unwrap();
         let proved = initiation.bytes[INITIATION_LENGTH - MAC_LENGTH..] != [0; MAC_LENGTH];
-        assert!(proved || reply.bytes.len() <= UNPROVED_REPLY_LENGTH_MAX, "{} bytes", reply.bytes.len());
+        assert!(
+            proved || reply.bytes.len() <= UNPROVED_REPLY_LENGTH_MAX,
+            "{} bytes",
+            reply.bytes.len()
+        );
         assert!(reply.bytes.len() < INITIATION_LENGTH);
         asked_for_cookies += usize::from(is_cookie_reply(reply));
     }
-    assert!(asked_for_cookies > 0, "the longest credentials must require a cookie");
+    assert!(
+        asked_for_cookies > 0,
+        "the longest credentials must require a cookie"
+    );
 }
 
 #[test]
@@ -283,12 +390,28 @@ fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     lab.run(SECOND);
     assert!(!lab.connected(0, 1) && !lab.connected(1, 0));
     let problems = lab.problems(1);
-    assert!(problems.iter().any(|p| p.starts_with("a, c say that this machine was revoked")), "{problems:?}");
+    assert!(
+        problems
+            .iter()
+            .any(|p| p.starts_with("a, c say that this machine was revoked")),
+        "{problems:?}"
+    );
     let refused = Event::RefusedBy("a".parse().unwrap(), HandshakeRefusal::Revoked);
-    assert_eq!(lab.machines[1].events.iter().filter(|event| **event == refused).count(), 1);
+    assert_eq!(
+        lab.machines[1]
+            .events
+            .iter()
+            .filter(|event| **event == refused)
+            .count(),
+        1
+    );
     lab.run(60 * SECOND);
     assert_eq!(
-        lab.machines[1].events.iter().filter(|event| **event == refused).count(),
+        lab.machines[1]
+            .events
+            .iter()
+            .filter(|event| **event == refused)
+            .count(),
         1,
         "the refusal must be reported once"
     );
@@ -304,7 +427,11 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
     lab.machines[0].is_up = true;
     lab.run(15 * SECOND);
     assert!(lab.connected(1, 0) && lab.connected(0, 1));
-    let before = lab.machines[1].events.iter().filter(|e| matches!(e, Event::Lost(..))).count();
+    let before = lab.machines[1]
+        .events
+        .iter()
+        .filter(|e| matches!(e, Event::Lost(..)))
+        .count();
     lab.received(0);
     for n in 0..10u8 {
         lab.send(1, 0, &[n]);
@@ -312,6 +439,10 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
     }
     lab.run(2 * SECOND);
     assert_eq!(lab.received(0).len(), 10);
-    let after = lab.machines[1].events.iter().filter(|e| matches!(e, Event::Lost(..))).count();
+    let after = lab.machines[1]
+        .events
+        .iter()
+        .filter(|e| matches!(e, Event::Lost(..)))
+        .count();
     assert_eq!(after, before, "the session must not be lost");
 }

@@ -28,7 +28,11 @@ impl Forger {
         let psk = invite.psk();
         let noise = Noise::enrolment(&identity.noise, &invite.network, &invite.id, psk);
         let handshake = noise.initiator(None, &mut Random::new([9; 32]));
-        Self { invite, identity, handshake }
+        Self {
+            invite,
+            identity,
+            handshake,
+        }
     }
 
     /// Runs the enrolment up to a request that names `node`. Returns whether the issuer answered.
@@ -46,9 +50,16 @@ impl Forger {
         let key = self.invite.mac_key();
         let first = self.handshake.write(b"").unwrap();
         let bytes = write_enrolment(1, &self.invite.id, CONVERSATION, &first, &key);
-        lab.arrive(&Flight { from, to, bytes, ttl: None });
+        lab.arrive(&Flight {
+            from,
+            to,
+            bytes,
+            ttl: None,
+        });
         let second = answers.borrow_mut().remove(0);
-        let Some(Datagram::Enrolment(second)) = Datagram::parse(&second) else { panic!() };
+        let Some(Datagram::Enrolment(second)) = Datagram::parse(&second) else {
+            panic!()
+        };
         self.handshake.read(second.body).unwrap();
         let request = Request {
             node,
@@ -59,14 +70,22 @@ impl Forger {
         let third = self.handshake.write(&cbor::encode(&request)).unwrap();
         let third = [first, third].concat();
         let bytes = write_enrolment(3, &self.invite.id, CONVERSATION, &third, &key);
-        lab.arrive(&Flight { from, to, bytes, ttl: None });
+        lab.arrive(&Flight {
+            from,
+            to,
+            bytes,
+            ttl: None,
+        });
         !answers.borrow().is_empty()
     }
 }
 
 #[test]
 fn a_joiner_gets_no_credential_for_an_id_without_its_key() {
-    for (node, answered) in [(Identity::generate([40; 32]).node(), true), (NodeId([8; 32]), false)] {
+    for (node, answered) in [
+        (Identity::generate([40; 32]).node(), true),
+        (NodeId([8; 32]), false),
+    ] {
         let mut lab = Lab::new();
         let invite = lab.invite(0, &any_member());
         let forger = Forger::new(invite, Identity::generate([40; 32]));
@@ -89,15 +108,25 @@ fn a_member_with_stolen_credentials_gets_no_session() {
     lab.run(REJECT_AFTER);
     lab.show_credentials_of(2, 1);
     // Otherwise the impostor would find its own credentials in its records.
-    lab.machines[2].files.remove(&crate::state::StateFile::Records);
+    lab.machines[2]
+        .files
+        .remove(&crate::state::StateFile::Records);
     // The impostor is first the initiator, then the responder.
     for at in [2, 0] {
-        let refused = if at == 2 { lab.drops(0, DropReason::Credential) } else { 0 };
+        let refused = if at == 2 {
+            lab.drops(0, DropReason::Credential)
+        } else {
+            0
+        };
         lab.restart(at);
         lab.run(2 * SECOND);
         assert!(lab.drops(0, DropReason::Credential) > refused);
         assert!(!lab.connected(0, 2));
-        assert_eq!(lab.peer(0, 1).unwrap().remote, Some(b), "b's own session must be unchanged");
+        assert_eq!(
+            lab.peer(0, 1).unwrap().remote,
+            Some(b),
+            "b's own session must be unchanged"
+        );
     }
     lab.send(1, 0, b"it is me");
     lab.run(SECOND);

@@ -29,7 +29,10 @@ fn name(text: &str) -> Name {
 }
 
 fn with_uses(uses: Option<u32>) -> InviteRequest {
-    InviteRequest { uses, ..any_member() }
+    InviteRequest {
+        uses,
+        ..any_member()
+    }
 }
 
 /// Makes an invite on the founder, and suspends that machine without a word to its peers.
@@ -42,13 +45,20 @@ fn invite_and_sleep(lab: &mut Lab, request: &InviteRequest) -> Invite {
 
 /// The same invite with only the address of one machine.
 fn through(lab: &Lab, at: usize, invite: &Invite) -> Invite {
-    Invite { addresses: lab.machines[at].remote.candidate().into_iter().collect(), ..invite.clone() }
+    Invite {
+        addresses: lab.machines[at].remote.candidate().into_iter().collect(),
+        ..invite.clone()
+    }
 }
 
 /// Runs until these applicants have an outcome.
 fn finish(lab: &mut Lab, applicants: &[usize]) {
     let end = lab.now + JOIN_TIME;
-    while lab.now < end && applicants.iter().any(|at| lab.applicants[*at].outcome.is_none()) {
+    while lab.now < end
+        && applicants
+            .iter()
+            .any(|at| lab.applicants[*at].outcome.is_none())
+    {
         lab.run(SECOND / 10);
     }
 }
@@ -76,13 +86,25 @@ fn chain_of(lab: &Lab, applicant: usize) -> Option<Chain> {
 
 /// Separates these machines from the other present ones. Each later machine is on the side that it first sends to.
 fn partition(lab: &mut Lab, side: &[usize]) {
-    let remotes = lab.machines.iter().enumerate().map(|(at, machine)| (machine.remote, side.contains(&at)));
+    let remotes = lab
+        .machines
+        .iter()
+        .enumerate()
+        .map(|(at, machine)| (machine.remote, side.contains(&at)));
     let mut sides: Vec<(Remote, bool)> = remotes.collect();
     lab.lose = Box::new(move |flight| {
-        let side_of = |remote| sides.iter().find(|(known, _)| *known == remote).map(|(_, side)| *side);
+        let side_of = |remote| {
+            sides
+                .iter()
+                .find(|(known, _)| *known == remote)
+                .map(|(_, side)| *side)
+        };
         let to = side_of(flight.to);
         let from = side_of(flight.from);
-        sides.extend(to.filter(|_| from.is_none()).map(|side| (flight.from, side)));
+        sides.extend(
+            to.filter(|_| from.is_none())
+                .map(|side| (flight.from, side)),
+        );
         from.is_some() && from != to
     });
 }
@@ -93,22 +115,48 @@ fn heal(lab: &mut Lab) {
 }
 
 fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
-    lab.machines[at].node.members().credentials(&lab.id(other)).is_some()
+    lab.machines[at]
+        .node
+        .members()
+        .credentials(&lab.id(other))
+        .is_some()
 }
 
 fn held(lab: &Lab, at: usize) -> usize {
-    let kinds = [Kind::Invite, Kind::InviteMacKey, Kind::InviteStatus, Kind::InviteUse, Kind::Provisional];
-    kinds.iter().map(|kind| lab.machines[at].node.directory.registry().of_kind(*kind).count()).sum()
+    let kinds = [
+        Kind::Invite,
+        Kind::InviteMacKey,
+        Kind::InviteStatus,
+        Kind::InviteUse,
+        Kind::Provisional,
+    ];
+    kinds
+        .iter()
+        .map(|kind| {
+            lab.machines[at]
+                .node
+                .directory
+                .registry()
+                .of_kind(*kind)
+                .count()
+        })
+        .sum()
 }
 
 fn state(lab: &Lab, at: usize, invite: &Invite) -> (InviteState, u32) {
     let views = lab.machines[at].node.invites(lab.now);
-    let view = views.iter().find(|view| view.terms.id == invite.id).unwrap();
+    let view = views
+        .iter()
+        .find(|view| view.terms.id == invite.id)
+        .unwrap();
     (view.state, view.use_count)
 }
 
 fn cancel(lab: &mut Lab, at: usize, invite: &Invite) {
-    lab.command(at, |node, now| node.cancel_invite(&invite.id.to_string()[..8], now)).unwrap();
+    lab.command(at, |node, now| {
+        node.cancel_invite(&invite.id.to_string()[..8], now)
+    })
+    .unwrap();
     lab.run(SECOND);
 }
 
@@ -116,15 +164,26 @@ fn cancel(lab: &mut Lab, at: usize, invite: &Invite) {
 fn another_admin_redeems_an_invite_with_its_terms() {
     let mut lab = Lab::with_two_admins();
     let address = Some("10.7.0.77".parse().unwrap());
-    let request =
-        InviteRequest { name: Some(name("nas")), address, tags: vec![name("server")], ..any_member() };
+    let request = InviteRequest {
+        name: Some(name("nas")),
+        address,
+        tags: vec![name("server")],
+        ..any_member()
+    };
     let invite = invite_and_sleep(&mut lab, &request);
     let taken = lab.command(1, |node, now| node.invite(&request, now));
-    assert_eq!(taken, Err(CommandError::NameTaken(name("nas"))), "every admin must respect the reservation");
+    assert_eq!(
+        taken,
+        Err(CommandError::NameTaken(name("nas"))),
+        "every admin must respect the reservation"
+    );
     let through_member = through(&lab, 2, &invite);
     let nas = join(&mut lab, &through_member, "whatever");
     let own = lab.view(nas).own;
-    assert_eq!((own.name, Some(own.ipv4.addr().into()), own.tags), (name("nas"), address, request.tags));
+    assert_eq!(
+        (own.name, Some(own.ipv4.addr().into()), own.tags),
+        (name("nas"), address, request.tags)
+    );
     assert!(!own.roles.is_provisional && lab.connected(nas, 1) && lab.connected(nas, 2));
     lab.restart(0);
     lab.run(5 * SECOND);
@@ -152,7 +211,8 @@ fn neither_a_revocation_nor_a_departure_nor_a_restart_gives_a_use_back() {
     let mut lab = Lab::with_two_admins();
     let invite = lab.invite(0, &with_uses(Some(2)));
     let first = join(&mut lab, &invite, "web");
-    lab.command(first, |node, now| node.leave(false, now)).unwrap();
+    lab.command(first, |node, now| node.leave(false, now))
+        .unwrap();
     lab.machines[0].is_up = false;
     join(&mut lab, &invite, "db");
     lab.command(1, |node, now| node.revoke("db", now)).unwrap();
@@ -169,7 +229,10 @@ fn a_use_that_cannot_be_written_is_refused_and_stays_with_its_joiner() {
     lab.machines[0].disk = Some(false);
     let first = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(first), JoinError::Refused(EnrolmentRefusal::Unable));
+    assert_eq!(
+        lab.refusal_of(first),
+        JoinError::Refused(EnrolmentRefusal::Unable)
+    );
     lab.machines[0].disk = Some(true);
     let again = lab.apply_as(lab.identity_of(first), &invite, "b", true);
     lab.run(SECOND);
@@ -196,9 +259,18 @@ fn a_connected_network_admits_one_of_three_that_race_for_the_last_use() {
             lab.apply(&invite, "racer")
         });
         finish(&mut lab, &racers);
-        let losers: Vec<usize> = racers.into_iter().filter(|at| chain_of(&lab, *at).is_none()).collect();
-        assert_eq!(losers.len(), 2, "{admins} other admins, issuer up: {is_issuer_up}");
-        losers.iter().for_each(|at| assert_eq!(lab.refusal_of(*at), EnrolmentRefusal::Used.into()));
+        let losers: Vec<usize> = racers
+            .into_iter()
+            .filter(|at| chain_of(&lab, *at).is_none())
+            .collect();
+        assert_eq!(
+            losers.len(),
+            2,
+            "{admins} other admins, issuer up: {is_issuer_up}"
+        );
+        losers
+            .iter()
+            .for_each(|at| assert_eq!(lab.refusal_of(*at), EnrolmentRefusal::Used.into()));
     }
 }
 
@@ -213,7 +285,10 @@ fn the_later_of_two_machines_that_admins_admit_in_a_partition_is_revoked() {
     let late = join(&mut lab, &with_a, "late");
     heal(&mut lab);
     for at in 0..3 {
-        assert!(is_member(&lab, at, early) && !is_member(&lab, at, late), "at {at}");
+        assert!(
+            is_member(&lab, at, early) && !is_member(&lab, at, late),
+            "at {at}"
+        );
         assert!(lab.view(at).epoch > lab.view(late).epoch);
     }
 }
@@ -237,7 +312,9 @@ fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
     let mut lab = Lab::with_two_admins();
     let invite = lab.invite(0, &with_uses(None));
     let member = join(&mut lab, &invite, "web");
-    let refused = lab.command(2, |node, now| node.cancel_invite(&invite.id.to_string(), now));
+    let refused = lab.command(2, |node, now| {
+        node.cancel_invite(&invite.id.to_string(), now)
+    });
     assert_eq!(refused, Err(CommandError::NotAdmin));
     cancel(&mut lab, 1, &invite);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
@@ -247,7 +324,10 @@ fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
     lab.machines[0].is_up = false;
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
     assert!(is_member(&lab, 2, member));
-    assert_has(&log(&lab, 2), &format!("b cancelled the invite {}", &invite.id.to_string()[..8]));
+    assert_has(
+        &log(&lab, 2),
+        &format!("b cancelled the invite {}", &invite.id.to_string()[..8]),
+    );
 }
 
 #[test]
@@ -261,10 +341,18 @@ fn an_invite_stays_closed_if_the_root_key_does_not_take_over_from_a_revoked_admi
     lab.run(30 * SECOND);
     // An older version publishes only the revocation.
     let admin = lab.id(1);
-    let key = Key { kind: Kind::Revocation, owner: lab.id(0), name: admin.to_string() };
+    let key = Key {
+        kind: Kind::Revocation,
+        owner: lab.id(0),
+        name: admin.to_string(),
+    };
     lab.command(0, |node, now| {
         let network = node.members().network.clone();
-        let content = Content::Revocation { node: admin, by: Box::new(network.chain.clone()), by_root: true };
+        let content = Content::Revocation {
+            node: admin,
+            by: Box::new(network.chain.clone()),
+            by_root: true,
+        };
         node.publish_record(&content, &key, network.root.as_ref(), now);
     });
     lab.run(30 * SECOND);
@@ -278,7 +366,10 @@ fn an_invite_stays_closed_if_the_root_key_does_not_take_over_from_a_revoked_admi
 #[test]
 fn a_cancellation_frees_the_name_and_revokes_a_machine_that_joins_later_in_a_partition() {
     let mut lab = Lab::with_two_admins();
-    let request = InviteRequest { name: Some(name("nas")), ..any_member() };
+    let request = InviteRequest {
+        name: Some(name("nas")),
+        ..any_member()
+    };
     let invite = lab.invite(0, &request);
     lab.run(SECOND);
     partition(&mut lab, &[0]);
@@ -346,7 +437,13 @@ fn an_invite_from_before_the_upgrade_works_through_its_issuer_and_later_without_
 #[test]
 fn another_admin_neither_replaces_a_machine_nor_makes_an_admin() {
     let mut lab = Lab::with_two_admins();
-    let for_admin = lab.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let for_admin = lab.invite(
+        0,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     let replacement = invite_and_sleep(&mut lab, &replacing("c"));
     for invite in [for_admin, replacement] {
         assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
@@ -361,20 +458,40 @@ fn public_members_receive_no_mac_keys() {
     lab.run(60 * SECOND);
     let public = &lab.machines[1].node;
     assert!(
-        public.members().invite(&invite.id).unwrap().mac_key.is_none() && public.directory.has_agreement()
+        public
+            .members()
+            .invite(&invite.id)
+            .unwrap()
+            .mac_key
+            .is_none()
+            && public.directory.has_agreement()
     );
 }
 
 #[test]
 fn terms_for_one_machine_exclude_more_uses() {
     let mut lab = Lab::with(&["b"]);
-    let mut error =
-        |request: InviteRequest| lab.command(0, |node, now| node.invite(&request, now)).unwrap_err();
-    assert_eq!([0, 1001].map(|uses| error(with_uses(Some(uses)))), [CommandError::Uses, CommandError::Uses]);
+    let mut error = |request: InviteRequest| {
+        lab.command(0, |node, now| node.invite(&request, now))
+            .unwrap_err()
+    };
+    assert_eq!(
+        [0, 1001].map(|uses| error(with_uses(Some(uses)))),
+        [CommandError::Uses, CommandError::Uses]
+    );
     for request in [
-        InviteRequest { name: Some(name("web")), ..with_uses(Some(2)) },
-        InviteRequest { role: InviteRole::Admin, ..with_uses(None) },
-        InviteRequest { uses: None, ..replacing("b") },
+        InviteRequest {
+            name: Some(name("web")),
+            ..with_uses(Some(2))
+        },
+        InviteRequest {
+            role: InviteRole::Admin,
+            ..with_uses(None)
+        },
+        InviteRequest {
+            uses: None,
+            ..replacing("b")
+        },
     ] {
         assert_eq!(error(request), CommandError::SingleUse);
     }
@@ -383,7 +500,11 @@ fn terms_for_one_machine_exclude_more_uses() {
 #[test]
 fn fifty_machines_join_at_once_with_their_own_names_and_addresses() {
     for way in ["issuer", "relay", "other admin", "member"] {
-        let mut lab = if way == "member" { Lab::with(&["b", "c"]) } else { Lab::with_two_admins() };
+        let mut lab = if way == "member" {
+            Lab::with(&["b", "c"])
+        } else {
+            Lab::with_two_admins()
+        };
         lab.is_lan = way != "relay";
         let mut invite = invite_and_sleep(&mut lab, &with_uses(Some(50)));
         lab.machines[0].is_up = matches!(way, "issuer" | "relay");
@@ -395,8 +516,16 @@ fn fifty_machines_join_at_once_with_their_own_names_and_addresses() {
         let chains: Vec<Chain> = fleet.iter().filter_map(|at| chain_of(&lab, *at)).collect();
         let names: BTreeSet<_> = chains.iter().map(|chain| &chain.claims().name).collect();
         let addresses: BTreeSet<_> = chains.iter().map(|chain| chain.claims().ipv4).collect();
-        assert_eq!((names.len(), addresses.len()), (50, 50), "through the {way}");
-        assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Used, "through the {way}");
+        assert_eq!(
+            (names.len(), addresses.len()),
+            (50, 50),
+            "through the {way}"
+        );
+        assert_eq!(
+            refusal(&mut lab, &invite),
+            EnrolmentRefusal::Used,
+            "through the {way}"
+        );
         assert_eq!(state(&lab, 2, &invite), (InviteState::UsedUp, 50));
     }
 }

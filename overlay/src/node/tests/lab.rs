@@ -93,7 +93,10 @@ pub(crate) fn any_member() -> InviteRequest {
 impl Lab {
     /// A lab with the founder `a` of the network `home`, 10.7.0.0/24.
     pub(crate) fn new() -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let mut lab = Self {
             now,
@@ -113,7 +116,14 @@ impl Lab {
         let identity = Identity::generate([1; 32]);
         let name = "home".parse().unwrap();
         let range = "10.7.0.0/24".parse().unwrap();
-        let network = crate::found(name, "a".parse().unwrap(), range, &identity, UNIX_S, [2; 32]);
+        let network = crate::found(
+            name,
+            "a".parse().unwrap(),
+            range,
+            &identity,
+            UNIX_S,
+            [2; 32],
+        );
         lab.add(identity, network, underlay(1), &[]);
         lab
     }
@@ -149,7 +159,13 @@ impl Lab {
         let rekey_after = params.rekey_after;
         let suites = params.suites.clone();
         let revisions = params.revisions;
-        let mut node = Node::new(Params { full_replication_max, ..params }, self.now);
+        let mut node = Node::new(
+            Params {
+                full_replication_max,
+                ..params
+            },
+            self.now,
+        );
         let mut machine = Machine {
             tables: node.snapshot(),
             node,
@@ -183,9 +199,15 @@ impl Lab {
             network,
             deadline: self.now,
         };
-        machine.node.peering_mut().handle_candidates(remote.candidate().into_iter().collect(), self.now);
+        machine
+            .node
+            .peering_mut()
+            .handle_candidates(remote.candidate().into_iter().collect(), self.now);
         for contact in contacts {
-            machine.node.peering_mut().learn_contact(contact, Source::Invite, self.now);
+            machine
+                .node
+                .peering_mut()
+                .learn_contact(contact, Source::Invite, self.now);
         }
         self.machines.push(machine);
         self.poll(self.machines.len() - 1);
@@ -201,14 +223,18 @@ impl Lab {
         self.machines[at].clock_ahead_s = ahead_s;
         let unix_s = self.unix_s().saturating_add_signed(ahead_s);
         if self.machines[at].is_up {
-            self.command(at, |node, now| node.clock_mut().handle_wall_clock(unix_s, now));
+            self.command(at, |node, now| {
+                node.clock_mut().handle_wall_clock(unix_s, now)
+            });
         }
     }
 
     /// Kills a machine's daemon and restarts it from its state files.
     pub(crate) fn restart(&mut self, at: usize) {
         let now = self.now;
-        let unix_s = self.unix_s().saturating_add_signed(self.machines[at].clock_ahead_s);
+        let unix_s = self
+            .unix_s()
+            .saturating_add_signed(self.machines[at].clock_ahead_s);
         let machine = &mut self.machines[at];
         machine.identity.starts += 1;
         if let Some(bytes) = machine.files.get(&StateFile::Network) {
@@ -225,7 +251,10 @@ impl Lab {
         machine.node = Node::new(params, now);
         machine.tables = machine.node.snapshot();
         machine.is_up = true;
-        machine.node.peering_mut().handle_candidates(machine.remote.candidate().into_iter().collect(), now);
+        machine
+            .node
+            .peering_mut()
+            .handle_candidates(machine.remote.candidate().into_iter().collect(), now);
         self.poll(at);
     }
 
@@ -254,7 +283,9 @@ impl Lab {
     pub(crate) fn restart_as(&mut self, at: usize, identity: Identity, network: &Network) {
         let machine = &mut self.machines[at];
         machine.identity = identity;
-        machine.files.insert(StateFile::Network, network.encode().to_vec());
+        machine
+            .files
+            .insert(StateFile::Network, network.encode().to_vec());
         machine.files.remove(&StateFile::Invites);
         self.restart(at);
     }
@@ -265,7 +296,9 @@ impl Lab {
         self.machines[at].remote = underlay(host);
         let candidates: Vec<_> = self.machines[at].remote.candidate().into_iter().collect();
         if self.machines[at].is_up {
-            self.command(at, |node, now| node.peering_mut().handle_candidates(candidates, now));
+            self.command(at, |node, now| {
+                node.peering_mut().handle_candidates(candidates, now)
+            });
         }
     }
 
@@ -289,14 +322,21 @@ impl Lab {
 
     /// Enrols a machine as an admin and returns its position.
     pub(crate) fn enrol_admin(&mut self, name: &str) -> usize {
-        let invite = self.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+        let invite = self.invite(
+            0,
+            &InviteRequest {
+                role: InviteRole::Admin,
+                ..any_member()
+            },
+        );
         let applicant = self.apply(&invite, name);
         self.run(Duration::from_secs(1));
         self.move_in(applicant)
     }
 
     pub(crate) fn invite(&mut self, at: usize, request: &InviteRequest) -> Invite {
-        self.command(at, |node, now| node.invite(request, now)).unwrap()
+        self.command(at, |node, now| node.invite(request, now))
+            .unwrap()
     }
 
     /// Starts the enrolment of a new machine. Returns its position among the applicants.
@@ -327,13 +367,24 @@ impl Lab {
         let outcome = None;
         let dht = vec![];
         let deadline = self.now;
-        self.applicants.push(Applicant { outcome, remote, joiner, dht, identity, deadline });
+        self.applicants.push(Applicant {
+            outcome,
+            remote,
+            joiner,
+            dht,
+            identity,
+            deadline,
+        });
         self.poll_applicant(n - 10);
         n - 10
     }
 
     /// Passes an input to an applicant, and carries out its outputs.
-    pub(crate) fn ask_applicant<R>(&mut self, at: usize, tell: impl FnOnce(&mut Joiner, Instant) -> R) -> R {
+    pub(crate) fn ask_applicant<R>(
+        &mut self,
+        at: usize,
+        tell: impl FnOnce(&mut Joiner, Instant) -> R,
+    ) -> R {
         let result = tell(&mut self.applicants[at].joiner, self.now);
         self.poll_applicant(at);
         result
@@ -345,9 +396,16 @@ impl Lab {
 
     /// Starts a node for an accepted applicant. Returns its position among the machines.
     pub(crate) fn move_in(&mut self, applicant: usize) -> usize {
-        let Applicant { outcome, identity, remote, .. } = &mut self.applicants[applicant];
-        let (network, contacts) =
-            outcome.clone().expect("the joiner must have an answer").expect("the joiner must be accepted");
+        let Applicant {
+            outcome,
+            identity,
+            remote,
+            ..
+        } = &mut self.applicants[applicant];
+        let (network, contacts) = outcome
+            .clone()
+            .expect("the joiner must have an answer")
+            .expect("the joiner must be accepted");
         let identity = identity.clone();
         let remote = *remote;
         self.add(identity, network, remote, &contacts);
@@ -364,7 +422,11 @@ impl Lab {
     }
 
     /// Runs a command on a node.
-    pub(crate) fn command<R>(&mut self, at: usize, wish: impl FnOnce(&mut Node, Instant) -> R) -> R {
+    pub(crate) fn command<R>(
+        &mut self,
+        at: usize,
+        wish: impl FnOnce(&mut Node, Instant) -> R,
+    ) -> R {
         let result = wish(&mut self.machines[at].node, self.now);
         self.poll(at);
         result
@@ -376,7 +438,11 @@ impl Lab {
 
     /// The problems of a machine, in words.
     pub(crate) fn problems(&self, at: usize) -> Vec<String> {
-        self.view(at).problems.iter().map(ToString::to_string).collect()
+        self.view(at)
+            .problems
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     pub(crate) fn id(&self, at: usize) -> NodeId {
@@ -390,7 +456,8 @@ impl Lab {
     }
 
     pub(crate) fn connected(&self, at: usize, other: usize) -> bool {
-        self.peer(at, other).is_some_and(|peer| peer.state == PeerState::Connected)
+        self.peer(at, other)
+            .is_some_and(|peer| peer.state == PeerState::Connected)
     }
 
     /// IPv4 and IPv6 mesh address.
@@ -421,6 +488,10 @@ impl Lab {
     /// Payloads of the packets that have come out of a machine's TUN, which is empty afterwards.
     pub(crate) fn received(&mut self, at: usize) -> Vec<Vec<u8>> {
         let header = |packet: &Vec<u8>| if packet[0] >> 4 == 4 { 20 } else { 40 };
-        self.machines[at].tun.drain(..).map(|packet| packet[header(&packet)..].to_vec()).collect()
+        self.machines[at]
+            .tun
+            .drain(..)
+            .map(|packet| packet[header(&packet)..].to_vec())
+            .collect()
     }
 }

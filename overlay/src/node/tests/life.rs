@@ -21,7 +21,10 @@ fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
     lab.run(300 * SECOND);
     lab.restart_as_start(1, 7);
     lab.run(SECOND / 2);
-    assert!(lab.connected(1, 0), "the machine must reconnect with the timestamp from the founder");
+    assert!(
+        lab.connected(1, 0),
+        "the machine must reconnect with the timestamp from the founder"
+    );
     lab.send(1, 0, b"back");
     lab.run(SECOND / 2);
     assert_eq!(lab.received(0), [b"back"]);
@@ -30,7 +33,11 @@ fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
 #[test]
 fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
     let mut lab = Lab::with(&["b"]);
-    let key = wire::record::Key { kind: wire::Kind::Member, owner: lab.id(1), name: String::new() };
+    let key = wire::record::Key {
+        kind: wire::Kind::Member,
+        owner: lab.id(1),
+        name: String::new(),
+    };
     let counted = 7;
     lab.restart_as_start(1, counted);
     lab.run(30 * SECOND);
@@ -42,10 +49,16 @@ fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
         lab.machines[1].identity.start_uncounted(unix_s);
         lab.restart_as_start(1, counted);
         let sequence = lab.machines[1].node.directory.next_sequence(&key, lab.now);
-        assert!(highest < sequence && sequence < (counted + 1) << 32, "{highest} {sequence}");
+        assert!(
+            highest < sequence && sequence < (counted + 1) << 32,
+            "{highest} {sequence}"
+        );
         publish(&mut lab, 1, crate::PublishedService { port, ..web() }).unwrap();
         lab.run(30 * SECOND);
-        assert_eq!(lab.machines[0].node.naming().zone().services[&web().name].instances[0].port, port);
+        assert_eq!(
+            lab.machines[0].node.naming().zone().services[&web().name].instances[0].port,
+            port
+        );
         highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
     }
 }
@@ -64,7 +77,10 @@ fn a_machine_with_neither_a_disk_nor_a_clock_is_reachable_after_each_start() {
         publish(&mut lab, 1, crate::PublishedService { port, ..web() }).unwrap();
         lab.run(60 * SECOND);
         assert!(lab.connected(0, 1) && lab.connected(1, 0));
-        assert_eq!(lab.machines[0].node.naming().zone().services[&web().name].instances[0].port, port);
+        assert_eq!(
+            lab.machines[0].node.naming().zone().services[&web().name].instances[0].port,
+            port
+        );
     }
 }
 
@@ -73,13 +89,21 @@ fn cloned_keys_are_reported_everywhere_and_cause_little_traffic() {
     let mut lab = Lab::with(&["b", "c"]);
     let clone = lab.clone_machine(1);
     lab.run(200 * SECOND);
-    let tells = |lab: &Lab, at: usize| lab.problems(at).iter().any(|problem| problem.contains("same keys"));
+    let tells = |lab: &Lab, at: usize| {
+        lab.problems(at)
+            .iter()
+            .any(|problem| problem.contains("same keys"))
+    };
     for at in [0, 1, 2, clone] {
         assert!(tells(&lab, at), "{at}: {:?}", lab.problems(at));
     }
     let sent = lab.sent.len();
     lab.run(60 * SECOND);
-    assert!(lab.sent.len() - sent < 600, "{} datagrams in a minute", lab.sent.len() - sent);
+    assert!(
+        lab.sent.len() - sent < 600,
+        "{} datagrams in a minute",
+        lab.sent.len() - sent
+    );
     // The reports end after the clone has stopped.
     lab.machines[clone].is_up = false;
     lab.run(700 * SECOND);
@@ -101,24 +125,46 @@ fn a_restart_is_not_mistaken_for_a_clone() {
 #[test]
 fn a_renamed_member_can_still_be_selected_by_its_old_name() {
     let mut lab = Lab::with(&["b", "c"]);
-    let taken = lab.command(1, |node, now| node.rename(None, "c".parse().unwrap(), now)).unwrap_err();
+    let taken = lab
+        .command(1, |node, now| node.rename(None, "c".parse().unwrap(), now))
+        .unwrap_err();
     assert!(matches!(taken, CommandError::NameTaken(_)));
-    lab.command(1, |node, now| node.rename(None, "desk".parse().unwrap(), now)).unwrap();
+    lab.command(1, |node, now| {
+        node.rename(None, "desk".parse().unwrap(), now)
+    })
+    .unwrap();
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[1].node.name().as_str(), "desk");
     assert!(!lab.machines[1].node.wants_name());
-    let too_soon = lab.command(1, |node, now| node.rename(None, "table".parse().unwrap(), now));
-    assert!(matches!(too_soon, Err(CommandError::RenamedRecently(_))), "{too_soon:?}");
+    let too_soon = lab.command(1, |node, now| {
+        node.rename(None, "table".parse().unwrap(), now)
+    });
+    assert!(
+        matches!(too_soon, Err(CommandError::RenamedRecently(_))),
+        "{too_soon:?}"
+    );
     for selector in ["desk", "b", "desk.home.internal", "B.home"] {
         let selected = lab.command(2, |node, _| node.select(selector)).unwrap();
         assert_eq!(selected.node, lab.id(1), "{selector}");
     }
-    let refused = lab.command(0, |node, now| node.rename(Some("c"), "b".parse().unwrap(), now)).unwrap_err();
-    assert!(matches!(refused, CommandError::NameTaken(_)), "a former name must not go to another node");
+    let refused = lab
+        .command(0, |node, now| {
+            node.rename(Some("c"), "b".parse().unwrap(), now)
+        })
+        .unwrap_err();
+    assert!(
+        matches!(refused, CommandError::NameTaken(_)),
+        "a former name must not go to another node"
+    );
     lab.run(100 * SECOND);
-    lab.command(1, |node, now| node.rename(None, "b".parse().unwrap(), now)).unwrap();
+    lab.command(1, |node, now| node.rename(None, "b".parse().unwrap(), now))
+        .unwrap();
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[1].node.name().as_str(), "b", "a node must be able to take its former name back");
+    assert_eq!(
+        lab.machines[1].node.name().as_str(),
+        "b",
+        "a node must be able to take its former name back"
+    );
     lab.restart(1);
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[1].node.name().as_str(), "b");
@@ -128,7 +174,10 @@ fn a_renamed_member_can_still_be_selected_by_its_old_name() {
 fn without_an_admin_a_member_keeps_its_name() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[0].is_up = false;
-    lab.command(1, |node, now| node.rename(None, "desk".parse().unwrap(), now)).unwrap();
+    lab.command(1, |node, now| {
+        node.rename(None, "desk".parse().unwrap(), now)
+    })
+    .unwrap();
     assert!(lab.machines[1].node.wants_name());
     lab.run(30 * SECOND);
     assert!(!lab.machines[1].node.wants_name());
@@ -158,11 +207,16 @@ fn records_received_just_before_shutdown_survive_it() {
 fn a_revocation_received_just_before_a_crash_survives_it() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
-    lab.machines[2].files.remove(&crate::state::StateFile::Records);
+    lab.machines[2]
+        .files
+        .remove(&crate::state::StateFile::Records);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     lab.restart(2);
-    let sees_it = |lab: &Lab| lab.peer(2, 1).is_some_and(|peer| peer.state == PeerState::Revoked);
+    let sees_it = |lab: &Lab| {
+        lab.peer(2, 1)
+            .is_some_and(|peer| peer.state == PeerState::Revoked)
+    };
     run_until(&mut lab, sees_it);
     lab.restart(2);
     assert!(sees_it(&lab));
@@ -197,14 +251,22 @@ fn no_circuit_is_requested_for_a_directly_reachable_peer() {
 fn an_untranslated_address_means_no_nat_on_any_socket() {
     let mut lab = Lab::new();
     let own = lab.machines[0].remote.candidate();
-    let remote = Remote::Udp { socket: SocketId(0xff00), address: "198.51.100.7:7000".parse().unwrap() };
+    let remote = Remote::Udp {
+        socket: SocketId(0xff00),
+        address: "198.51.100.7:7000".parse().unwrap(),
+    };
     lab.command(0, |node, now| {
         node.with_prober(
-            |prober, context| prober.handle_member_report(NodeId([7; 32]), remote, own, context, now),
+            |prober, context| {
+                prober.handle_member_report(NodeId([7; 32]), remote, own, context, now)
+            },
             now,
         )
     });
-    assert_eq!(lab.machines[0].node.peering.reachability().profile.mapping, Dependence::EndpointIndependent);
+    assert_eq!(
+        lab.machines[0].node.peering.reachability().profile.mapping,
+        Dependence::EndpointIndependent
+    );
 }
 
 #[test]
@@ -213,10 +275,22 @@ fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() 
     publish(&mut lab, 0, web()).unwrap();
     lab.run(3 * SECOND);
     let key = key_of_service(lab.id(0), &web().name, None);
-    let sequence = |lab: &Lab| lab.machines[1].node.directory.registry().get(&key).unwrap().body().sequence;
+    let sequence = |lab: &Lab| {
+        lab.machines[1]
+            .node
+            .directory
+            .registry()
+            .get(&key)
+            .unwrap()
+            .body()
+            .sequence
+    };
     let before = (lab.session(0, 1).unwrap().local_index, sequence(&lab));
     lab.command(0, |node, now| node.peering_mut().handle_resume(now));
-    assert!(lab.session(0, 1).is_none(), "the old keys must be discarded");
+    assert!(
+        lab.session(0, 1).is_none(),
+        "the old keys must be discarded"
+    );
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
     let after = (lab.session(0, 1).unwrap().local_index, sequence(&lab));

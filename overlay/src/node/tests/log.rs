@@ -42,7 +42,11 @@ pub(super) fn lines(log: &Log) -> Vec<String> {
 pub(super) fn sentences(log: &Log) -> Vec<String> {
     let mut lines = vec![];
     for event in &log.events {
-        let mark = if event.source == EventSource::Unlogged { "? " } else { "" };
+        let mark = if event.source == EventSource::Unlogged {
+            "? "
+        } else {
+            ""
+        };
         let actor = event.actor.as_ref().map_or("somebody", |actor| &actor.name);
         lines.push(format!("{mark}{actor} {}", event.sentence()));
     }
@@ -51,7 +55,16 @@ pub(super) fn sentences(log: &Log) -> Vec<String> {
 
 /// The admin, the reason and the count of each gap.
 fn gaps(log: &Log) -> Vec<(&str, GapReason, u64)> {
-    log.gaps.iter().map(|gap| (gap.admin.as_ref().map_or("", |it| &it.name), gap.reason, gap.count)).collect()
+    log.gaps
+        .iter()
+        .map(|gap| {
+            (
+                gap.admin.as_ref().map_or("", |it| &it.name),
+                gap.reason,
+                gap.count,
+            )
+        })
+        .collect()
 }
 
 /// The log on which these machines agree.
@@ -65,17 +78,27 @@ pub(super) fn agreed(lab: &Lab, machines: &[usize]) -> Log {
 
 #[track_caller]
 pub(super) fn assert_has(log: &Log, line: &str) {
-    assert!(lines(log).iter().any(|other| other == line), "{line:?} must be in {:#?}", lines(log));
+    assert!(
+        lines(log).iter().any(|other| other == line),
+        "{line:?} must be in {:#?}",
+        lines(log)
+    );
 }
 
 /// Runs a command, and lets it spread.
-fn act<T>(lab: &mut Lab, at: usize, command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError>) {
+fn act<T>(
+    lab: &mut Lab,
+    at: usize,
+    command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError>,
+) {
     lab.command(at, command).map(drop).unwrap();
     lab.run(2 * SECOND);
 }
 
 fn tag(lab: &mut Lab, at: usize, machine: &str, tag: &str) {
-    act(lab, at, |node, now| node.access_mut().tag(machine, vec![name(tag)], now));
+    act(lab, at, |node, now| {
+        node.access_mut().tag(machine, vec![name(tag)], now)
+    });
 }
 
 #[test]
@@ -83,12 +106,24 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
     let mut lab = Lab::with_two_admins();
     let subnet = "192.168.5.0/24".parse().unwrap();
     tag(&mut lab, 1, "c", "prod");
-    act(&mut lab, 0, |node, now| node.rename(Some("c"), name("web"), now));
-    act(&mut lab, 0, |node, now| node.assign("web", [10, 7, 0, 99].into(), now));
-    act(&mut lab, 1, |node, now| node.delegate("web", vec![name("git"), name("wiki")], now));
-    act(&mut lab, 1, |node, now| node.approve_route("web", subnet, now));
-    act(&mut lab, 0, |node, now| node.reject_route("web", subnet, now));
-    act(&mut lab, 0, |node, now| node.access_mut().tag("web", vec![], now));
+    act(&mut lab, 0, |node, now| {
+        node.rename(Some("c"), name("web"), now)
+    });
+    act(&mut lab, 0, |node, now| {
+        node.assign("web", [10, 7, 0, 99].into(), now)
+    });
+    act(&mut lab, 1, |node, now| {
+        node.delegate("web", vec![name("git"), name("wiki")], now)
+    });
+    act(&mut lab, 1, |node, now| {
+        node.approve_route("web", subnet, now)
+    });
+    act(&mut lab, 0, |node, now| {
+        node.reject_route("web", subnet, now)
+    });
+    act(&mut lab, 0, |node, now| {
+        node.access_mut().tag("web", vec![], now)
+    });
     act(&mut lab, 0, |node, now| node.recovery_keys(None, now));
     act(&mut lab, 1, |node, now| node.revoke("web", now));
     let history = agreed(&lab, &[0, 1]);
@@ -113,20 +148,30 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
     assert_eq!(log(&lab, 0), history);
     let newcomer = lab.enrol("d");
     lab.run(10 * SECOND);
-    assert!(agreed(&lab, &[0, 1, newcomer]).events.starts_with(&history.events));
+    assert!(
+        agreed(&lab, &[0, 1, newcomer])
+            .events
+            .starts_with(&history.events)
+    );
 }
 
 #[test]
 fn a_machine_is_found_under_a_former_name_after_it_has_left() {
     let mut lab = Lab::with(&["b", "c"]);
-    act(&mut lab, 0, |node, now| node.rename(Some("b"), name("web"), now));
+    act(&mut lab, 0, |node, now| {
+        node.rename(Some("b"), name("web"), now)
+    });
     act(&mut lab, 1, |node, now| node.leave(false, now));
     for selector in ["b", "web", &lab.id(1).short()] {
         let mut log = agreed(&lab, &[0, 2]);
         log.retain_machine(selector, None);
         assert_eq!(
             lines(&log),
-            ["a admitted b (address 10.7.0.2)", "a renamed b to web", "web left the network"]
+            [
+                "a admitted b (address 10.7.0.2)",
+                "a renamed b to web",
+                "web left the network"
+            ]
         );
     }
 }
@@ -136,9 +181,17 @@ fn renewals_and_addresses_for_guests_are_no_events() {
     let mut lab = Lab::with(&["b"]);
     let before = log(&lab, 1);
     let claims = lab.view(1).own;
-    act(&mut lab, 0, |node, now| node.with_membership(|it, context| it.reissue(claims, context), now));
-    let guest = GuestRequest { name: name("phone"), key: GuestKey([5; 32]), address: None };
-    act(&mut lab, 1, |node, now| node.naming_mut().add_guest(guest, now));
+    act(&mut lab, 0, |node, now| {
+        node.with_membership(|it, context| it.reissue(claims, context), now)
+    });
+    let guest = GuestRequest {
+        name: name("phone"),
+        key: GuestKey([5; 32]),
+        address: None,
+    };
+    act(&mut lab, 1, |node, now| {
+        node.naming_mut().add_guest(guest, now)
+    });
     lab.run(5 * SECOND);
     assert!(!lab.view(1).own.prefixes.is_empty());
     assert_eq!(agreed(&lab, &[0, 1]), before);
@@ -151,11 +204,16 @@ fn changes_in_a_partition_are_merged_without_a_gap() {
     let mut lab = Lab::with_two_admins();
     isolate(&mut lab, 1);
     tag(&mut lab, 1, "c", "prod");
-    act(&mut lab, 0, |node, now| node.assign("c", [10, 7, 0, 99].into(), now));
+    act(&mut lab, 0, |node, now| {
+        node.assign("c", [10, 7, 0, 99].into(), now)
+    });
     publish(&mut lab, 1, &only(&["everyone"])).unwrap();
     heal(&mut lab);
     let log = agreed(&lab, &[0, 1, 2]);
-    assert_eq!(lines(&log)[3..5], ["b tagged c with prod", "a assigned 10.7.0.99 to c"]);
+    assert_eq!(
+        lines(&log)[3..5],
+        ["b tagged c with prod", "a assigned 10.7.0.99 to c"]
+    );
     assert!(lines(&log)[5].starts_with("b changed the access policy (version "));
     assert_eq!(log.gaps, []);
 }
@@ -175,7 +233,11 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
     // The seal must cover both branches.
     act(&mut lab, 0, |node, now| node.revoke("b", now));
     let log = agreed(&lab, &[0, 2]);
-    for line in ["b tagged c with first", "b tagged c with second", "b tagged d with third"] {
+    for line in [
+        "b tagged c with first",
+        "b tagged c with second",
+        "b tagged d with third",
+    ] {
         assert_has(&log, line);
     }
     assert_eq!(gaps(&log), [("b", GapReason::Forked, 1)]);
@@ -187,7 +249,9 @@ fn the_seal_waits_for_the_entries_that_the_root_key_has_missed() {
         let mut lab = Lab::with_two_admins();
         isolate(&mut lab, 0);
         lab.restart(0);
-        lab.command(1, |node, now| node.log_action(Verb::ChangedSetting.of("colour"), now));
+        lab.command(1, |node, now| {
+            node.log_action(Verb::ChangedSetting.of("colour"), now)
+        });
         if is_demoted {
             act(&mut lab, 0, |node, now| node.demote("b", now));
         } else {
@@ -209,8 +273,15 @@ fn a_log_is_not_sealed_again_while_the_promotion_of_its_admin_is_on_its_way() {
     act(&mut lab, 0, |node, now| node.demote("b", now));
     // Another holder of the root key promotes `b`, but only the end of the seal arrives.
     let root = lab.machines[0].node.members().network.root.clone().unwrap();
-    let content = Content::LogSeal { seal: LogSeal { admin: lab.id(1), heads: None } };
-    let record = content.sign(1 << 60, lab.unix_s(), &root, Some(&root)).unwrap();
+    let content = Content::LogSeal {
+        seal: LogSeal {
+            admin: lab.id(1),
+            heads: None,
+        },
+    };
+    let record = content
+        .sign(1 << 60, lab.unix_s(), &root, Some(&root))
+        .unwrap();
     hostile::deliver(&mut lab, 0, &[record]);
     lab.run(20 * SECOND);
     assert_eq!(gaps(&log(&lab, 0)), [("b", GapReason::Unsealed, 0)]);
@@ -224,14 +295,22 @@ fn new_keys_keep_the_history() {
     let invite = lab.invite(0, &replacing("b"));
     rotate(&mut lab, 1, &invite);
     let next = lab.command(0, |node, _| node.next_identity([98; 32]));
-    let network = lab.command(0, |node, now| node.successor(&next, now)).unwrap();
+    let network = lab
+        .command(0, |node, now| node.successor(&next, now))
+        .unwrap();
     lab.restart_as(0, next, &network);
     lab.run(30 * SECOND);
     let log = agreed(&lab, &[0, 1, 2]);
     assert!(log.events.starts_with(&before.events), "{:#?}", lines(&log));
-    assert_has(&log, "a admitted the new keys of b (address 10.7.0.2, role admin)");
+    assert_has(
+        &log,
+        "a admitted the new keys of b (address 10.7.0.2, role admin)",
+    );
     assert_has(&log, "a revoked the old keys of b");
-    assert_has(&log, "a admitted the new keys of a (address 10.7.0.1, role admin)");
+    assert_has(
+        &log,
+        "a admitted the new keys of a (address 10.7.0.1, role admin)",
+    );
     assert_has(&log, "a revoked the old keys of a");
     assert_eq!(log.gaps, []);
 }
@@ -243,7 +322,13 @@ fn the_history_before_an_upgrade_is_taken_from_other_records() {
     lab.restart(0);
     lab.run(SECOND);
     lab.enrol_admin("b");
-    let invite = lab.invite(0, &InviteRequest { tags: vec![name("prod")], ..any_member() });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            tags: vec![name("prod")],
+            ..any_member()
+        },
+    );
     let applicant = lab.apply(&invite, "c");
     lab.run(SECOND);
     lab.move_in(applicant);
@@ -265,7 +350,10 @@ fn the_history_before_an_upgrade_is_taken_from_other_records() {
     lab.machines[0].revisions = Revisions::OURS;
     lab.restart(0);
     lab.run(30 * SECOND);
-    assert_eq!(gaps(&agreed(&lab, &[0, 2])), [("", GapReason::Unlogged, 1), ("a", GapReason::Unlogged, 4)]);
+    assert_eq!(
+        gaps(&agreed(&lab, &[0, 2])),
+        [("", GapReason::Unlogged, 1), ("a", GapReason::Unlogged, 4)]
+    );
 }
 
 #[test]
@@ -273,15 +361,29 @@ fn public_members_neither_fill_nor_receive_the_log() {
     let (mut lab, _) = garden();
     let invited = lab.enrol("c");
     lab.run(5 * SECOND);
-    act(&mut lab, 0, |node, now| node.set_admission(Some(false), Some(7), now));
+    act(&mut lab, 0, |node, now| {
+        node.set_admission(Some(false), Some(7), now)
+    });
     lab.run(60 * SECOND);
     let log = agreed(&lab, &[0, invited]);
     assert_has(&log, "a closed the network to the public");
     assert_has(&log, "a limited public members to 7");
-    assert_eq!(lines(&log).iter().filter(|line| line.contains("admitted")).count(), 1);
+    assert_eq!(
+        lines(&log)
+            .iter()
+            .filter(|line| line.contains("admitted"))
+            .count(),
+        1
+    );
     assert_eq!(log.gaps, []);
     let public = &lab.machines[1].node;
     assert!(matches!(public.log_sources(), Err(CommandError::Public(_))));
-    assert_eq!(public.directory.registry().of_kind(Kind::LogEntry).count(), 0);
-    assert!(public.directory.has_agreement(), "the missing log must not count as a difference");
+    assert_eq!(
+        public.directory.registry().of_kind(Kind::LogEntry).count(),
+        0
+    );
+    assert!(
+        public.directory.has_agreement(),
+        "the missing log must not count as a difference"
+    );
 }

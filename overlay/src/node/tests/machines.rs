@@ -15,19 +15,34 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 fn machine(lab: &Lab, at: usize, name: &str) -> MachineView {
     let machines = lab.machines[at].node.presence().machines(lab.now);
-    machines.into_iter().find(|machine| machine.name.as_str() == name).unwrap()
+    machines
+        .into_iter()
+        .find(|machine| machine.name.as_str() == name)
+        .unwrap()
 }
 
 /// The names of the machines that are not online.
 fn offline(lab: &Lab, at: usize) -> Vec<String> {
-    let machines = lab.machines[at].node.presence().machines(lab.now).into_iter();
-    machines.filter(|it| it.presence.is_online != Some(true)).map(|it| it.name.to_string()).collect()
+    let machines = lab.machines[at]
+        .node
+        .presence()
+        .machines(lab.now)
+        .into_iter();
+    machines
+        .filter(|it| it.presence.is_online != Some(true))
+        .map(|it| it.name.to_string())
+        .collect()
 }
 
 fn assert_seen_about(lab: &Lab, at: usize, name: &str, unix_s: u64) {
     let presence = machine(lab, at, name).presence;
     assert_eq!(presence.is_online, Some(false), "{name} at {at}");
-    assert!(presence.last_seen_s.is_some_and(|seen_s| seen_s.abs_diff(unix_s) <= 45), "{presence:?} at {at}");
+    assert!(
+        presence
+            .last_seen_s
+            .is_some_and(|seen_s| seen_s.abs_diff(unix_s) <= 45),
+        "{presence:?} at {at}"
+    );
 }
 
 fn stop(lab: &mut Lab, at: usize) {
@@ -36,7 +51,9 @@ fn stop(lab: &mut Lab, at: usize) {
 }
 
 fn set_guest_session(lab: &mut Lab, age: Option<Duration>) {
-    lab.command(1, |node, now| node.presence_mut().handle_guest_sessions(|_| age, now));
+    lab.command(1, |node, now| {
+        node.presence_mut().handle_guest_sessions(|_| age, now)
+    });
     lab.run(6 * SECOND);
 }
 
@@ -54,7 +71,10 @@ pub(super) fn large() -> Lab {
 fn the_system_and_the_last_sighting_survive_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let report = MachineReport::new("Debian 12", "1.2.3");
-    lab.command(1, |node, now| node.presence_mut().handle_machine_report(report.clone(), now));
+    lab.command(1, |node, now| {
+        node.presence_mut()
+            .handle_machine_report(report.clone(), now)
+    });
     lab.run(10 * MINUTE);
     let gone_s = lab.unix_s();
     stop(&mut lab, 1);
@@ -84,7 +104,12 @@ fn a_machine_that_was_off_learns_when_another_was_last_online() {
 fn nodes_without_a_session_know_whether_each_other_is_online() {
     let mut lab = large();
     let count = lab.machines.len();
-    assert!(lab.view(5).peers.iter().any(|peer| peer.state == PeerState::Idle));
+    assert!(
+        lab.view(5)
+            .peers
+            .iter()
+            .any(|peer| peer.state == PeerState::Idle)
+    );
     assert!((0..count).all(|at| offline(&lab, at).is_empty()));
     let gone_s = lab.unix_s();
     lab.machines[1].is_up = false;
@@ -96,8 +121,13 @@ fn nodes_without_a_session_know_whether_each_other_is_online() {
     }
     // The reporters leave the network, and their records with them.
     let registry = lab.machines[0].node.directory.registry();
-    let reporters: Vec<_> = registry.of_kind(Kind::Sightings).map(|record| record.body().owner).collect();
-    let remaining: Vec<usize> = (3..count).filter(|at| !reporters.contains(&lab.id(*at))).collect();
+    let reporters: Vec<_> = registry
+        .of_kind(Kind::Sightings)
+        .map(|record| record.body().owner)
+        .collect();
+    let remaining: Vec<usize> = (3..count)
+        .filter(|at| !reporters.contains(&lab.id(*at)))
+        .collect();
     for reporter in reporters {
         let _is_founder = lab.command(0, |node, now| node.revoke(&reporter.to_string(), now));
     }
@@ -113,15 +143,38 @@ fn a_node_refutes_the_report_that_it_is_gone() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(MINUTE);
     let node = lab.id(1);
-    let link_state = lab.machines[0].node.directory.registry().of_owner(Kind::LinkState, node).next();
-    let lie =
-        Sighting::NodeGone { node, seen_s: u64::MAX, link_sequence: link_state.unwrap().body().sequence };
-    let content = Content::Sightings { node: lab.id(2), page: 0, sightings: vec![lie] };
-    let record = content.sign(1, lab.unix_s(), &lab.machines[2].identity().signing, None).unwrap();
-    lab.command(0, |node, now| node.consume_record(record.bytes(), None, None, now));
-    assert_eq!(lab.machines[0].node.presence().absent_node(&lie), Some(node));
+    let link_state = lab.machines[0]
+        .node
+        .directory
+        .registry()
+        .of_owner(Kind::LinkState, node)
+        .next();
+    let lie = Sighting::NodeGone {
+        node,
+        seen_s: u64::MAX,
+        link_sequence: link_state.unwrap().body().sequence,
+    };
+    let content = Content::Sightings {
+        node: lab.id(2),
+        page: 0,
+        sightings: vec![lie],
+    };
+    let record = content
+        .sign(1, lab.unix_s(), &lab.machines[2].identity().signing, None)
+        .unwrap();
+    lab.command(0, |node, now| {
+        node.consume_record(record.bytes(), None, None, now)
+    });
+    assert_eq!(
+        lab.machines[0].node.presence().absent_node(&lie),
+        Some(node)
+    );
     lab.run(10 * SECOND);
-    assert!(lab.machines.iter().all(|machine| machine.node.presence().absent_node(&lie).is_none()));
+    assert!(
+        lab.machines
+            .iter()
+            .all(|machine| machine.node.presence().absent_node(&lie).is_none())
+    );
 }
 
 #[test]
@@ -130,23 +183,54 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
     lab.run(MINUTE);
     let node = lab.id(1);
     let reporter = lab.id(2);
-    let link_state = lab.machines[0].node.directory.registry().of_owner(Kind::LinkState, node).next();
-    let lie = Sighting::NodeGone { node, seen_s: 1, link_sequence: link_state.unwrap().body().sequence };
+    let link_state = lab.machines[0]
+        .node
+        .directory
+        .registry()
+        .of_owner(Kind::LinkState, node)
+        .next();
+    let lie = Sighting::NodeGone {
+        node,
+        seen_s: 1,
+        link_sequence: link_state.unwrap().body().sequence,
+    };
     for (sequence, sightings) in [(1, vec![lie]), (2, vec![])] {
-        let content = Content::Sightings { node: reporter, page: 0, sightings };
-        let record = content.sign(sequence, lab.unix_s(), &lab.machines[2].identity().signing, None).unwrap();
+        let content = Content::Sightings {
+            node: reporter,
+            page: 0,
+            sightings,
+        };
+        let record = content
+            .sign(
+                sequence,
+                lab.unix_s(),
+                &lab.machines[2].identity().signing,
+                None,
+            )
+            .unwrap();
         lab.command(0, |node, now| {
             node.consume_record(record.bytes(), None, None, now);
             node.presence_mut().review_sightings(now);
         });
     }
-    assert_eq!(lab.machines[0].node.directory.registry().of_owner(Kind::Sightings, lab.id(0)).count(), 0);
+    assert_eq!(
+        lab.machines[0]
+            .node
+            .directory
+            .registry()
+            .of_owner(Kind::Sightings, lab.id(0))
+            .count(),
+        0
+    );
 }
 
 #[test]
 fn a_guest_is_online_while_it_and_its_host_are() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(1, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(1, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     set_guest_session(&mut lab, None);
     assert_eq!(machine(&lab, 0, "phone").presence.last_seen_s, None);
     set_guest_session(&mut lab, Some(SECOND));
@@ -167,7 +251,10 @@ fn an_older_host_does_not_tell_whether_its_guest_is_online() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].revisions = range(1, 4);
     lab.restart(1);
-    lab.command(1, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(1, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     set_guest_session(&mut lab, Some(SECOND));
     assert_eq!(machine(&lab, 0, "phone").presence.is_online, None);
 }
@@ -181,7 +268,8 @@ fn sightings_are_seldom_written_and_forget_former_members() {
     assert!(!lab.machines[0].files.contains_key(&StateFile::LastSeen));
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     stop(&mut lab, 0);
-    let stored: Vec<LastSeen> = state::decode(&lab.machines[0].files[&StateFile::LastSeen]).unwrap();
+    let stored: Vec<LastSeen> =
+        state::decode(&lab.machines[0].files[&StateFile::LastSeen]).unwrap();
     assert!(stored.len() == 2 && stored.iter().all(|seen| seen.address != lab.mesh(1)[1]));
 }
 
@@ -189,14 +277,23 @@ fn sightings_are_seldom_written_and_forget_former_members() {
 fn any_admin_renames_a_member_that_is_off() {
     let mut lab = Lab::with_two_admins();
     let name = |text: &str| text.parse::<Name>().unwrap();
-    lab.command(2, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(2, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     lab.run(SECOND);
     stop(&mut lab, 2);
-    lab.command(1, |node, now| node.rename(Some("c"), name("nas"), now)).unwrap();
+    lab.command(1, |node, now| node.rename(Some("c"), name("nas"), now))
+        .unwrap();
     lab.run(MINUTE);
     assert_eq!(offline(&lab, 0), ["nas", "phone"]);
-    let guest = lab.command(1, |node, now| node.naming_mut().rename_guest("phone", name("mobile"), now));
-    assert_eq!(guest, Err(CommandError::GuestElsewhere(name("phone"), name("nas"))));
+    let guest = lab.command(1, |node, now| {
+        node.naming_mut().rename_guest("phone", name("mobile"), now)
+    });
+    assert_eq!(
+        guest,
+        Err(CommandError::GuestElsewhere(name("phone"), name("nas")))
+    );
     lab.restart(2);
     lab.run(10 * SECOND);
     assert_eq!(lab.view(2).own.name, name("nas"));

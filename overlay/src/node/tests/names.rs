@@ -16,20 +16,34 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Claims a name and publishes an instance like a malicious node, although another node owns the name.
 fn publish_anyway(lab: &mut Lab, at: usize, name: &Name) {
     let node = lab.id(at);
-    let content = Content::Claim { node, name: name.clone(), sharing: Sharing::Owner };
+    let content = Content::Claim {
+        node,
+        name: name.clone(),
+        sharing: Sharing::Owner,
+    };
     let key = key_of_claim(node, name);
-    lab.command(at, |node, now| node.publish_lease(&content, &key, TTL_S_MAX, BTreeMap::new(), now));
+    lab.command(at, |node, now| {
+        node.publish_lease(&content, &key, TTL_S_MAX, BTreeMap::new(), now)
+    });
 }
 
 /// The host of a guest, as a machine sees it.
 fn host(lab: &Lab, at: usize, guest: &Name) -> Option<NodeId> {
-    lab.machines[at].node.naming().zone().guest(guest, None).map(|guest| guest.host)
+    lab.machines[at]
+        .node
+        .naming()
+        .zone()
+        .guest(guest, None)
+        .map(|guest| guest.host)
 }
 
 /// The founder `a`, `b`, and the younger `c`, whose guest `phone` is already known to the admin.
 fn with_a_phone() -> (Lab, Name) {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(2, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(2, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     lab.run(10 * SECOND);
     (lab, name("phone"))
 }
@@ -38,14 +52,24 @@ fn with_a_phone() -> (Lab, Name) {
 fn no_service_takes_the_name_of_a_guest() {
     let (mut lab, phone) = with_a_phone();
     for at in 0..3 {
-        let refused = publish(&mut lab, at, PublishedService { name: phone.clone(), ..web() });
+        let refused = publish(
+            &mut lab,
+            at,
+            PublishedService {
+                name: phone.clone(),
+                ..web()
+            },
+        );
         assert_eq!(refused, Err(PublishError::GuestName(phone.clone())), "{at}");
     }
     publish_anyway(&mut lab, 1, &phone);
     for _ in 0..30 {
         lab.run(SECOND);
         let c = Some(lab.id(2));
-        assert!((0..3).all(|at| host(&lab, at, &phone) == c), "the guest must never lose its name");
+        assert!(
+            (0..3).all(|at| host(&lab, at, &phone) == c),
+            "the guest must never lose its name"
+        );
     }
     let delegated = lab.command(0, |node, now| node.delegate("b", vec![phone.clone()], now));
     assert_eq!(delegated.unwrap_err(), CommandError::NameTaken(phone));
@@ -56,38 +80,68 @@ fn no_guest_takes_the_name_of_a_service() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
-    let refused = lab.command(1, |node, now| node.naming_mut().add_guest(request("web", 5, None), now));
+    let refused = lab.command(1, |node, now| {
+        node.naming_mut().add_guest(request("web", 5, None), now)
+    });
     assert_eq!(refused, Err(CommandError::NameTaken(name("web"))));
-    let content =
-        Content::Guest { host: lab.id(1), name: name("web"), key: wire::GuestKey([5; 32]), ipv4: None };
+    let content = Content::Guest {
+        host: lab.id(1),
+        name: name("web"),
+        key: wire::GuestKey([5; 32]),
+        ipv4: None,
+    };
     let key = wire::record::key_of_guest(lab.id(1), &name("web"));
-    lab.command(1, |node, now| node.publish_lease(&content, &key, 0, BTreeMap::new(), now));
+    lab.command(1, |node, now| {
+        node.publish_lease(&content, &key, 0, BTreeMap::new(), now)
+    });
     lab.run(5 * SECOND);
     for at in 0..3 {
         let zone = lab.machines[at].node.naming().zone();
-        assert_eq!(zone.services.get(&name("web")).map(|service| service.owner), Some(lab.id(2)), "{at}");
+        assert_eq!(
+            zone.services.get(&name("web")).map(|service| service.owner),
+            Some(lab.id(2)),
+            "{at}"
+        );
     }
 }
 
 #[test]
 fn nobody_joins_under_the_name_of_a_guest() {
     let (mut lab, phone) = with_a_phone();
-    let asked = InviteRequest { name: Some(phone.clone()), ..any_member() };
+    let asked = InviteRequest {
+        name: Some(phone.clone()),
+        ..any_member()
+    };
     let refused = lab.command(0, |node, now| node.invite(&asked, now).map(drop));
     assert_eq!(refused, Err(CommandError::NameTaken(phone.clone())));
     let invite = lab.invite(0, &any_member());
     let firm = lab.apply_as(crate::Identity::generate([70; 32]), &invite, "phone", true);
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(firm), JoinError::Refused(EnrolmentRefusal::NameTaken));
+    assert_eq!(
+        lab.refusal_of(firm),
+        JoinError::Refused(EnrolmentRefusal::NameTaken)
+    );
     let d = lab.enrol("phone");
     assert_eq!(lab.view(d).own.name, name("phone-2"));
     // This invite reserves a name that a guest takes afterwards.
-    let invite = lab.invite(0, &InviteRequest { name: Some(name("tablet")), ..any_member() });
-    lab.command(2, |node, now| node.naming_mut().add_guest(request("tablet", 6, None), now)).unwrap();
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            name: Some(name("tablet")),
+            ..any_member()
+        },
+    );
+    lab.command(2, |node, now| {
+        node.naming_mut().add_guest(request("tablet", 6, None), now)
+    })
+    .unwrap();
     lab.run(SECOND);
     let late = lab.apply(&invite, "tablet");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::NameTaken));
+    assert_eq!(
+        lab.refusal_of(late),
+        JoinError::Refused(EnrolmentRefusal::NameTaken)
+    );
 }
 
 #[test]
@@ -97,7 +151,10 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     let joiner = nat::Remote::udp(([192, 0, 2, 10 + lab.applicants.len() as u8], 7000).into());
     let side = [lab.machines[1].remote, joiner];
     lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
-    lab.command(2, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(2, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     let invite = lab.invite(1, &any_member());
     let d = lab.apply(&invite, "phone");
     lab.run(10 * SECOND);
@@ -108,14 +165,20 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     assert_eq!(lab.view(d).own.name, name("phone-2"));
     for at in 0..4 {
         assert_eq!(host(&lab, at, &name("phone")), Some(lab.id(2)), "{at}");
-        assert_eq!(lab.machines[at].node.naming().zone().nodes[&name("phone-2")].node, lab.id(d));
+        assert_eq!(
+            lab.machines[at].node.naming().zone().nodes[&name("phone-2")].node,
+            lab.id(d)
+        );
     }
 }
 
 #[test]
 fn a_joiner_is_settled_once_it_knows_all_names() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert!(Lab::new().machines[0].node.naming().is_settled(), "a founder without peers must be settled");
+    assert!(
+        Lab::new().machines[0].node.naming().is_settled(),
+        "a founder without peers must be settled"
+    );
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
     let invite = lab.invite(0, &any_member());

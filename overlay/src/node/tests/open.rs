@@ -42,12 +42,23 @@ pub(super) fn garden() -> (Lab, Invite) {
 
 /// Lets the public member sign a record and send it to the founder. Returns whether the founder holds it.
 fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
-    let lease =
-        Lease { sequence: (1 << 60) + lab.sent.len() as u64, not_before_s: UNIX_S, ttl_s, labels: [].into() };
-    let record = content.sign_lease(lease, &lab.machines[1].node.identity.signing).unwrap();
-    record.content(&lab.view(0).own.network).expect("the record is well-formed");
+    let lease = Lease {
+        sequence: (1 << 60) + lab.sent.len() as u64,
+        not_before_s: UNIX_S,
+        ttl_s,
+        labels: [].into(),
+    };
+    let record = content
+        .sign_lease(lease, &lab.machines[1].node.identity.signing)
+        .unwrap();
+    record
+        .content(&lab.view(0).own.network)
+        .expect("the record is well-formed");
     let to = lab.id(0);
-    let message = Message::Record { bytes: record.bytes().to_vec().into(), age_s: None };
+    let message = Message::Record {
+        bytes: record.bytes().to_vec().into(),
+        age_s: None,
+    };
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND / 50);
     lab.machines[0].node.directory.registry().get(&record.key()) == Some(&record)
@@ -83,7 +94,10 @@ fn shared_service(text: &str) -> PublishedService {
 
 fn list(lab: &mut Lab) {
     for at in [0, 1] {
-        lab.command(at, |node, now| node.naming_mut().publish(shared_service("chess"), now)).unwrap();
+        lab.command(at, |node, now| {
+            node.naming_mut().publish(shared_service("chess"), now)
+        })
+        .unwrap();
         lab.run(3 * SECOND);
     }
 }
@@ -94,15 +108,58 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
     let node = lab.id(1);
     let chain = lab.machines[1].network().chain.clone();
     let service = instance(&lab, "go");
-    assert!(!is_accepted(&mut lab, &Content::Member { chain: chain.clone(), candidates: vec![] }, 0));
+    assert!(!is_accepted(
+        &mut lab,
+        &Content::Member {
+            chain: chain.clone(),
+            candidates: vec![]
+        },
+        0
+    ));
     assert!(!is_accepted(&mut lab, &service, 60));
     list(&mut lab);
     for (content, ttl_s) in [
-        (Content::Claim { node, name: name("forum"), sharing: Sharing::Owner }, 60),
-        (Content::Routes { node, offers: vec![] }, 0),
-        (Content::Guest { host: node, name: name("phone"), key: GuestKey([9; 32]), ipv4: None }, 0),
-        (Content::AppRecord { node, name: "hub/x".parse().unwrap(), value: vec![1], is_leased: false }, 0),
-        (Content::Revocation { node, by: Box::new(chain), by_root: false }, 0),
+        (
+            Content::Claim {
+                node,
+                name: name("forum"),
+                sharing: Sharing::Owner,
+            },
+            60,
+        ),
+        (
+            Content::Routes {
+                node,
+                offers: vec![],
+            },
+            0,
+        ),
+        (
+            Content::Guest {
+                host: node,
+                name: name("phone"),
+                key: GuestKey([9; 32]),
+                ipv4: None,
+            },
+            0,
+        ),
+        (
+            Content::AppRecord {
+                node,
+                name: "hub/x".parse().unwrap(),
+                value: vec![1],
+                is_leased: false,
+            },
+            0,
+        ),
+        (
+            Content::Revocation {
+                node,
+                by: Box::new(chain),
+                by_root: false,
+            },
+            0,
+        ),
     ] {
         assert!(!is_accepted(&mut lab, &content, ttl_s), "{content:?}");
     }
@@ -114,11 +171,22 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
 fn a_publisher_lists_a_new_instance_as_soon_as_it_signs_the_record() {
     let (mut lab, _) = garden();
     for service in ["chess", "go"] {
-        lab.command(0, |node, now| node.naming_mut().publish(shared_service(service), now)).unwrap();
+        lab.command(0, |node, now| {
+            node.naming_mut().publish(shared_service(service), now)
+        })
+        .unwrap();
     }
     let node = &lab.machines[0].node;
     assert_eq!(node.directory.registry().of_kind(Kind::Service).count(), 2);
-    assert_eq!(node.naming().zone().services.values().flat_map(|service| service.healthy()).count(), 2);
+    assert_eq!(
+        node.naming()
+            .zone()
+            .services
+            .values()
+            .flat_map(|service| service.healthy())
+            .count(),
+        2
+    );
 }
 
 #[test]
@@ -126,10 +194,21 @@ fn the_records_of_a_public_member_are_bounded_and_rate_limited() {
     let (mut lab, _) = garden();
     list(&mut lab);
     // Each name is lower than the last, so it displaces another one.
-    let services: Vec<Content> = (10..60).rev().map(|number| instance(&lab, &format!("s{number}"))).collect();
-    let accepted = services.iter().filter(|service| is_accepted(&mut lab, service, 60)).count();
+    let services: Vec<Content> = (10..60)
+        .rev()
+        .map(|number| instance(&lab, &format!("s{number}")))
+        .collect();
+    let accepted = services
+        .iter()
+        .filter(|service| is_accepted(&mut lab, service, 60))
+        .count();
     assert!(accepted <= 16, "{accepted}");
-    let held = lab.machines[0].node.directory.registry().of_owner(Kind::Service, lab.id(1)).count();
+    let held = lab.machines[0]
+        .node
+        .directory
+        .registry()
+        .of_owner(Kind::Service, lab.id(1))
+        .count();
     assert_eq!(held, RESTRICTED_RECORDS_MAX);
 }
 
@@ -138,7 +217,9 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     let (mut lab, link) = garden();
     let applicant = lab.apply(&link, "c");
     let sent = lab.sent.last().unwrap().bytes.clone();
-    let Some(Datagram::Enrolment(first)) = Datagram::parse(&sent) else { panic!() };
+    let Some(Datagram::Enrolment(first)) = Datagram::parse(&sent) else {
+        panic!()
+    };
     // The member answers first, with the admin's credential and then with its own.
     for shown in [0, 1] {
         let secret = &lab.machines[1].node.identity.noise;
@@ -146,7 +227,9 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
         let noise = Noise::enrolment(secret, &link.network, &link.id, *psk);
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(&first.body[..FIRST_LENGTH]).unwrap();
-        let second = handshake.write(&lab.machines[shown].network().chain.encode()).unwrap();
+        let second = handshake
+            .write(&lab.machines[shown].network().chain.encode())
+            .unwrap();
         let bytes = write_enrolment(2, &link.id, first.conversation, &second, &link.mac_key());
         lab.arrive(&Flight {
             from: lab.machines[1].remote,
@@ -154,7 +237,10 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
             bytes,
             ttl: None,
         });
-        assert_eq!(lab.ask_applicant(applicant, |joiner, _| joiner.answered_by()), None);
+        assert_eq!(
+            lab.ask_applicant(applicant, |joiner, _| joiner.answered_by()),
+            None
+        );
     }
     lab.run(SECOND / 10);
     lab.move_in(applicant);
@@ -162,7 +248,16 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     // As a relay, it could invent the prefixes of joiners.
     let to = lab.id(0);
     let before = lab.drops(0, DropReason::Enrolment);
-    lab.command(1, |node, now| node.send(&to, &Message::Enrolment { joiner: 1, bytes: sent.into() }, now));
+    lab.command(1, |node, now| {
+        node.send(
+            &to,
+            &Message::Enrolment {
+                joiner: 1,
+                bytes: sent.into(),
+            },
+            now,
+        )
+    });
     lab.run(SECOND);
     assert_eq!(lab.drops(0, DropReason::Enrolment), before + 1);
 }
@@ -171,7 +266,10 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
 fn a_member_of_an_open_network_denies_everything_without_a_policy() {
     let (mut lab, _) = garden();
     lab.machines[0].is_up = false;
-    let network = crate::state::Network { policy_number: None, ..lab.machines[1].network().clone() };
+    let network = crate::state::Network {
+        policy_number: None,
+        ..lab.machines[1].network().clone()
+    };
     lab.machines[1].files.remove(&StateFile::Records);
     lab.restart_as(1, lab.machines[1].node.identity.clone(), &network);
     assert!(!lab.machines[1].node.access().policy().document.allows_all());

@@ -10,7 +10,11 @@ use wire::datagram::Datagram;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn measured(length: u16) -> Mtu {
-    Mtu { length, is_measured: true, is_narrow: false }
+    Mtu {
+        length,
+        is_measured: true,
+        is_narrow: false,
+    }
 }
 
 impl Lab {
@@ -44,7 +48,10 @@ fn a_path_is_measured_only_once_it_carries_packets() {
     let mut lab = Lab::with(&["b"]);
     lab.sent.clear();
     lab.run(60 * SECOND);
-    assert_eq!((lab.mtu(0, 1).length, lab.mtu(0, 1).is_measured), (MTU_ASSUMED, false));
+    assert_eq!(
+        (lab.mtu(0, 1).length, lab.mtu(0, 1).is_measured),
+        (MTU_ASSUMED, false)
+    );
     assert!(lab.sent.iter().all(|flight| flight.bytes.len() < 1300));
     lab.chat(2 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(1440));
@@ -57,8 +64,15 @@ fn the_interface_mtu_follows_the_widest_path_and_shrinks_after_a_delay() {
     let mut lab = Lab::with_wires(&["b", "c"], 8972, 8972);
     lab.chat(3 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));
-    assert_eq!(lab.mtu(0, 2).length, MTU_ASSUMED, "an unused path must not be measured");
-    assert_eq!((&lab.machines[0].mtus[..], &lab.machines[2].mtus[..]), (&[8940][..], &[][..]));
+    assert_eq!(
+        lab.mtu(0, 2).length,
+        MTU_ASSUMED,
+        "an unused path must not be measured"
+    );
+    assert_eq!(
+        (&lab.machines[0].mtus[..], &lab.machines[2].mtus[..]),
+        (&[8940][..], &[][..])
+    );
     lab.machines[1].is_up = false;
     lab.run(INTERFACE_MTU_HOLD_TIME);
     assert_eq!(lab.machines[0].mtus, [8940]);
@@ -71,14 +85,27 @@ fn an_mtu_black_hole_is_detected() {
     let mut lab = Lab::with_wires(&["b"], 8972, 1372);
     lab.chat(20 * SECOND);
     let found = lab.mtu(0, 1);
-    assert!(found.is_measured && (1333..=1340).contains(&found.length), "{found:?}");
+    assert!(
+        found.is_measured && (1333..=1340).contains(&found.length),
+        "{found:?}"
+    );
     let a = lab.mesh(0)[1];
     let b = lab.mesh(1)[1];
-    assert_eq!(lab.outbound(0, &packet(a, b, &[0; 1400])), Outbound::TooBig(found.length));
+    assert_eq!(
+        lab.outbound(0, &packet(a, b, &[0; 1400])),
+        Outbound::TooBig(found.length)
+    );
     // The path becomes even narrower.
     lab.lose = Box::new(|flight| flight.bytes.len() > 1272);
     lab.chat(20 * SECOND);
-    assert_eq!(lab.mtu(0, 1), Mtu { length: 1280, is_measured: true, is_narrow: true });
+    assert_eq!(
+        lab.mtu(0, 1),
+        Mtu {
+            length: 1280,
+            is_measured: true,
+            is_narrow: true
+        }
+    );
 }
 
 #[test]
@@ -94,7 +121,11 @@ fn a_short_outage_after_a_transfer_leaves_the_mtu_unchanged() {
         lab.run(3 * SECOND);
         lab.lose = Box::new(|_| false);
         lab.chat(10 * SECOND);
-        assert_eq!(lab.mtu(0, 1), measured(1440), "the outage began after {tenths} tenths of a second");
+        assert_eq!(
+            lab.mtu(0, 1),
+            measured(1440),
+            "the outage began after {tenths} tenths of a second"
+        );
     }
 }
 
@@ -128,9 +159,15 @@ fn replies_to_mtu_probes_are_short() {
     let mut lab = Lab::with(&["b"]);
     lab.sent.clear();
     lab.chat(2 * SECOND);
-    let control =
-        |flight: &&super::lab::Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)));
-    let long = lab.sent.iter().filter(control).filter(|flight| flight.bytes.len() > 1232).count();
+    let control = |flight: &&super::lab::Flight| {
+        matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)))
+    };
+    let long = lab
+        .sent
+        .iter()
+        .filter(control)
+        .filter(|flight| flight.bytes.len() > 1232)
+        .count();
     // Each side probes 1440 bytes. Its host rejects longer probes before they are sent.
     assert_eq!(long, 2);
     assert!(lab.sent.iter().all(|flight| flight.bytes.len() <= 1472));

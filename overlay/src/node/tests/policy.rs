@@ -15,8 +15,10 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A document that lets only these sources reach everything.
 pub(super) fn only(sources: &[&str]) -> String {
-    let rules: String =
-        sources.iter().map(|from| format!("[[allow]]\nfrom = {from:?}\nto = 'everyone'\n")).collect();
+    let rules: String = sources
+        .iter()
+        .map(|from| format!("[[allow]]\nfrom = {from:?}\nto = 'everyone'\n"))
+        .collect();
     format!("default = \"deny\"\n{rules}")
 }
 
@@ -24,22 +26,41 @@ pub(super) fn publish(lab: &mut Lab, at: usize, text: &str) -> Result<(), Comman
     publish_file(lab, at, RULES, text)
 }
 
-pub(super) fn publish_file(lab: &mut Lab, at: usize, name: &str, text: &str) -> Result<(), CommandError> {
+pub(super) fn publish_file(
+    lab: &mut Lab,
+    at: usize,
+    name: &str,
+    text: &str,
+) -> Result<(), CommandError> {
     let policy = lab.machines[at].node.access().policy().clone();
     let files = files::with(&policy.files.unwrap_or_default(), name, text);
-    let outcome =
-        lab.command(at, |node, now| node.access_mut().set_policy(&files, policy.history.heads(), now));
+    let outcome = lab.command(at, |node, now| {
+        node.access_mut()
+            .set_policy(&files, policy.history.heads(), now)
+    });
     lab.run(SECOND);
     outcome.map(drop)
 }
 
 pub(super) fn document(lab: &Lab, at: usize) -> String {
-    files::rules(lab.machines[at].node.access().policy().files.as_ref().unwrap()).to_owned()
+    files::rules(
+        lab.machines[at]
+            .node
+            .access()
+            .policy()
+            .files
+            .as_ref()
+            .unwrap(),
+    )
+    .to_owned()
 }
 
 fn authors(lab: &Lab, at: usize) -> Vec<String> {
     let versions = lab.machines[at].node.access().policy().history.versions();
-    versions.iter().map(|version| version.author.claims().name.to_string()).collect()
+    versions
+        .iter()
+        .map(|version| version.author.claims().name.to_string())
+        .collect()
 }
 
 pub(super) fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
@@ -65,24 +86,40 @@ fn name(text: &str) -> Name {
 /// A comment that cannot be compressed below 8 bytes per line.
 fn noise(seed: u64, lines: usize) -> String {
     let mut random = SplitMix64::new(seed);
-    (0..lines).map(|_| format!("# {:x}\n", random.draw())).collect()
+    (0..lines)
+        .map(|_| format!("# {:x}\n", random.draw()))
+        .collect()
 }
 
 #[test]
 fn the_receiver_rejects_packets_and_limits_its_answers() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert_eq!(publish(&mut lab, 1, &only(&[])), Err(CommandError::NotAdmin));
+    assert_eq!(
+        publish(&mut lab, 1, &only(&[])),
+        Err(CommandError::NotAdmin)
+    );
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     assert!(reaches(&mut lab, 0, 2));
-    let filtered = lab.machines[2].tables.peers.iter().flatten().filter(|row| row.filter.is_some());
-    assert_eq!(filtered.count(), 1, "a peer that may do everything has no filter");
+    let filtered = lab.machines[2]
+        .tables
+        .peers
+        .iter()
+        .flatten()
+        .filter(|row| row.filter.is_some());
+    assert_eq!(
+        filtered.count(),
+        1,
+        "a peer that may do everything has no filter"
+    );
     for round in 1..=2 {
         (0..300).for_each(|_| _ = lab.send(1, 2, b"hello"));
         lab.run(2 * SECOND);
         assert!(lab.received(2).is_empty());
         assert_eq!(lab.drops(2, DropReason::Policy), round * 300);
-        let answers =
-            lab.machines[2].unreachable.drain(..).filter(|(_, why)| *why == Unreachable::AdminProhibited);
+        let answers = lab.machines[2]
+            .unreachable
+            .drain(..)
+            .filter(|(_, why)| *why == Unreachable::AdminProhibited);
         assert_eq!(answers.count(), REJECTIONS_MAX as usize);
     }
 }
@@ -92,8 +129,16 @@ fn a_node_without_the_latest_policy_denies_everything() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     let is_closed = |lab: &Lab, at: usize| {
-        lab.machines[at].tables.peers.iter().flatten().all(|row| row.filter.is_some())
-            && lab.problems(at).iter().any(|problem| problem.contains("denies all traffic"))
+        lab.machines[at]
+            .tables
+            .peers
+            .iter()
+            .flatten()
+            .all(|row| row.filter.is_some())
+            && lab
+                .problems(at)
+                .iter()
+                .any(|problem| problem.contains("denies all traffic"))
     };
     let joiner = lab.enrol("c");
     assert!(is_closed(&lab, joiner));
@@ -111,8 +156,9 @@ fn a_node_without_the_latest_policy_denies_everything() {
 #[test]
 fn changes_on_both_sides_of_a_partition_are_merged() {
     let mut lab = Lab::with_two_admins();
-    let sources =
-        |lab: &Lab, at| ["x", "y", "one", "two"].map(|tag| document(lab, at).contains(&format!("tag:{tag}")));
+    let sources = |lab: &Lab, at| {
+        ["x", "y", "one", "two"].map(|tag| document(lab, at).contains(&format!("tag:{tag}")))
+    };
     publish(&mut lab, 0, &only(&["tag:x", "tag:y"])).unwrap();
     isolate(&mut lab, 1);
     publish(&mut lab, 0, &only(&["tag:y", "tag:one"])).unwrap();
@@ -158,7 +204,9 @@ fn the_policy_survives_new_keys_of_the_founder() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     let next = lab.machines[0].node.next_identity([77; 32]);
-    let network = lab.command(0, |node, now| node.successor(&next, now)).unwrap();
+    let network = lab
+        .command(0, |node, now| node.successor(&next, now))
+        .unwrap();
     lab.restart_as(0, next, &network);
     lab.run(3 * POLICY_HANDOVER);
     assert!(!reaches(&mut lab, 1, 0) && reaches(&mut lab, 0, 1));
@@ -175,7 +223,11 @@ fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
     assert_eq!(document(&lab, 2), only(&["everyone"]));
     heal(&mut lab);
     assert_eq!([0, 2].map(|at| document(&lab, at)), [only(&[]), only(&[])]);
-    assert!(lab.problems(2).iter().any(|problem| problem.contains("were dropped")));
+    assert!(
+        lab.problems(2)
+            .iter()
+            .any(|problem| problem.contains("were dropped"))
+    );
 }
 
 #[test]
@@ -186,16 +238,25 @@ fn a_member_cannot_take_a_name_that_has_rules() {
     assert_eq!(renamed, Err(CommandError::NameInPolicy(name("boss"))));
     let admin = lab.id(0);
     lab.command(1, |node, now| {
-        node.send(&admin, &wire::control::Message::Rename { name: name("boss") }, now)
+        node.send(
+            &admin,
+            &wire::control::Message::Rename { name: name("boss") },
+            now,
+        )
     });
     let joiner = lab.enrol("boss");
     lab.run(3 * SECOND);
     assert!(!reaches(&mut lab, 1, 0) && !reaches(&mut lab, joiner, 0));
     for (old, new) in [("b", "boss"), ("boss", "chief")] {
-        lab.command(0, |node, now| node.rename(Some(old), name(new), now)).unwrap();
+        lab.command(0, |node, now| node.rename(Some(old), name(new), now))
+            .unwrap();
         assert!(reaches(&mut lab, 1, 0), "{new}");
     }
-    assert!(lab.problems(0).iter().any(|problem| problem.contains("boss is now called chief")));
+    assert!(
+        lab.problems(0)
+            .iter()
+            .any(|problem| problem.contains("boss is now called chief"))
+    );
     let again = lab.command(0, |node, now| node.rename(Some("chief"), name("head"), now));
     assert_eq!(again, Err(CommandError::FormerNameInPolicy(name("boss"))));
 }
@@ -205,19 +266,36 @@ fn tags_come_from_admins_and_expectations_follow_them() {
     let mut lab = Lab::with(&["b"]);
     let expectation = "[[expect]]\nfrom = 'node:b'\nto = 'node:a'\nis = 'denied'\n";
     publish(&mut lab, 0, &(only(&["tag:staff"]) + expectation)).unwrap();
-    let invite = lab.invite(0, &InviteRequest { tags: vec![name("staff")], ..any_member() });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            tags: vec![name("staff")],
+            ..any_member()
+        },
+    );
     let applicant = lab.apply(&invite, "c");
     lab.run(SECOND);
     let joiner = lab.move_in(applicant);
     lab.run(3 * SECOND);
     assert!(reaches(&mut lab, joiner, 0) && !reaches(&mut lab, 1, 0));
-    let fails = |lab: &Lab| lab.problems(joiner).iter().any(|problem| problem.contains("expectation"));
+    let fails = |lab: &Lab| {
+        lab.problems(joiner)
+            .iter()
+            .any(|problem| problem.contains("expectation"))
+    };
     assert!(!fails(&lab));
     assert_eq!(
-        lab.command(1, |node, now| node.access_mut().tag("b", vec![name("staff")], now)),
+        lab.command(1, |node, now| node.access_mut().tag(
+            "b",
+            vec![name("staff")],
+            now
+        )),
         Err(CommandError::NotAdmin)
     );
-    lab.command(0, |node, now| node.access_mut().tag("b", vec![name("staff")], now)).unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().tag("b", vec![name("staff")], now)
+    })
+    .unwrap();
     assert!(reaches(&mut lab, 1, 0) && fails(&lab));
 }
 
@@ -225,18 +303,35 @@ fn tags_come_from_admins_and_expectations_follow_them() {
 fn another_device_does_not_inherit_the_tags_of_a_guest() {
     let mut lab = Lab::with(&["b"]);
     let add = |lab: &mut Lab, key: u8| {
-        let request = GuestRequest { name: name("phone"), key: GuestKey([key; 32]), address: None };
-        lab.command(1, |node, now| node.naming_mut().add_guest(request, now)).unwrap();
+        let request = GuestRequest {
+            name: name("phone"),
+            key: GuestKey([key; 32]),
+            address: None,
+        };
+        lab.command(1, |node, now| node.naming_mut().add_guest(request, now))
+            .unwrap();
         lab.run(5 * SECOND);
     };
-    let tags = |lab: &Lab| lab.machines[0].node.access().inventory().machines[2].tags.clone();
+    let tags = |lab: &Lab| {
+        lab.machines[0].node.access().inventory().machines[2]
+            .tags
+            .clone()
+    };
     add(&mut lab, 1);
     assert_eq!(
-        lab.command(0, |node, now| node.access_mut().tag("phone", vec![name("staff")], now)).unwrap(),
+        lab.command(0, |node, now| node.access_mut().tag(
+            "phone",
+            vec![name("staff")],
+            now
+        ))
+        .unwrap(),
         "phone@b"
     );
     assert_eq!(tags(&lab), [name("staff")]);
-    lab.command(1, |node, now| node.naming_mut().remove_guest(&name("phone"), now)).unwrap();
+    lab.command(1, |node, now| {
+        node.naming_mut().remove_guest(&name("phone"), now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
     add(&mut lab, 2);
     assert_eq!(tags(&lab), []);
@@ -247,7 +342,11 @@ fn an_unreadable_document_denies_everything() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, "default = 'allow'\nfrom-a-later-version = 1").unwrap();
     assert!(!reaches(&mut lab, 0, 1));
-    assert!(lab.problems(1).iter().any(|problem| problem.contains("access.toml line 2")));
+    assert!(
+        lab.problems(1)
+            .iter()
+            .any(|problem| problem.contains("access.toml line 2"))
+    );
 }
 
 #[test]
@@ -257,9 +356,19 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
     let request = lab.machines[1].node.access_mut().poll_rego().unwrap();
     assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
-    let all = RegoResult { document: "teams.rego".to_owned(), ports: Ok(Ports::all()), grants: vec![] };
-    let results = request.pairs.iter().map(|pair| (pair.clone(), all.clone())).collect();
-    lab.command(1, |node, _| node.access_mut().handle_rego(&request, results));
+    let all = RegoResult {
+        document: "teams.rego".to_owned(),
+        ports: Ok(Ports::all()),
+        grants: vec![],
+    };
+    let results = request
+        .pairs
+        .iter()
+        .map(|pair| (pair.clone(), all.clone()))
+        .collect();
+    lab.command(1, |node, _| {
+        node.access_mut().handle_rego(&request, results)
+    });
     lab.run(300 * SECOND);
     assert!(reaches(&mut lab, 0, 1));
     assert_eq!(lab.machines[1].node.access_mut().poll_rego(), None);
@@ -273,7 +382,11 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
     assert!(!reaches(&mut lab, 0, 2));
-    assert!(lab.problems(2).iter().any(|problem| problem.contains("keeps its last rules")));
+    assert!(
+        lab.problems(2)
+            .iter()
+            .any(|problem| problem.contains("keeps its last rules"))
+    );
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     assert!(reaches(&mut lab, 0, 2));
 }
@@ -281,40 +394,95 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
 #[test]
 fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
     let mut lab = Lab::with_two_admins();
-    lab.command(0, |node, now| node.access_mut().tag("c", vec![name("it")], now)).unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().tag("c", vec![name("it")], now)
+    })
+    .unwrap();
     lab.run(SECOND);
     isolate(&mut lab, 0);
-    lab.command(0, |node, now| node.access_mut().tag("c", vec![], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("c", vec![], now))
+        .unwrap();
     for (old, new) in [("c", "d"), ("d", "e")] {
-        lab.command(1, |node, now| node.rename(Some(old), name(new), now)).unwrap();
+        lab.command(1, |node, now| node.rename(Some(old), name(new), now))
+            .unwrap();
     }
     heal(&mut lab);
-    assert!(lab.machines[1].node.access().inventory().machines.iter().all(|machine| machine.tags.is_empty()));
+    assert!(
+        lab.machines[1]
+            .node
+            .access()
+            .inventory()
+            .machines
+            .iter()
+            .all(|machine| machine.tags.is_empty())
+    );
 }
 
 #[test]
 fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
     let mut lab = Lab::with(&["b"]);
     let address = wire::datagram::VwireAddress::new(1, false).unwrap();
-    let end = crate::VwireEnd { peer: lab.id(1), address, is_ethernet: false };
+    let end = crate::VwireEnd {
+        peer: lab.id(1),
+        address,
+        is_ethernet: false,
+    };
     let check = |lab: &Lab, end, service| {
-        lab.machines[0].node.peering().check_vwire(&end, service).map(|it| it.is_ok())
+        lab.machines[0]
+            .node
+            .peering()
+            .check_vwire(&end, service)
+            .map(|it| it.is_ok())
     };
     assert_eq!(check(&lab, end, "lan"), Some(true));
-    let rules = "[[allow]]\nfrom = 'node:a'\nto = 'wire:*'\n[[allow]]\nfrom = 'node:b'\nto = 'offer:db'\n";
+    let rules =
+        "[[allow]]\nfrom = 'node:a'\nto = 'wire:*'\n[[allow]]\nfrom = 'node:b'\nto = 'offer:db'\n";
     publish(&mut lab, 0, &(only(&[]) + rules)).unwrap();
-    assert_eq!(["db", "lan"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
-    assert_eq!(check(&lab, crate::VwireEnd { address: address.opposite(), ..end }, "db"), Some(false));
+    assert_eq!(
+        ["db", "lan"].map(|service| check(&lab, end, service)),
+        [Some(true), Some(false)]
+    );
+    assert_eq!(
+        check(
+            &lab,
+            crate::VwireEnd {
+                address: address.opposite(),
+                ..end
+            },
+            "db"
+        ),
+        Some(false)
+    );
     publish_file(&mut lab, 0, "x.rego", "grants").unwrap();
-    assert_eq!(["db", "lan"].map(|service| check(&lab, end, service)), [Some(true), None]);
-    let grants = vec![policy::Grant { action: "offer", pattern: "lan".to_owned(), uid: None }];
-    let result = RegoResult { document: "x.rego".to_owned(), ports: Ok(Ports::default()), grants };
+    assert_eq!(
+        ["db", "lan"].map(|service| check(&lab, end, service)),
+        [Some(true), None]
+    );
+    let grants = vec![policy::Grant {
+        action: "offer",
+        pattern: "lan".to_owned(),
+        uid: None,
+    }];
+    let result = RegoResult {
+        document: "x.rego".to_owned(),
+        ports: Ok(Ports::default()),
+        grants,
+    };
     lab.command(0, |node, _| {
         let request = node.access_mut().poll_rego().unwrap();
-        node.access_mut()
-            .handle_rego(&request, request.pairs.iter().map(|pair| (pair.clone(), result.clone())).collect());
+        node.access_mut().handle_rego(
+            &request,
+            request
+                .pairs
+                .iter()
+                .map(|pair| (pair.clone(), result.clone()))
+                .collect(),
+        );
     });
-    assert_eq!(["lan", "other"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
+    assert_eq!(
+        ["lan", "other"].map(|service| check(&lab, end, service)),
+        [Some(true), Some(false)]
+    );
 }
 
 mod long {
@@ -324,7 +492,10 @@ mod long {
     #[ignore = "slow: `cargo xtask test long` runs it"]
     fn a_full_history_drops_its_oldest_versions_without_reviving_rules() {
         let mut lab = Lab::with_two_admins();
-        assert_eq!(publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))), Err(CommandError::PolicyTooLong));
+        assert_eq!(
+            publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))),
+            Err(CommandError::PolicyTooLong)
+        );
         publish(&mut lab, 1, &only(&["everyone"])).unwrap();
         let count = OWNER_POLICIES_MAX / 48;
         for seed in 0..count {
@@ -333,6 +504,11 @@ mod long {
             assert!(document(&lab, 2) == text, "version {seed}");
         }
         let history = &lab.machines[2].node.access().policy().history;
-        assert!(history.versions().iter().any(|version| history.follows_gap(version)));
+        assert!(
+            history
+                .versions()
+                .iter()
+                .any(|version| history.follows_gap(version))
+        );
     }
 }

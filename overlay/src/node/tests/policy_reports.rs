@@ -11,7 +11,10 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The versions on each machine, as one node knows them.
 fn versions(lab: &Lab, at: usize) -> Vec<Option<Vec<ChunkId>>> {
     let machines = lab.machines[at].node.access().machine_policies();
-    machines.into_iter().map(|machine| machine.report.map(|report| report.versions)).collect()
+    machines
+        .into_iter()
+        .map(|machine| machine.report.map(|report| report.versions))
+        .collect()
 }
 
 #[test]
@@ -33,31 +36,66 @@ fn a_machine_that_missed_a_version_is_shown_until_it_catches_up() {
 fn a_machine_that_cannot_read_the_policy_reports_that_it_is_closed() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, "syntax of a later version").unwrap();
-    assert!(lab.machines[0].node.access().machine_policies()[1].report.as_ref().unwrap().is_closed);
+    assert!(
+        lab.machines[0].node.access().machine_policies()[1]
+            .report
+            .as_ref()
+            .unwrap()
+            .is_closed
+    );
 }
 
 #[test]
 fn nodes_that_would_not_apply_a_policy_are_named() {
     let mut lab = Lab::with(&["b", "c", "d", "e"]);
-    for (at, highest) in [(1, Revision::SECOND), (2, Revision::THIRD), (3, Revision::FOURTH)] {
+    for (at, highest) in [
+        (1, Revision::SECOND),
+        (2, Revision::THIRD),
+        (3, Revision::FOURTH),
+    ] {
         lab.machines[at].revisions = Revisions::new(Revision::FIRST, highest).unwrap();
         lab.restart(at);
     }
     lab.command(0, |node, now| node.access_mut().handle_rego_support(now));
     lab.run(5 * SECOND);
     let warnings = |name: &str, text: &str| {
-        let files = files::with(&files::with(&Default::default(), files::RULES, &only(&[])), name, text);
+        let files = files::with(
+            &files::with(&Default::default(), files::RULES, &only(&[])),
+            name,
+            text,
+        );
         let document = Document::parse(files::rules(&files)).unwrap();
-        lab.machines[0].node.access().policy_warnings(&files, &document, lab.now).join("\n")
+        lab.machines[0]
+            .node
+            .access()
+            .policy_warnings(&files, &document, lab.now)
+            .join("\n")
     };
     let plain = warnings(files::RULES, &only(&["node:a"]));
-    assert_eq!(plain, "the older Hopmesh on b ignores policies and allows all traffic: upgrade it first");
-    let topics = warnings(files::RULES, "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'topic:#'");
-    assert!(topics.lines().count() == 2 && topics.contains("on c cannot read these rules"), "{topics}");
+    assert_eq!(
+        plain,
+        "the older Hopmesh on b ignores policies and allows all traffic: upgrade it first"
+    );
+    let topics = warnings(
+        files::RULES,
+        "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'topic:#'",
+    );
+    assert!(
+        topics.lines().count() == 2 && topics.contains("on c cannot read these rules"),
+        "{topics}"
+    );
     for (default, to, expected) in [
         ("allow", "host:*", "on d ignores deploy: and host:"),
-        ("deny", "deploy:site", "on d does not protect the names of workloads"),
-        ("deny", "service:git", "on c, d lets any member take the name"),
+        (
+            "deny",
+            "deploy:site",
+            "on d does not protect the names of workloads",
+        ),
+        (
+            "deny",
+            "service:git",
+            "on c, d lets any member take the name",
+        ),
     ] {
         let text = warnings(
             files::RULES,

@@ -14,7 +14,8 @@ fn names() -> [Name; 3] {
 }
 
 fn copies(lab: &mut Lab, holders: Option<[Name; 3]>) -> Vec<RecoveryKey> {
-    lab.command(0, |node, now| node.recovery_keys(holders, now)).unwrap()
+    lab.command(0, |node, now| node.recovery_keys(holders, now))
+        .unwrap()
 }
 
 #[test]
@@ -22,8 +23,14 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     let mut lab = Lab::with_two_admins();
     let key = copies(&mut lab, None);
     lab.machines[0].is_up = false;
-    let refused = lab.command(1, |node, now| node.revoke("a", now)).unwrap_err();
-    assert_eq!(refused, CommandError::NotRoot, "the remaining admin must not be able to revoke the founder");
+    let refused = lab
+        .command(1, |node, now| node.revoke("a", now))
+        .unwrap_err();
+    assert_eq!(
+        refused,
+        CommandError::NotRoot,
+        "the remaining admin must not be able to revoke the founder"
+    );
     let recovered = lab.command(2, |node, now| node.recover(&key, now)).unwrap();
     assert_eq!(recovered.node, lab.id(2));
     lab.run(SECOND);
@@ -33,9 +40,18 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
         lab.command(2, |node, now| node.revoke(lost, now)).unwrap();
     }
     lab.run(SECOND);
-    assert!(lab.view(1).is_revoked, "the recovered root key must revoke admins");
+    assert!(
+        lab.view(1).is_revoked,
+        "the recovered root key must revoke admins"
+    );
     lab.restart(2);
-    let invite = lab.invite(2, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let invite = lab.invite(
+        2,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     let d = lab.apply(&invite, "d");
     lab.run(SECOND);
     let d = lab.move_in(d);
@@ -45,7 +61,11 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     lab.restart(0);
     lab.run(30 * SECOND);
     assert!(!lab.connected(0, 2) && !lab.connected(2, 0) && !lab.connected(d, 0));
-    assert!(lab.problems(0).iter().any(|problem| problem.contains("revoked")));
+    assert!(
+        lab.problems(0)
+            .iter()
+            .any(|problem| problem.contains("revoked"))
+    );
     assert!(lab.connected(2, d) && lab.view(2).own.roles.admin);
 }
 
@@ -53,15 +73,25 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
 fn two_machines_may_hold_the_root_key() {
     let mut lab = Lab::with(&["b", "c"]);
     let shares = copies(&mut lab, Some(names()));
-    lab.command(1, |node, now| node.recover(&shares[1..], now)).unwrap();
+    lab.command(1, |node, now| node.recover(&shares[1..], now))
+        .unwrap();
     lab.run(SECOND);
     for (at, name) in [(0, "d"), (1, "e")] {
-        let invite = lab.invite(at, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+        let invite = lab.invite(
+            at,
+            &InviteRequest {
+                role: InviteRole::Admin,
+                ..any_member()
+            },
+        );
         let applicant = lab.apply(&invite, name);
         lab.run(SECOND);
         let admin = lab.move_in(applicant);
         lab.run(2 * SECOND);
-        assert!((0..admin).all(|other| lab.connected(admin, other)), "{name}");
+        assert!(
+            (0..admin).all(|other| lab.connected(admin, other)),
+            "{name}"
+        );
     }
     lab.command(0, |node, now| node.revoke("e", now)).unwrap();
     lab.command(1, |node, now| node.revoke("d", now)).unwrap();
@@ -78,23 +108,39 @@ fn invalid_recovery_keys_are_rejected() {
     let stranger = RecoveryKey::whole(&crate::Identity::generate([77; 32]).signing);
     let [anna, ben, _] = names();
     for (keys, error) in [
-        (vec![first[0].clone()], RecoveryError::OneShare(anna.clone())),
-        (vec![first[0].clone(), first[0].clone()], RecoveryError::SameShare(anna.clone())),
-        (vec![first[0].clone(), second[1].clone()], RecoveryError::OtherSet(anna, ben)),
+        (
+            vec![first[0].clone()],
+            RecoveryError::OneShare(anna.clone()),
+        ),
+        (
+            vec![first[0].clone(), first[0].clone()],
+            RecoveryError::SameShare(anna.clone()),
+        ),
+        (
+            vec![first[0].clone(), second[1].clone()],
+            RecoveryError::OtherSet(anna, ben),
+        ),
         (vec![stranger], RecoveryError::OtherNetwork),
     ] {
-        let refused = lab.command(1, |node, now| node.recover(&keys, now)).unwrap_err();
+        let refused = lab
+            .command(1, |node, now| node.recover(&keys, now))
+            .unwrap_err();
         assert_eq!(refused, CommandError::Recovery(error));
     }
     assert!(!lab.view(1).has_root_key && !lab.view(1).own.roles.admin);
-    let refused = lab.command(1, |node, now| node.recovery_keys(None, now)).unwrap_err();
+    let refused = lab
+        .command(1, |node, now| node.recovery_keys(None, now))
+        .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
 }
 
 #[test]
 fn a_root_key_without_a_backup_is_reported_once_there_are_members() {
     let mut lab = Lab::new();
-    assert!(!lab.view(0).is_root_key_only_here, "a founder without members must get no warning");
+    assert!(
+        !lab.view(0).is_root_key_only_here,
+        "a founder without members must get no warning"
+    );
     lab.enrol("b");
     assert!(lab.view(0).is_root_key_only_here && !lab.view(1).is_root_key_only_here);
     copies(&mut lab, None);

@@ -13,7 +13,10 @@ const RULE: &str = "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'servic
 const HOSTS: &str = "default = 'allow'\n[[allow]]\nfrom = 'node:b'\nto = 'host:*'";
 
 fn shared() -> PublishedService {
-    PublishedService { sharing: Sharing::Members, ..web() }
+    PublishedService {
+        sharing: Sharing::Members,
+        ..web()
+    }
 }
 
 fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> NameReservation {
@@ -28,13 +31,18 @@ fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> NameR
 
 fn show(lab: &mut Lab, machines: &[usize], heads: &[NameReservation]) {
     for at in machines {
-        lab.command(*at, |node, _| node.naming_mut().handle_reserved_names(heads.to_vec()));
+        lab.command(*at, |node, _| {
+            node.naming_mut().handle_reserved_names(heads.to_vec())
+        });
     }
     lab.run(SETTLE);
 }
 
 fn unpublish(lab: &mut Lab, at: usize) {
-    lab.command(at, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
+    lab.command(at, |node, now| {
+        node.naming_mut().unpublish(&name("web"), None, now)
+    })
+    .unwrap();
     lab.run(SETTLE);
 }
 
@@ -47,9 +55,16 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
     unpublish(&mut lab, 2);
     lab.restart(0);
     lab.run(40 * SETTLE);
-    let taken = |holder| Err(PublishError::Taken { name: name("web"), holder: name(holder) });
+    let taken = |holder| {
+        Err(PublishError::Taken {
+            name: name("web"),
+            holder: name(holder),
+        })
+    };
     assert_eq!(publish(&mut lab, 1, web()), taken("c"));
-    let guest = lab.command(1, |node, now| node.naming_mut().add_guest(request("web", 5, None), now));
+    let guest = lab.command(1, |node, now| {
+        node.naming_mut().add_guest(request("web", 5, None), now)
+    });
     assert_eq!(guest, Err(CommandError::NameTaken(name("web"))));
 
     let invite = lab.invite(0, &replacing("c"));
@@ -57,17 +72,26 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
     lab.run(SETTLE);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(SETTLE);
-    assert_eq!(seen(&lab, 1), Some((lab.id(2), vec![lab.id(2)])), "new keys keep the name");
+    assert_eq!(
+        seen(&lab, 1),
+        Some((lab.id(2), vec![lab.id(2)])),
+        "new keys keep the name"
+    );
 
     // The former owner goes on claiming the name.
     for names in [vec![name("web")], vec![]] {
-        lab.command(0, |node, now| node.delegate("b", names, now)).unwrap();
+        lab.command(0, |node, now| node.delegate("b", names, now))
+            .unwrap();
         lab.run(SETTLE);
         assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![])));
     }
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(10 * SETTLE);
-    assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![])), "a revocation gives the name to no other member");
+    assert_eq!(
+        seen(&lab, 0),
+        Some((lab.id(1), vec![])),
+        "a revocation gives the name to no other member"
+    );
     super::policy::publish(&mut lab, 0, "default = 'allow'").unwrap();
     lab.run(SETTLE);
     assert_eq!(seen(&lab, 0), Some((lab.id(2), vec![lab.id(2)])));
@@ -83,26 +107,56 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
     let honest = [0, 1, 3];
     publish(&mut lab, 2, shared()).unwrap();
     let labels = [("type".to_owned(), "web".to_owned())].into();
-    publish(&mut lab, 2, PublishedService { name: name("bait"), labels, ..web() }).unwrap();
+    publish(
+        &mut lab,
+        2,
+        PublishedService {
+            name: name("bait"),
+            labels,
+            ..web()
+        },
+    )
+    .unwrap();
     for (guest, key) in [("web-0", 5), ("web-etcd", 6)] {
-        lab.command(2, |node, now| node.naming_mut().add_guest(request(guest, key, None), now)).unwrap();
+        lab.command(2, |node, now| {
+            node.naming_mut().add_guest(request(guest, key, None), now)
+        })
+        .unwrap();
     }
     lab.run(SETTLE);
-    let [deployed, reported, forged] =
-        [head(&lab, 0, 1, false), head(&lab, 1, 1, false), head(&lab, 2, 9, true)];
+    let [deployed, reported, forged] = [
+        head(&lab, 0, 1, false),
+        head(&lab, 1, 1, false),
+        head(&lab, 2, 9, true),
+    ];
     show(&mut lab, &honest, std::slice::from_ref(&reported));
-    assert_eq!(seen(&lab, 3), Some((eve, vec![eve])), "a host alone takes no attested name");
+    assert_eq!(
+        seen(&lab, 3),
+        Some((eve, vec![eve])),
+        "a host alone takes no attested name"
+    );
 
     show(&mut lab, &honest, &[deployed.clone(), forged]);
     let zone = lab.machines[3].node.naming().zone();
     assert!(zone.guests.is_empty() && zone.services[&name("bait")].instances[0].labels.is_empty());
-    assert_eq!(seen(&lab, 3), None, "the name is reserved while no replica runs");
-    assert_eq!(publish(&mut lab, 3, web()), Err(PublishError::ReservedName(name("web"))));
+    assert_eq!(
+        seen(&lab, 3),
+        None,
+        "the name is reserved while no replica runs"
+    );
+    assert_eq!(
+        publish(&mut lab, 3, web()),
+        Err(PublishError::ReservedName(name("web")))
+    );
     let renamed = lab.command(0, |node, now| node.rename(Some("d"), name("web-1"), now));
     assert_eq!(renamed, Err(CommandError::NameTaken(name("web-1"))));
     publish(&mut lab, 1, shared()).unwrap();
     show(&mut lab, &honest, &[reported]);
-    assert_eq!(seen(&lab, 3), Some((host, vec![host])), "the workload outlives its deployer");
+    assert_eq!(
+        seen(&lab, 3),
+        Some((host, vec![host])),
+        "the workload outlives its deployer"
+    );
 
     unpublish(&mut lab, 1);
     let deleted = head(&lab, 0, 2, true);
@@ -117,8 +171,15 @@ fn the_host_of_another_workload_takes_no_name_of_a_replica() {
     super::policy::publish(&mut lab, 0, policy).unwrap();
     let mut heads = vec![head(&lab, 0, 1, false)];
     for (guest, key) in [("web-0", 5), ("web-etcd-0", 6)] {
-        lab.command(1, |node, now| node.naming_mut().add_guest(request(guest, key, None), now)).unwrap();
-        heads.push(NameReservation { name: name(guest), has_replicas: false, ..head(&lab, 1, 1, false) });
+        lab.command(1, |node, now| {
+            node.naming_mut().add_guest(request(guest, key, None), now)
+        })
+        .unwrap();
+        heads.push(NameReservation {
+            name: name(guest),
+            has_replicas: false,
+            ..head(&lab, 1, 1, false)
+        });
     }
     show(&mut lab, &[0], &heads);
     assert_eq!(lab.machines[0].node.naming().guests().len(), 2);
@@ -129,8 +190,11 @@ fn the_host_of_another_workload_takes_no_name_of_a_replica() {
 fn an_etcd_accepts_only_its_workload_without_a_policy() {
     let mut lab = Lab::with(&["eve"]);
     for (guest, key) in [("db-etcd-0", 5), ("db-0", 6)] {
-        lab.command(0, |node, now| node.naming_mut().add_transient_guest(request(guest, key, None), now))
-            .unwrap();
+        lab.command(0, |node, now| {
+            node.naming_mut()
+                .add_transient_guest(request(guest, key, None), now)
+        })
+        .unwrap();
     }
     lab.run(SETTLE);
     let source = lab.mesh(1)[1];
@@ -141,6 +205,9 @@ fn an_etcd_accepts_only_its_workload_without_a_policy() {
     lab.send(1, 0, b"hello");
     lab.run(SETTLE);
     let delivered = &lab.machines[0].for_guests;
-    assert!(delivered.len() == 1 && delivered[0].1.ends_with(b"db-0"), "{delivered:?}");
+    assert!(
+        delivered.len() == 1 && delivered[0].1.ends_with(b"db-0"),
+        "{delivered:?}"
+    );
     assert_eq!(lab.received(0), [b"hello"]);
 }

@@ -17,7 +17,11 @@ const FIRST: (u16, u16) = (1, 1);
 const BOTH: (u16, u16) = (1, 2);
 
 pub(super) fn range(lowest: u16, highest: u16) -> Revisions {
-    Revisions::new(Revision::new(lowest).unwrap(), Revision::new(highest).unwrap()).unwrap()
+    Revisions::new(
+        Revision::new(lowest).unwrap(),
+        Revision::new(highest).unwrap(),
+    )
+    .unwrap()
 }
 
 /// Starts a machine again as a version that speaks these revisions.
@@ -39,28 +43,45 @@ fn lab_of(revisions: &[(u16, u16)]) -> Lab {
 fn publish(lab: &mut Lab) {
     for at in 0..lab.machines.len() {
         let name = format!("phone-{at}").parse().unwrap();
-        let guest = GuestRequest { name, key: GuestKey([at as u8 + 1; 32]), address: None };
-        lab.command(at, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
+        let guest = GuestRequest {
+            name,
+            key: GuestKey([at as u8 + 1; 32]),
+            address: None,
+        };
+        lab.command(at, |node, now| node.naming_mut().add_guest(guest, now))
+            .unwrap();
         offer(lab, at, at);
     }
 }
 
 fn offer(lab: &mut Lab, at: usize, subnet: usize) {
     let prefix = format!("192.168.{subnet}.0/24").parse().unwrap();
-    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
+    let offers = vec![AdvertisedRoute {
+        prefix,
+        behind: None,
+        is_masqueraded: true,
+    }];
     lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
 }
 
 /// How many records of a kind a machine holds.
 fn held(lab: &Lab, at: usize, kind: Kind) -> usize {
-    lab.machines[at].node.directory.registry().of_kind(kind).count()
+    lab.machines[at]
+        .node
+        .directory
+        .registry()
+        .of_kind(kind)
+        .count()
 }
 
 /// Messages that a machine has sent to compare records, and the records.
 pub(super) fn compared(lab: &Lab, at: usize) -> u64 {
     let kinds = ["have", "want", "digests", "record", "news"];
     let sent = lab.machines[at].node.peering().sent().clone();
-    sent.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
+    sent.iter()
+        .filter(|(kind, _)| kinds.contains(kind))
+        .map(|(_, tally)| tally.datagrams)
+        .sum()
 }
 
 /// Asserts that all pairs have a session with a common revision, and that packets arrive.
@@ -70,10 +91,15 @@ fn talk(lab: &mut Lab) {
         if from == to {
             continue;
         }
-        let spoken = lab.machines[from].revisions.common(lab.machines[to].revisions);
+        let spoken = lab.machines[from]
+            .revisions
+            .common(lab.machines[to].revisions);
         let peer = lab.peer(from, to).unwrap();
         assert!(lab.connected(from, to), "{from} to {to}: {:?}", peer.state);
-        assert_eq!((peer.revision, peer.revisions), (spoken, Some(lab.machines[to].revisions)));
+        assert_eq!(
+            (peer.revision, peer.revisions),
+            (spoken, Some(lab.machines[to].revisions))
+        );
         lab.send(from, to, b"x");
     }
     lab.run(SECOND);
@@ -83,7 +109,11 @@ fn talk(lab: &mut Lab) {
 /// No node lacks or still requests a record.
 fn rest(lab: &mut Lab) {
     lab.run(5 * SECOND);
-    let count = |lab: &Lab| (0..lab.machines.len()).map(|at| compared(lab, at)).collect::<Vec<_>>();
+    let count = |lab: &Lab| {
+        (0..lab.machines.len())
+            .map(|at| compared(lab, at))
+            .collect::<Vec<_>>()
+    };
     let before = count(lab);
     lab.run(60 * SECOND);
     assert_eq!(count(lab), before, "anti-entropy must be idle");
@@ -111,7 +141,12 @@ fn nodes_of_different_revisions_form_one_network() {
         );
         assert_eq!(held(&lab, at, Kind::Member), versions.len());
         let name = format!("phone-{at}").parse().unwrap();
-        let is_known = lab.machines[0].node.naming().guests().iter().any(|guest| guest.name == name);
+        let is_known = lab.machines[0]
+            .node
+            .naming()
+            .guests()
+            .iter()
+            .any(|guest| guest.name == name);
         assert_eq!(is_known, version == BOTH, "{name}");
     }
 }
@@ -119,7 +154,9 @@ fn nodes_of_different_revisions_form_one_network() {
 /// Messages of a kind that a machine has sent.
 fn sent(lab: &Lab, at: usize, kind: &str) -> u64 {
     let sent = lab.machines[at].node.peering().sent();
-    sent.iter().find(|(name, _)| *name == kind).map_or(0, |(_, tally)| tally.datagrams)
+    sent.iter()
+        .find(|(name, _)| *name == kind)
+        .map_or(0, |(_, tally)| tally.datagrams)
 }
 
 #[test]
@@ -133,17 +170,30 @@ fn an_older_revision_does_not_request_unknown_record_kinds() {
         offer(&mut lab, subnet % 5, subnet);
         lab.run(2 * SECOND);
     }
-    assert_eq!([1, 3].map(|at| compared(&lab, at)), before, "unknown kinds must not trigger a comparison");
+    assert_eq!(
+        [1, 3].map(|at| compared(&lab, at)),
+        before,
+        "unknown kinds must not trigger a comparison"
+    );
     // A summary lists the records that a node lacks, but not kinds that the older nodes cannot accept.
     let wants = sent(&lab, 1, "want");
     lab.lose = Box::new(|_| true);
     let moved = wire::Candidate::new("192.0.2.99:1".parse().unwrap()).unwrap();
-    lab.command(1, |node, now| node.peering_mut().handle_candidates(vec![moved], now));
+    lab.command(1, |node, now| {
+        node.peering_mut().handle_candidates(vec![moved], now)
+    });
     lab.run(SECOND);
     lab.lose = Box::new(|_| false);
     lab.run(30 * SECOND);
-    assert!((0..5).all(|at| sent(&lab, at, "have") > 0), "all nodes must have compared records");
-    assert_eq!(sent(&lab, 1, "want"), wants, "the older node must request nothing");
+    assert!(
+        (0..5).all(|at| sent(&lab, at, "have") > 0),
+        "all nodes must have compared records"
+    );
+    assert_eq!(
+        sent(&lab, 1, "want"),
+        wants,
+        "the older node must request nothing"
+    );
 }
 
 #[test]
@@ -153,21 +203,41 @@ fn unknown_kinds_are_neither_advertised_nor_accepted() {
     rest(&mut lab);
     let registry = lab.machines[0].node.directory.registry();
     let of = |kind| registry.of_kind(kind).next().unwrap();
-    let entry = |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
+    let entry = |record: &Record| HaveEntry {
+        key: record.key_hash(),
+        sequence: record.body().sequence,
+    };
     let known = entry(of(Kind::Member));
     let unknown = entry(of(Kind::Routes));
     let bytes = of(Kind::Routes).bytes().to_vec();
-    let offer = |have: &[HaveEntry]| GossipMessage::IHave { have: have.to_vec() };
-    let offered =
-        |to, have: &[HaveEntry]| lab.machines[0].node.directory.known_entry(&lab.id(to), offer(have));
+    let offer = |have: &[HaveEntry]| GossipMessage::IHave {
+        have: have.to_vec(),
+    };
+    let offered = |to, have: &[HaveEntry]| {
+        lab.machines[0]
+            .node
+            .directory
+            .known_entry(&lab.id(to), offer(have))
+    };
     assert_eq!(offered(1, &[known, unknown]), Some(offer(&[known])));
     assert_eq!(offered(1, &[unknown]), None);
     assert_eq!(offered(2, &[unknown]), Some(offer(&[unknown])));
     let session = lab.session(1, 0).unwrap().local_index;
-    let message = wire::cbor::encode(&Message::Record { bytes: bytes.into(), age_s: None });
+    let message = wire::cbor::encode(&Message::Record {
+        bytes: bytes.into(),
+        age_s: None,
+    });
     let from = lab.machines[0].remote;
-    lab.command(1, |node, now| node.handle_slow(SlowInput::Control { session, message }, from, now));
-    assert_eq!((held(&lab, 1, Kind::Routes), lab.drops(1, DropReason::Record)), (0, 1));
+    lab.command(1, |node, now| {
+        node.handle_slow(SlowInput::Control { session, message }, from, now)
+    });
+    assert_eq!(
+        (
+            held(&lab, 1, Kind::Routes),
+            lab.drops(1, DropReason::Record)
+        ),
+        (0, 1)
+    );
 }
 
 #[test]
@@ -179,17 +249,30 @@ fn an_upgrade_fetches_newer_records_and_a_downgrade_drops_them() {
     offer(&mut lab, 1, 1);
     rest(&mut lab);
     (0..3).for_each(|at| {
-        assert_eq!((held(&lab, at, Kind::Guest), held(&lab, at, Kind::Routes)), (3, 3), "at {at}");
+        assert_eq!(
+            (held(&lab, at, Kind::Guest), held(&lab, at, Kind::Routes)),
+            (3, 3),
+            "at {at}"
+        );
     });
     start_as(&mut lab, 1, FIRST);
     rest(&mut lab);
     talk(&mut lab);
-    assert_eq!((held(&lab, 1, Kind::Guest), held(&lab, 1, Kind::Routes)), (0, 0));
+    assert_eq!(
+        (held(&lab, 1, Kind::Guest), held(&lab, 1, Kind::Routes)),
+        (0, 0)
+    );
     // The other nodes keep its records until it returns.
-    assert_eq!((held(&lab, 0, Kind::Guest), held(&lab, 2, Kind::Routes)), (3, 3));
+    assert_eq!(
+        (held(&lab, 0, Kind::Guest), held(&lab, 2, Kind::Routes)),
+        (3, 3)
+    );
     start_as(&mut lab, 1, BOTH);
     rest(&mut lab);
-    assert_eq!((held(&lab, 1, Kind::Guest), held(&lab, 1, Kind::Routes)), (3, 3));
+    assert_eq!(
+        (held(&lab, 1, Kind::Guest), held(&lab, 1, Kind::Routes)),
+        (3, 3)
+    );
 }
 
 #[test]
@@ -214,17 +297,27 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
         let other = 1 - asks;
         let asker = lab.machines[asks].remote;
         lab.lose = Box::new(move |flight| {
-            let is_initiation = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)));
+            let is_initiation = matches!(
+                Datagram::parse(&flight.bytes),
+                Some(Datagram::Initiation(_))
+            );
             is_initiation && flight.from != asker
         });
         lab.restart(other);
         lab.restart(asks);
         lab.run(2 * SECOND);
         assert!(!lab.connected(0, 1) && !lab.connected(1, 0));
-        assert!(lab.drops(other, DropReason::Revision) > 0, "the initiation must be refused");
+        assert!(
+            lab.drops(other, DropReason::Revision) > 0,
+            "the initiation must be refused"
+        );
         assert_eq!(lab.drops(asks, DropReason::Revision), 0);
         let name = lab.view(other).own.name;
-        assert!(lab.machines[asks].events.contains(&Event::RefusedBy(name, HandshakeRefusal::Revision)));
+        assert!(
+            lab.machines[asks]
+                .events
+                .contains(&Event::RefusedBy(name, HandshakeRefusal::Revision))
+        );
         for (at, words) in [
             (
                 0,
@@ -233,19 +326,40 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
                     "Upgrade Hopmesh on this machine.",
                 ],
             ),
-            (1, ["a supports protocol revisions 1 to 8, this machine 9 to 10", "Upgrade Hopmesh on a."]),
+            (
+                1,
+                [
+                    "a supports protocol revisions 1 to 8, this machine 9 to 10",
+                    "Upgrade Hopmesh on a.",
+                ],
+            ),
         ] {
             let problems = lab.problems(at);
             let sentence = format!("{}, so there is no session. {}", words[0], words[1]);
             assert!(problems.contains(&sentence), "{asks} asks: {problems:?}");
-            let why = lab.machines[at].node.status().why(&lab.id(1 - at), lab.now).unwrap();
-            assert_eq!((&why.reason[..], &why.advice[..]), (words[0], &[words[1].to_owned()][..]));
+            let why = lab.machines[at]
+                .node
+                .status()
+                .why(&lab.id(1 - at), lab.now)
+                .unwrap();
+            assert_eq!(
+                (&why.reason[..], &why.advice[..]),
+                (words[0], &[words[1].to_owned()][..])
+            );
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);
         }
         lab.lose = Box::new(|_| false);
         start_as(&mut lab, 0, (2, 9));
         lab.run(3 * SECOND);
-        assert!(lab.connected(0, 1) && lab.connected(1, 0), "the nodes must connect after the upgrade");
-        (0..2).for_each(|at| assert!(!lab.problems(at).iter().any(|p| p.contains("revision")), "{at}"));
+        assert!(
+            lab.connected(0, 1) && lab.connected(1, 0),
+            "the nodes must connect after the upgrade"
+        );
+        (0..2).for_each(|at| {
+            assert!(
+                !lab.problems(at).iter().any(|p| p.contains("revision")),
+                "{at}"
+            )
+        });
     }
 }

@@ -32,17 +32,28 @@ fn is_admin(lab: &Lab, at: usize, other: usize) -> bool {
 }
 
 fn demote(lab: &mut Lab) -> RoleChange {
-    let change = lab.command(FOUNDER, |node, now| node.demote("b", now)).unwrap();
+    let change = lab
+        .command(FOUNDER, |node, now| node.demote("b", now))
+        .unwrap();
     lab.run(2 * SECOND);
     change
 }
 
 /// Gives all machines a backdated record that `b` has signed.
 fn spread(lab: &mut Lab, content: &Content, sequence: u64) {
-    let record = content.sign(sequence, UNIX_S, &lab.machines[ADMIN].identity().signing, None).unwrap();
+    let record = content
+        .sign(
+            sequence,
+            UNIX_S,
+            &lab.machines[ADMIN].identity().signing,
+            None,
+        )
+        .unwrap();
     for at in 0..lab.machines.len() {
         let from = lab.id(if at == ADMIN { MEMBER } else { ADMIN });
-        lab.command(at, |node, now| node.consume_record(record.bytes(), None, Some(from), now));
+        lab.command(at, |node, now| {
+            node.consume_record(record.bytes(), None, Some(from), now)
+        });
     }
     lab.run(2 * SECOND);
 }
@@ -63,27 +74,74 @@ fn abuse(lab: &mut Lab, void: &Chain) -> NodeId {
     let by = || Box::new(void.clone());
     let member = own_chain(lab, MEMBER);
     let network = member.claims().network;
-    let renamed =
-        Claims { name: name("fool"), serial: member.claims().serial + 99, ..member.claims().clone() };
+    let renamed = Claims {
+        name: name("fool"),
+        serial: member.claims().serial + 99,
+        ..member.claims().clone()
+    };
     let eve = Identity::generate([66; 32]);
-    let invented = Claims { node: eve.node(), noise_key: eve.noise_key(), ..renamed.clone() };
+    let invented = Claims {
+        node: eve.node(),
+        noise_key: eve.noise_key(),
+        ..renamed.clone()
+    };
     let commitment = Commitment::of(&network, &NetworkSecret::new(99, [9; 32]));
-    let epoch = Epoch { number: 99, commitment, nodes: vec![], revocations: 0 };
-    let phone = lab.machines[MEMBER].node.naming().select_guest("phone").unwrap();
-    let guest =
-        RemovedGuest { name: phone.name, host: member.claims().ipv6(), key: phone.key, ipv4: phone.v4 };
-    let files = policy::files::with(&Default::default(), policy::files::RULES, &only(&["node:b"]));
+    let epoch = Epoch {
+        number: 99,
+        commitment,
+        nodes: vec![],
+        revocations: 0,
+    };
+    let phone = lab.machines[MEMBER]
+        .node
+        .naming()
+        .select_guest("phone")
+        .unwrap();
+    let guest = RemovedGuest {
+        name: phone.name,
+        host: member.claims().ipv6(),
+        key: phone.key,
+        ipv4: phone.v4,
+    };
+    let files = policy::files::with(
+        &Default::default(),
+        policy::files::RULES,
+        &only(&["node:b"]),
+    );
     let parents = lab.machines[FOUNDER].node.access().policy().history.heads();
-    let chunks =
-        PolicyVersion::sign(VersionHeader { number: 99, signed_s: 1, parents }, &files, void, &signing);
+    let chunks = PolicyVersion::sign(
+        VersionHeader {
+            number: 99,
+            signed_s: 1,
+            parents,
+        },
+        &files,
+        void,
+        &signing,
+    );
     let mut contents = vec![
-        Content::Reissue { chain: void.extend(renamed, member.binding(), &signing).unwrap() },
-        Content::Reissue { chain: void.extend(invented, eve.binding(&network), &signing).unwrap() },
-        Content::Revocation { node: lab.id(MEMBER), by: by(), by_root: false },
+        Content::Reissue {
+            chain: void.extend(renamed, member.binding(), &signing).unwrap(),
+        },
+        Content::Reissue {
+            chain: void
+                .extend(invented, eve.binding(&network), &signing)
+                .unwrap(),
+        },
+        Content::Revocation {
+            node: lab.id(MEMBER),
+            by: by(),
+            by_root: false,
+        },
         Content::Epoch { epoch, by: by() },
         Content::GuestRemoval { guest, by: by() },
     ];
-    contents.extend(chunks.unwrap().into_iter().map(|chunk| Content::Policy { chunk, by: by() }));
+    contents.extend(
+        chunks
+            .unwrap()
+            .into_iter()
+            .map(|chunk| Content::Policy { chunk, by: by() }),
+    );
     contents.iter().for_each(|content| spread(lab, content, 99));
     eve.node()
 }
@@ -92,7 +150,9 @@ fn assert_unharmed(lab: &Lab, invented: NodeId, policy: &str) {
     for at in [FOUNDER, ADMIN, MEMBER] {
         let node = &lab.machines[at].node;
         assert_eq!(
-            node.members().credentials(&lab.id(MEMBER)).map(|it| it.name.as_str()),
+            node.members()
+                .credentials(&lab.id(MEMBER))
+                .map(|it| it.name.as_str()),
             Some("c"),
             "at {at}"
         );
@@ -107,7 +167,10 @@ fn assert_unharmed(lab: &Lab, invented: NodeId, policy: &str) {
 
 fn with_a_phone_and_a_policy() -> (Lab, String) {
     let mut lab = Lab::with_two_admins();
-    lab.command(MEMBER, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(MEMBER, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     let policy = only(&["everyone"]);
     publish(&mut lab, ADMIN, &policy).unwrap();
     (lab, policy)
@@ -116,25 +179,49 @@ fn with_a_phone_and_a_policy() -> (Lab, String) {
 #[test]
 fn a_promoted_member_works_as_an_admin_without_a_restart() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert!(lab.command(FOUNDER, |node, now| node.promote("b", now)).unwrap().is_changed);
-    assert!(!lab.command(FOUNDER, |node, now| node.promote("b", now)).unwrap().is_changed);
+    assert!(
+        lab.command(FOUNDER, |node, now| node.promote("b", now))
+            .unwrap()
+            .is_changed
+    );
+    assert!(
+        !lab.command(FOUNDER, |node, now| node.promote("b", now))
+            .unwrap()
+            .is_changed
+    );
     lab.run(SECOND);
     lab.machines[FOUNDER].is_up = false;
     publish_service(&mut lab, MEMBER, web()).unwrap();
-    lab.command(MEMBER, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(MEMBER, |node, now| {
+        node.naming_mut().add_guest(request("phone", 5, None), now)
+    })
+    .unwrap();
     let d = admit(&mut lab, "d");
     lab.run(20 * SECOND);
     let member = &lab.machines[MEMBER].node;
-    assert!(lab.connected(MEMBER, d) && member.naming().select_guest("phone").unwrap().v4.is_some());
-    assert_eq!(member.directory.registry().of_owner(Kind::Attestation, lab.id(ADMIN)).count(), 2);
+    assert!(
+        lab.connected(MEMBER, d) && member.naming().select_guest("phone").unwrap().v4.is_some()
+    );
+    assert_eq!(
+        member
+            .directory
+            .registry()
+            .of_owner(Kind::Attestation, lab.id(ADMIN))
+            .count(),
+        2
+    );
 }
 
 #[test]
 fn role_changes_need_the_root_key_and_name_its_holder() {
     let mut lab = Lab::with_two_admins();
-    assert_eq!(lab.command(ADMIN, |node, now| node.promote("c", now)), Err(CommandError::NotRoot));
+    assert_eq!(
+        lab.command(ADMIN, |node, now| node.promote("c", now)),
+        Err(CommandError::NotRoot)
+    );
     lab.command(FOUNDER, |node, now| {
-        node.presence_mut().handle_machine_report(MachineReport::new("", ""), now)
+        node.presence_mut()
+            .handle_machine_report(MachineReport::new("", ""), now)
     });
     lab.run(SECOND);
     for at in [ADMIN, MEMBER] {
@@ -149,11 +236,15 @@ fn role_changes_need_the_root_key_and_name_its_holder() {
 #[test]
 fn a_holder_of_the_root_key_is_not_demoted() {
     let mut lab = Lab::with_two_admins();
-    let key = lab.command(FOUNDER, |node, now| node.recovery_keys(None, now)).unwrap();
+    let key = lab
+        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .unwrap();
     lab.command(ADMIN, |node, now| {
-        node.presence_mut().handle_machine_report(MachineReport::new("", ""), now)
+        node.presence_mut()
+            .handle_machine_report(MachineReport::new("", ""), now)
     });
-    lab.command(ADMIN, |node, now| node.recover(&key, now)).unwrap();
+    lab.command(ADMIN, |node, now| node.recover(&key, now))
+        .unwrap();
     lab.run(SECOND);
     for holder in ["a", "b"] {
         let refused = lab.command(FOUNDER, |node, now| node.demote(holder, now));
@@ -166,13 +257,20 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     let (mut lab, policy) = with_a_phone_and_a_policy();
     let kept = admit(&mut lab, "kept");
     let gone = admit(&mut lab, "gone");
-    lab.command(ADMIN, |node, now| node.revoke("gone", now)).unwrap();
-    lab.command(ADMIN, |node, now| node.naming_mut().revoke_guest("phone", now)).unwrap();
+    lab.command(ADMIN, |node, now| node.revoke("gone", now))
+        .unwrap();
+    lab.command(ADMIN, |node, now| {
+        node.naming_mut().revoke_guest("phone", now)
+    })
+    .unwrap();
     lab.machines[kept].is_up = false;
     lab.run(2 * SECOND);
     let change = demote(&mut lab);
     assert_eq!(change.kept_members, [name("kept")]);
-    assert!(matches!(&change.warnings[..], [only] if only.starts_with("browsers ")), "{change:?}");
+    assert!(
+        matches!(&change.warnings[..], [only] if only.starts_with("browsers ")),
+        "{change:?}"
+    );
     lab.run(2 * POLICY_HANDOVER);
     for at in [FOUNDER, ADMIN, MEMBER, kept] {
         lab.restart(at);
@@ -180,16 +278,31 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     lab.run(60 * SECOND);
     for at in [FOUNDER, ADMIN, MEMBER, kept] {
         let node = &lab.machines[at].node;
-        assert!(!is_admin(&lab, at, ADMIN) && node.members().is_former(&lab.id(gone)), "at {at}");
+        assert!(
+            !is_admin(&lab, at, ADMIN) && node.members().is_former(&lab.id(gone)),
+            "at {at}"
+        );
         assert!(at == kept || lab.connected(at, kept), "at {at}");
-        assert_eq!(node.directory.registry().of_owner(Kind::GuestRemoval, lab.id(FOUNDER)).count(), 1);
+        assert_eq!(
+            node.directory
+                .registry()
+                .of_owner(Kind::GuestRemoval, lab.id(FOUNDER))
+                .count(),
+            1
+        );
         assert_eq!(
             node.directory.registry().digest(),
             lab.machines[FOUNDER].node.directory.registry().digest()
         );
-        assert_eq!((document(&lab, at), node.epoch()), (policy.clone(), lab.view(FOUNDER).epoch));
+        assert_eq!(
+            (document(&lab, at), node.epoch()),
+            (policy.clone(), lab.view(FOUNDER).epoch)
+        );
     }
-    assert_eq!(lab.command(ADMIN, |node, now| node.revoke("c", now)), Err(CommandError::NotAdmin));
+    assert_eq!(
+        lab.command(ADMIN, |node, now| node.revoke("c", now)),
+        Err(CommandError::NotAdmin)
+    );
 }
 
 #[test]
@@ -201,7 +314,11 @@ fn nothing_that_a_demoted_admin_signs_has_an_effect() {
     let invented = abuse(&mut lab, &void);
     lab.run(3 * EPOCH_PAUSE);
     assert_unharmed(&lab, invented, &policy);
-    assert_eq!(lab.view(FOUNDER).epoch, epoch, "a void revocation must not cause an epoch");
+    assert_eq!(
+        lab.view(FOUNDER).epoch,
+        epoch,
+        "a void revocation must not cause an epoch"
+    );
     (0..3).for_each(|at| lab.restart(at));
     lab.run(10 * SECOND);
     assert_unharmed(&lab, invented, &policy);
@@ -216,7 +333,8 @@ fn a_second_promotion_does_not_revive_void_signatures() {
     let void = own_chain(&lab, ADMIN);
     demote(&mut lab);
     let invented = abuse(&mut lab, &void);
-    lab.command(FOUNDER, |node, now| node.promote("b", now)).unwrap();
+    lab.command(FOUNDER, |node, now| node.promote("b", now))
+        .unwrap();
     lab.run(2 * SECOND);
     lab.restart(MEMBER);
     let d = admit(&mut lab, "d");
@@ -237,14 +355,22 @@ fn a_node_that_learns_of_a_demotion_late_undoes_the_later_signatures() {
     demote(&mut lab);
     let late = admit(&mut lab, "late");
     publish(&mut lab, ADMIN, &only(&["node:b"])).unwrap();
-    lab.command(ADMIN, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(ADMIN, |node, now| node.revoke("c", now))
+        .unwrap();
     lab.run(5 * SECOND);
     assert!(lab.view(MEMBER).is_revoked);
     lab.lose = Box::new(|_| false);
     lab.run(300 * SECOND);
-    assert!(!lab.view(MEMBER).is_revoked && lab.connected(FOUNDER, MEMBER) && lab.connected(ADMIN, MEMBER));
+    assert!(
+        !lab.view(MEMBER).is_revoked
+            && lab.connected(FOUNDER, MEMBER)
+            && lab.connected(ADMIN, MEMBER)
+    );
     for at in [FOUNDER, ADMIN, MEMBER] {
-        assert!(!is_admin(&lab, at, ADMIN) && !lab.connected(at, late), "at {at}");
+        assert!(
+            !is_admin(&lab, at, ADMIN) && !lab.connected(at, late),
+            "at {at}"
+        );
     }
 }
 
@@ -266,7 +392,10 @@ fn a_demotion_names_older_nodes_and_causes_no_endless_comparisons() {
     admit(&mut lab, "d");
     lab.run(20 * SECOND);
     let warning = demote(&mut lab).warnings.pop().unwrap();
-    assert!(warning.starts_with("an older Hopmesh on c still treats b as an admin"), "{warning}");
+    assert!(
+        warning.starts_with("an older Hopmesh on c still treats b as an admin"),
+        "{warning}"
+    );
     let warnings = |at| lab.machines[FOUNDER].node.demotion_warnings(&lab.id(at));
     assert_eq!((warnings(ADMIN), warnings(MEMBER)), (vec![warning], vec![]));
     lab.run(120 * SECOND);
@@ -274,9 +403,13 @@ fn a_demotion_names_older_nodes_and_causes_no_endless_comparisons() {
     let before = compared(&lab, FOUNDER);
     lab.run(120 * SECOND);
     assert_eq!(compared(&lab, FOUNDER), before);
-    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+        .unwrap();
     lab.run(2 * SECOND);
-    assert!(!lab.connected(MEMBER, ADMIN), "the revocation must also count where b is still an admin");
+    assert!(
+        !lab.connected(MEMBER, ADMIN),
+        "the revocation must also count where b is still an admin"
+    );
 }
 
 #[test]
@@ -284,8 +417,17 @@ fn the_founder_does_not_sign_a_revocation_of_itself_for_a_revoked_admin() {
     let mut lab = Lab::with_two_admins();
     let by = Box::new(own_chain(&lab, ADMIN));
     let node = lab.id(FOUNDER);
-    spread(&mut lab, &Content::Revocation { node, by, by_root: false }, 1);
-    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    spread(
+        &mut lab,
+        &Content::Revocation {
+            node,
+            by,
+            by_root: false,
+        },
+        1,
+    );
+    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+        .unwrap();
     lab.run(2 * SECOND);
     assert!(!lab.view(FOUNDER).is_revoked && lab.connected(FOUNDER, MEMBER));
 }
@@ -296,10 +438,22 @@ fn revoke_as(lab: &mut Lab, by: &Chain, nodes: &[NodeId]) {
     let from = Some(lab.id(ADMIN));
     lab.command(FOUNDER, |founder, now| {
         for &node in nodes {
-            let content = Content::Revocation { node, by: Box::new(by.clone()), by_root: false };
-            founder.consume_record(content.sign(1, UNIX_S, &signing, None).unwrap().bytes(), None, from, now);
+            let content = Content::Revocation {
+                node,
+                by: Box::new(by.clone()),
+                by_root: false,
+            };
+            founder.consume_record(
+                content.sign(1, UNIX_S, &signing, None).unwrap().bytes(),
+                None,
+                from,
+                now,
+            );
         }
-        founder.with_membership(|membership, context| membership.review_void_revocations(context), now);
+        founder.with_membership(
+            |membership, context| membership.review_void_revocations(context),
+            now,
+        );
     });
 }
 
@@ -317,11 +471,15 @@ fn a_demoted_admin_can_neither_lower_the_number_of_revocations_nor_raise_it_with
     let void = own_chain(&lab, ADMIN);
     demote(&mut lab);
     let nodes = made_up_nodes(OWNER_VERDICTS_MAX + 2);
-    lab.command(FOUNDER, |node, now| node.revoke(&nodes[0].to_string(), now)).unwrap();
+    lab.command(FOUNDER, |node, now| node.revoke(&nodes[0].to_string(), now))
+        .unwrap();
     // A record with a lower name displaces another one.
     for batch in [&nodes[2..], &nodes[1..2], &nodes[..1]] {
         revoke_as(&mut lab, &void, batch);
-        assert_eq!(lab.machines[FOUNDER].node.members().revocation_count() as usize, 1 + OWNER_VERDICTS_MAX);
+        assert_eq!(
+            lab.machines[FOUNDER].node.members().revocation_count() as usize,
+            1 + OWNER_VERDICTS_MAX
+        );
     }
 }
 
@@ -330,23 +488,47 @@ fn revoking_an_admin_warns_of_browsers_and_of_revocations_that_find_no_room() {
     let mut lab = Lab::with_two_admins();
     let by = own_chain(&lab, ADMIN);
     revoke_as(&mut lab, &by, &made_up_nodes(OWNER_VERDICTS_MAX / 2 + 3));
-    let warnings = lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap().warnings;
-    assert!(warnings[0].contains("3 of the revocations by b"), "{warnings:?}");
+    let warnings = lab
+        .command(FOUNDER, |node, now| node.revoke("b", now))
+        .unwrap()
+        .warnings;
+    assert!(
+        warnings[0].contains("3 of the revocations by b"),
+        "{warnings:?}"
+    );
     assert!(warnings[1].starts_with("browsers "), "{warnings:?}");
-    assert!(lab.command(FOUNDER, |node, now| node.revoke("c", now)).unwrap().warnings.is_empty());
+    assert!(
+        lab.command(FOUNDER, |node, now| node.revoke("c", now))
+            .unwrap()
+            .warnings
+            .is_empty()
+    );
 }
 
 #[test]
 fn a_member_whose_credential_no_longer_fits_is_not_listed_as_kept() {
     let mut lab = Lab::with_two_admins();
-    let tags = |count, length: usize| (0..count).map(|n| name(&format!("t{n:0length$}"))).collect::<Vec<_>>();
+    let tags = |count, length: usize| {
+        (0..count)
+            .map(|n| name(&format!("t{n:0length$}")))
+            .collect::<Vec<_>>()
+    };
     // A credential contains that of its signer, and the founder's is longer than that of `b`.
-    lab.command(FOUNDER, |node, now| node.access_mut().tag("a", tags(1, 40), now)).unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.access_mut().tag("a", tags(1, 40), now)
+    })
+    .unwrap();
     let fits = |length| {
-        lab.command(ADMIN, |node, now| node.access_mut().tag("c", tags(TAGS_MAX, length), now)).is_ok()
+        lab.command(ADMIN, |node, now| {
+            node.access_mut().tag("c", tags(TAGS_MAX, length), now)
+        })
+        .is_ok()
     };
     assert!((1..63).rev().any(fits));
     lab.run(2 * SECOND);
     let change = demote(&mut lab);
-    assert!(change.kept_members.is_empty() && change.warnings[0].contains("credentials of c "), "{change:?}");
+    assert!(
+        change.kept_members.is_empty() && change.warnings[0].contains("credentials of c "),
+        "{change:?}"
+    );
 }

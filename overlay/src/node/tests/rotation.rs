@@ -10,7 +10,10 @@ use wire::{GuestKey, Invite};
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) fn replacing(name: &str) -> InviteRequest {
-    InviteRequest { replaces: Some(name.to_owned()), ..any_member() }
+    InviteRequest {
+        replaces: Some(name.to_owned()),
+        ..any_member()
+    }
 }
 
 fn next(lab: &mut Lab, at: usize) -> Identity {
@@ -36,8 +39,13 @@ fn all_connected(lab: &Lab) -> bool {
 #[test]
 fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     let mut lab = Lab::with(&["b", "c"]);
-    let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
-    lab.command(1, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
+    let guest = GuestRequest {
+        name: "phone".parse().unwrap(),
+        key: GuestKey([5; 32]),
+        address: None,
+    };
+    lab.command(1, |node, now| node.naming_mut().add_guest(guest, now))
+        .unwrap();
     lab.run(5 * SECOND);
     let id = lab.id(1);
     let name = lab.view(1).own.name;
@@ -50,12 +58,20 @@ fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     rotate(&mut lab, 1, &invite);
     assert_ne!(lab.id(1), id);
     assert_eq!((lab.view(1).own.name, lab.mesh(1)), (name, mesh));
-    assert_eq!(lab.command(1, |node, _| node.naming().hosted_guests()), guests);
+    assert_eq!(
+        lab.command(1, |node, _| node.naming().hosted_guests()),
+        guests
+    );
     assert_eq!(lab.machines[1].identity().guest_key(), guest_key);
     assert!(all_connected(&lab));
     for at in 0..3 {
         assert!(lab.view(at).epoch > epoch, "{at}");
-        let old = lab.view(at).peers.into_iter().find(|peer| peer.node == id).unwrap();
+        let old = lab
+            .view(at)
+            .peers
+            .into_iter()
+            .find(|peer| peer.node == id)
+            .unwrap();
         assert_eq!(old.state, crate::PeerState::Revoked, "{at}");
     }
     lab.send(2, 1, b"still you");
@@ -73,11 +89,19 @@ fn rotating_an_admin_needs_the_root_and_keeps_its_invitees() {
     lab.move_in(c);
     lab.enrol_admin("d");
     lab.run(3 * SECOND);
-    let refused = lab.command(3, |node, now| node.invite(&replacing("b"), now)).unwrap_err();
+    let refused = lab
+        .command(3, |node, now| node.invite(&replacing("b"), now))
+        .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
     let next = next(&mut lab, b);
-    let refused = lab.command(b, |node, now| node.successor(&next, now).map(drop)).unwrap_err();
-    assert_eq!(refused, CommandError::NotRoot, "an admin must not sign its own successor");
+    let refused = lab
+        .command(b, |node, now| node.successor(&next, now).map(drop))
+        .unwrap_err();
+    assert_eq!(
+        refused,
+        CommandError::NotRoot,
+        "an admin must not sign its own successor"
+    );
     let invite = lab.invite(0, &replacing("b"));
     rotate(&mut lab, b, &invite);
     assert!(lab.view(b).own.roles.admin && all_connected(&lab));
@@ -89,12 +113,19 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
     let id = lab.id(0);
     let mesh = lab.mesh(0);
     let next = next(&mut lab, 0);
-    let network = lab.command(0, |node, now| node.successor(&next, now)).unwrap();
+    let network = lab
+        .command(0, |node, now| node.successor(&next, now))
+        .unwrap();
     lab.restart_as(0, next, &network);
     lab.run(5 * SECOND);
     assert_eq!(lab.mesh(0), mesh);
     assert!(lab.view(0).has_root_key && all_connected(&lab));
-    let old = lab.view(2).peers.into_iter().find(|peer| peer.node == id).unwrap();
+    let old = lab
+        .view(2)
+        .peers
+        .into_iter()
+        .find(|peer| peer.node == id)
+        .unwrap();
     assert_eq!(old.state, crate::PeerState::Revoked);
     lab.restart(0);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
@@ -105,13 +136,18 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
 #[test]
 fn a_replacement_invite_fails_for_the_issuer_itself_and_for_revoked_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
-    let oneself = lab.command(0, |node, now| node.invite(&replacing("a"), now)).unwrap_err();
+    let oneself = lab
+        .command(0, |node, now| node.invite(&replacing("a"), now))
+        .unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
     let invite = lab.invite(0, &replacing("b"));
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     let late = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Revoked));
+    assert_eq!(
+        lab.refusal_of(late),
+        JoinError::Refused(EnrolmentRefusal::Revoked)
+    );
 }
 
 #[test]

@@ -21,26 +21,38 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn offer(lab: &mut Lab, at: usize, prefixes: &[&str]) {
-    let of = |prefix: &&str| AdvertisedRoute { prefix: net(prefix), behind: None, is_masqueraded: false };
+    let of = |prefix: &&str| AdvertisedRoute {
+        prefix: net(prefix),
+        behind: None,
+        is_masqueraded: false,
+    };
     let offers = prefixes.iter().map(of).collect();
     lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
 }
 
 fn approve(lab: &mut Lab, router: &str, prefix: &str) {
-    lab.command(0, |node, now| node.approve_route(router, net(prefix), now)).unwrap();
+    lab.command(0, |node, now| node.approve_route(router, net(prefix), now))
+        .unwrap();
     lab.run(SECOND);
 }
 
 /// The networks of a machine that is connected to these local ones.
 fn lans(prefixes: &[&str]) -> HostNetworks {
     let local: Vec<IpNet> = prefixes.iter().copied().map(net).collect();
-    HostNetworks { attached: local.clone(), local, ..HostNetworks::default() }
+    HostNetworks {
+        attached: local.clone(),
+        local,
+        ..HostNetworks::default()
+    }
 }
 
 /// How a machine routes packets to a prefix.
 fn state(lab: &Lab, at: usize, prefix: &str) -> Option<RouteState> {
     let views = lab.machines[at].node.naming().routes();
-    views.into_iter().find(|view| view.prefix == net(prefix)).map(|view| view.state)
+    views
+        .into_iter()
+        .find(|view| view.prefix == net(prefix))
+        .map(|view| view.state)
 }
 
 /// The founder `a`, the routers `b` and `c` of the office, and `d`.
@@ -83,16 +95,29 @@ fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);
     assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
-    assert_eq!((came_by(&mut lab, 2), lab.machines[2].host_routes.taken.len()), (None, 0));
-    assert!(matches!(lab.outbound(1, &answer), Outbound::Drop(DropReason::ForeignSource)));
+    assert_eq!(
+        (
+            came_by(&mut lab, 2),
+            lab.machines[2].host_routes.taken.len()
+        ),
+        (None, 0)
+    );
+    assert!(matches!(
+        lab.outbound(1, &answer),
+        Outbound::Drop(DropReason::ForeignSource)
+    ));
     offer(&mut lab, 1, &[OFFICE]);
     lab.run(SECOND);
     assert_eq!(came_by(&mut lab, 2), Some(1));
-    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now)).unwrap();
+    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now))
+        .unwrap();
     lab.run(SECOND);
     assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
     assert_eq!(came_by(&mut lab, 2), None);
-    assert!(matches!(lab.outbound(1, &answer), Outbound::Drop(DropReason::ForeignSource)));
+    assert!(matches!(
+        lab.outbound(1, &answer),
+        Outbound::Drop(DropReason::ForeignSource)
+    ));
 }
 
 #[test]
@@ -111,13 +136,22 @@ fn a_subnet_fails_over_to_its_other_router_within_3_s() {
     lab.restart(first);
     offer(&mut lab, first, &[OFFICE]);
     lab.run(20 * SECOND);
-    assert_eq!(came_by(&mut lab, 3), Some(other), "the route must not move back to an equally good router");
+    assert_eq!(
+        came_by(&mut lab, 3),
+        Some(other),
+        "the route must not move back to an equally good router"
+    );
 }
 
 fn report_firewall(lab: &mut Lab, at: usize, prefixes: &[&str]) {
-    let fault = |prefix: &&str| ForwardingFault { prefix: net(prefix), cause: FaultCause::Firewall };
+    let fault = |prefix: &&str| ForwardingFault {
+        prefix: net(prefix),
+        cause: FaultCause::Firewall,
+    };
     let faults = prefixes.iter().map(fault).collect();
-    lab.command(at, |node, now| node.naming_mut().handle_forwarding_faults(faults, now));
+    lab.command(at, |node, now| {
+        node.naming_mut().handle_forwarding_faults(faults, now)
+    });
     lab.run(SECOND);
 }
 
@@ -128,11 +162,18 @@ fn a_router_that_cannot_forward_is_used_only_without_another_one() {
     let other = 3 - first;
     report_firewall(&mut lab, first, &[OFFICE]);
     assert_eq!(came_by(&mut lab, 3), Some(other));
-    assert!(lab.problems(3).is_empty(), "a router that is not in use is no problem");
+    assert!(
+        lab.problems(3).is_empty(),
+        "a router that is not in use is no problem"
+    );
     offer(&mut lab, other, &[]);
     lab.run(SECOND);
     assert_eq!(came_by(&mut lab, 3), Some(first));
-    assert!(lab.problems(3).concat().contains("192.168.9.0/24, because its firewall drops"));
+    assert!(
+        lab.problems(3)
+            .concat()
+            .contains("192.168.9.0/24, because its firewall drops")
+    );
     report_firewall(&mut lab, first, &[]);
     assert!(lab.problems(3).is_empty());
 }
@@ -141,7 +182,9 @@ fn a_router_that_cannot_forward_is_used_only_without_another_one() {
 fn a_router_with_a_fault_is_left_only_for_a_standby_that_answers() {
     const CLIENT: usize = 20;
     let mut lab = super::machines::large();
-    let idle: Vec<usize> = (1..CLIENT).filter(|at| !lab.connected(CLIENT, *at)).collect();
+    let idle: Vec<usize> = (1..CLIENT)
+        .filter(|at| !lab.connected(CLIENT, *at))
+        .collect();
     let [router, standby] = [idle[0], idle[1]];
     for at in [router, standby] {
         offer(&mut lab, at, &[OFFICE]);
@@ -152,14 +195,20 @@ fn a_router_with_a_fault_is_left_only_for_a_standby_that_answers() {
     lab.machines[standby].is_up = false;
     report_firewall(&mut lab, router, &[OFFICE]);
     for _ in 0..200 {
-        assert_eq!(state(&lab, CLIENT, OFFICE), Some(RouteState::Active(lab.id(router))));
+        assert_eq!(
+            state(&lab, CLIENT, OFFICE),
+            Some(RouteState::Active(lab.id(router)))
+        );
         came_by(&mut lab, CLIENT);
         lab.run(SECOND);
     }
     lab.restart(standby);
     offer(&mut lab, standby, &[OFFICE]);
     lab.run(120 * SECOND);
-    assert_eq!(state(&lab, CLIENT, OFFICE), Some(RouteState::Active(lab.id(standby))));
+    assert_eq!(
+        state(&lab, CLIENT, OFFICE),
+        Some(RouteState::Active(lab.id(standby)))
+    );
 }
 
 #[test]
@@ -169,9 +218,17 @@ fn a_router_that_restarts_without_a_fault_withdraws_its_old_one() {
     approve(&mut lab, "b", OFFICE);
     let records = lab.view(2).held.records;
     report_firewall(&mut lab, 1, &[]);
-    assert_eq!(lab.view(2).held.records, records, "a router that never had a fault must publish nothing");
+    assert_eq!(
+        lab.view(2).held.records,
+        records,
+        "a router that never had a fault must publish nothing"
+    );
     report_firewall(&mut lab, 1, &[OFFICE]);
-    let has_problem = |lab: &Lab| lab.machines[2].node.naming().routes()[0].routers[0].problem.is_some();
+    let has_problem = |lab: &Lab| {
+        lab.machines[2].node.naming().routes()[0].routers[0]
+            .problem
+            .is_some()
+    };
     assert!(has_problem(&lab));
     lab.restart(1);
     offer(&mut lab, 1, &[OFFICE]);
@@ -203,7 +260,10 @@ fn the_source_check_accepts_a_subnet_only_from_its_routers() {
         lab.run(SECOND / 10);
         assert_eq!(lab.received(3), [b"done"], "router {router}");
     }
-    let liar = lab.machines[0].tables.with_spoofed_route(ip(PRINTER), lab.mesh(3)[0], lab.mesh(3)[0]);
+    let liar =
+        lab.machines[0]
+            .tables
+            .with_spoofed_route(ip(PRINTER), lab.mesh(3)[0], lab.mesh(3)[0]);
     lab.machines[0].tables = liar.into();
     lab.outbound(0, &answer);
     lab.run(SECOND / 10);
@@ -225,47 +285,109 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         Some(RouteState::Rejected(refusal)) => Some(refusal),
         _ => None,
     };
-    let other_mesh = |prefix: &str| HostNetworks { attached: vec![net(prefix)], ..HostNetworks::default() };
-    for local in [OFFICE, "192.168.0.0/16", "192.168.9.128/25", "192.168.9.77/32"] {
-        let networks = if local == OFFICE { lans(&[local]) } else { other_mesh(local) };
-        lab.command(3, |node, _| node.naming_mut().handle_host_networks(networks, None));
+    let other_mesh = |prefix: &str| HostNetworks {
+        attached: vec![net(prefix)],
+        ..HostNetworks::default()
+    };
+    for local in [
+        OFFICE,
+        "192.168.0.0/16",
+        "192.168.9.128/25",
+        "192.168.9.77/32",
+    ] {
+        let networks = if local == OFFICE {
+            lans(&[local])
+        } else {
+            other_mesh(local)
+        };
+        lab.command(3, |node, _| {
+            node.naming_mut().handle_host_networks(networks, None)
+        });
         assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::Local(net(local))));
-        assert!(lab.problems(3).iter().any(|problem| problem.contains(OFFICE)), "{local}");
+        assert!(
+            lab.problems(3)
+                .iter()
+                .any(|problem| problem.contains(OFFICE)),
+            "{local}"
+        );
         let host = &lab.machines[3].host_routes;
-        assert_eq!((&host.taken[..], &host.blocked[..]), (&[][..], &[net(OFFICE)][..]));
-        let part = if net(OFFICE).contains(&net(local)) { local } else { OFFICE };
-        assert_eq!(host.local, [net(part)], "only the local part must stay reachable");
+        assert_eq!(
+            (&host.taken[..], &host.blocked[..]),
+            (&[][..], &[net(OFFICE)][..])
+        );
+        let part = if net(OFFICE).contains(&net(local)) {
+            local
+        } else {
+            OFFICE
+        };
+        assert_eq!(
+            host.local,
+            [net(part)],
+            "only the local part must stay reachable"
+        );
         assert_eq!(came_by(&mut lab, 3), None, "{local}");
         let answer = packet(ip(PRINTER), lab.mesh(3)[0], b"done");
         lab.outbound(1, &answer);
         lab.run(SECOND / 10);
-        assert_eq!(lab.received(3), Vec::<Vec<u8>>::new(), "packets from a rejected prefix must be dropped");
+        assert_eq!(
+            lab.received(3),
+            Vec::<Vec<u8>>::new(),
+            "packets from a rejected prefix must be dropped"
+        );
     }
     lab.command(3, |node, _| {
-        node.naming_mut().handle_host_networks(lans(&[]), Some(vec![net("10.0.0.0/8")]))
+        node.naming_mut()
+            .handle_host_networks(lans(&[]), Some(vec![net("10.0.0.0/8")]))
     });
     assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::NotAccepted));
-    assert_eq!(lab.machines[3].host_routes.blocked, [], "a prefix that is not accepted must not be blocked");
-    lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.8.0/24"]), None));
-    assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))));
+    assert_eq!(
+        lab.machines[3].host_routes.blocked,
+        [],
+        "a prefix that is not accepted must not be blocked"
+    );
+    lab.command(3, |node, _| {
+        node.naming_mut()
+            .handle_host_networks(lans(&["192.168.8.0/24"]), None)
+    });
+    assert!(matches!(
+        state(&lab, 3, OFFICE),
+        Some(RouteState::Active(_))
+    ));
 }
 
 #[test]
 fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
     let mut lab = office();
     for (lan, gateway, direct) in [
-        ("192.168.9.128/25", "192.168.9.129/32", &["192.168.9.128/25", "192.168.9.129/32"][..]),
+        (
+            "192.168.9.128/25",
+            "192.168.9.129/32",
+            &["192.168.9.128/25", "192.168.9.129/32"][..],
+        ),
         ("192.168.0.0/16", "192.168.0.1/32", &[]),
         ("192.168.0.0/16", "192.168.9.1/32", &["192.168.9.1/32"]),
         // A hostile DHCP server poses as the printer.
         ("192.168.9.128/25", "192.168.9.10/32", &["192.168.9.128/25"]),
     ] {
         let routed = vec![net("192.168.9.0/28")];
-        let networks = HostNetworks { local: vec![net(lan), net(gateway)], routed, ..lans(&[lan]) };
-        lab.command(3, |node, _| node.naming_mut().handle_host_networks(networks, None));
+        let networks = HostNetworks {
+            local: vec![net(lan), net(gateway)],
+            routed,
+            ..lans(&[lan])
+        };
+        lab.command(3, |node, _| {
+            node.naming_mut().handle_host_networks(networks, None)
+        });
         let host = &lab.machines[3].host_routes;
-        assert_eq!((&host.taken[..], &host.nearby[..]), (&[net(OFFICE)][..], &[net(OFFICE)][..]));
-        assert_eq!(host.local, direct.iter().copied().map(net).collect::<Vec<_>>(), "{lan} via {gateway}");
+        assert_eq!(
+            (&host.taken[..], &host.nearby[..]),
+            (&[net(OFFICE)][..], &[net(OFFICE)][..])
+        );
+        assert_eq!(
+            host.local,
+            direct.iter().copied().map(net).collect::<Vec<_>>(),
+            "{lan} via {gateway}"
+        );
         assert!(came_by(&mut lab, 3).is_some());
         assert_eq!(lab.problems(3), Vec::<String>::new());
     }
@@ -274,11 +396,18 @@ fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
 #[test]
 fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
     let mut lab = office();
-    let bridge = HostNetworks { local_addresses: vec![ip("192.168.9.1")], ..lans(&["192.168.0.0/16"]) };
-    lab.command(3, |node, _| node.naming_mut().handle_host_networks(bridge, None));
+    let bridge = HostNetworks {
+        local_addresses: vec![ip("192.168.9.1")],
+        ..lans(&["192.168.0.0/16"])
+    };
+    lab.command(3, |node, _| {
+        node.naming_mut().handle_host_networks(bridge, None)
+    });
     assert_eq!(
         state(&lab, 3, OFFICE),
-        Some(RouteState::Rejected(RouteRefusal::Local(net("192.168.0.0/16"))))
+        Some(RouteState::Rejected(RouteRefusal::Local(net(
+            "192.168.0.0/16"
+        ))))
     );
     assert_eq!(lab.machines[3].host_routes.local, [net(OFFICE)]);
 }
@@ -286,8 +415,15 @@ fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
 #[test]
 fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     let mut lab = office();
-    lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.9.128/25"]), None));
-    let is_told = |lab: &Lab| lab.problems(3).iter().any(|it| it.contains("no router for it answers"));
+    lab.command(3, |node, _| {
+        node.naming_mut()
+            .handle_host_networks(lans(&["192.168.9.128/25"]), None)
+    });
+    let is_told = |lab: &Lab| {
+        lab.problems(3)
+            .iter()
+            .any(|it| it.contains("no router for it answers"))
+    };
     for router in [1, 2] {
         lab.machines[router].is_up = false;
     }
@@ -297,7 +433,10 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     }
     assert!(is_told(&lab), "{:?}", lab.problems(3));
     let accept = Some(vec![net("10.0.0.0/8")]);
-    lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.9.128/25"]), accept));
+    lab.command(3, |node, _| {
+        node.naming_mut()
+            .handle_host_networks(lans(&["192.168.9.128/25"]), accept)
+    });
     let host = &lab.machines[3].host_routes;
     assert!(!is_told(&lab) && host.taken.is_empty() && host.blocked.is_empty());
 }
@@ -305,7 +444,10 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
 #[test]
 fn a_prefix_is_routed_even_if_it_contains_advertised_addresses() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")])));
+    lab.command(2, |node, _| {
+        node.naming_mut()
+            .handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")]))
+    });
     // These prefixes contain the underlay addresses of all machines. Datagrams to those are marked, so they
     // bypass the mesh's routes.
     for prefix in ["192.0.2.0/24", "192.0.0.0/8"] {
@@ -329,7 +471,8 @@ fn an_approved_subnet_without_a_router_is_blocked_except_on_the_approved_node() 
     assert_eq!(lab.machines[2].host_routes.blocked, [net(OFFICE)]);
     assert!(lab.machines[2].node.naming().routes()[0].is_blocked);
     assert_eq!(lab.machines[1].host_routes.blocked, []);
-    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now)).unwrap();
+    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now))
+        .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.machines[2].host_routes.blocked, []);
 }
@@ -339,22 +482,44 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
     let mut lab = Lab::with(&["b", "c"]);
     let range = net("10.7.0.0/24");
     assert!(lab.machines[2].host_routes.mesh.contains(&range));
-    for (attached, part) in
-        [("10.7.0.0/28", "10.7.0.0/28"), ("10.7.0.0/24", "10.7.0.0/24"), ("10.0.0.0/8", "10.7.0.0/24")]
-    {
+    for (attached, part) in [
+        ("10.7.0.0/28", "10.7.0.0/28"),
+        ("10.7.0.0/24", "10.7.0.0/24"),
+        ("10.0.0.0/8", "10.7.0.0/24"),
+    ] {
         // Only a wide network needs no consent.
         let accept = (attached != "10.0.0.0/8").then(|| vec![range]);
-        lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[attached]), accept));
+        lab.command(2, |node, _| {
+            node.naming_mut()
+                .handle_host_networks(lans(&[attached]), accept)
+        });
         let host = &lab.machines[2].host_routes;
         assert_eq!(host.local, [net(part)], "{attached}");
         assert_eq!(host.mesh.contains(&range), net(part) != range, "{attached}");
         for member in 0..3 {
-            assert!(host.members.contains(&lab.mesh(member)[0].into()), "{attached}: {:?}", host.members);
+            assert!(
+                host.members.contains(&lab.mesh(member)[0].into()),
+                "{attached}: {:?}",
+                host.members
+            );
         }
-        assert!(lab.problems(2).iter().any(|problem| problem.contains(attached)), "{attached}");
+        assert!(
+            lab.problems(2)
+                .iter()
+                .any(|problem| problem.contains(attached)),
+            "{attached}"
+        );
     }
-    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), None));
-    assert_eq!((&lab.machines[2].host_routes.local[..], lab.problems(2).len()), (&[][..], 0));
+    lab.command(2, |node, _| {
+        node.naming_mut().handle_host_networks(lans(&[]), None)
+    });
+    assert_eq!(
+        (
+            &lab.machines[2].host_routes.local[..],
+            lab.problems(2).len()
+        ),
+        (&[][..], 0)
+    );
 }
 
 #[test]
@@ -364,15 +529,24 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
     // Accepting all subnets does not imply consent to this.
     let accept = Some(vec![net("0.0.0.0/0")]);
     lab.command(2, |node, _| {
-        node.naming_mut().handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept)
+        node.naming_mut()
+            .handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept)
     });
     let host = &lab.machines[2].host_routes;
-    assert!(host.blocked == [router] && !host.local.contains(&router) && !host.members.contains(&router));
+    assert!(
+        host.blocked == [router]
+            && !host.local.contains(&router)
+            && !host.members.contains(&router)
+    );
     assert!(host.members.contains(&other));
     assert!(lab.problems(2)[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
-    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&["10.7.0.0/24"]), None));
+    lab.command(2, |node, _| {
+        node.naming_mut()
+            .handle_host_networks(lans(&["10.7.0.0/24"]), None)
+    });
     assert_eq!(lab.machines[2].tables.own_addresses(), &lab.mesh(2)[1..]);
-    let objection = |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
+    let objection =
+        |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
     assert!(objection(None).is_some() && objection(Some(vec![net("10.7.0.0/24")])).is_none());
 }
 
@@ -383,8 +557,15 @@ fn a_subnet_with_public_addresses_needs_consent() {
     offer(&mut lab, 1, &prefixes);
     for prefix in prefixes {
         approve(&mut lab, "b", prefix);
-        assert_eq!(state(&lab, 2, prefix), Some(RouteState::Rejected(RouteRefusal::PublicAddresses)));
-        assert!(lab.problems(2).iter().any(|problem| problem.contains(&format!("\"{prefix}\"]`"))));
+        assert_eq!(
+            state(&lab, 2, prefix),
+            Some(RouteState::Rejected(RouteRefusal::PublicAddresses))
+        );
+        assert!(
+            lab.problems(2)
+                .iter()
+                .any(|problem| problem.contains(&format!("\"{prefix}\"]`")))
+        );
     }
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);
@@ -395,8 +576,13 @@ fn a_subnet_with_public_addresses_needs_consent() {
 fn an_upgrade_keeps_the_mesh_address_in_a_local_network_that_overlaps() {
     let mut lab = Lab::with(&["b"]);
     let blocked = |lab: &mut Lab| {
-        let networks = HostNetworks { local: vec![net("10.7.0.0/16")], ..lans(&["10.7.0.0/16"]) };
-        lab.command(1, |node, _| node.naming_mut().handle_host_networks(networks, None));
+        let networks = HostNetworks {
+            local: vec![net("10.7.0.0/16")],
+            ..lans(&["10.7.0.0/16"])
+        };
+        lab.command(1, |node, _| {
+            node.naming_mut().handle_host_networks(networks, None)
+        });
         lab.machines[1].host_routes.blocked.clone()
     };
     assert_ne!(blocked(&mut lab), []);
@@ -418,19 +604,26 @@ fn an_upgrade_keeps_the_public_subnets_that_were_approved_before_it() {
         node.naming_mut().handle_host_networks(lans(&[]), None);
     });
     assert_eq!(lab.machines[2].host_routes.taken, [net(earlier)]);
-    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), Some(vec![])));
+    lab.command(2, |node, _| {
+        node.naming_mut()
+            .handle_host_networks(lans(&[]), Some(vec![]))
+    });
     assert_eq!(lab.machines[2].host_routes.taken, []);
 }
 
 #[test]
 fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
     let mut lab = Lab::with(&["b"]);
-    let networks = HostNetworks { mesh_addresses: vec![ip("11.7.0.1")], ..HostNetworks::default() };
+    let networks = HostNetworks {
+        mesh_addresses: vec![ip("11.7.0.1")],
+        ..HostNetworks::default()
+    };
     let [inside, outside] =
         ["11.7.0.1:9", "11.8.0.1:9"].map(|it| wire::Candidate::new(it.parse().unwrap()).unwrap());
     lab.command(1, |node, now| {
         node.naming_mut().handle_host_networks(networks, None);
-        node.peering_mut().handle_port_mapping(vec![inside, outside], now);
+        node.peering_mut()
+            .handle_port_mapping(vec![inside, outside], now);
     });
     let advertised = &lab.machines[1].node.peering.reachability().advertised;
     assert!(advertised.contains(&outside) && !advertised.contains(&inside));
@@ -440,24 +633,44 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
 fn unroutable_prefixes_cannot_be_approved() {
     let mut lab = Lab::with(&["b"]);
     let mut asked = |at: usize, prefix: &str| {
-        lab.command(at, |node, now| node.approve_route("b", net(prefix), now)).map(drop).unwrap_err()
+        lab.command(at, |node, now| node.approve_route("b", net(prefix), now))
+            .map(drop)
+            .unwrap_err()
     };
-    for prefix in ["0.0.0.0/0", "::/0", "128.0.0.0/1", "192.168.9.1/24", "224.0.0.0/8", "127.0.0.0/8"] {
+    for prefix in [
+        "0.0.0.0/0",
+        "::/0",
+        "128.0.0.0/1",
+        "192.168.9.1/24",
+        "224.0.0.0/8",
+        "127.0.0.0/8",
+    ] {
         assert_eq!(asked(0, prefix), CommandError::Prefix(net(prefix)));
     }
     for prefix in ["10.7.0.0/25", "10.0.0.0/8", "10.7.0.2/32"] {
-        assert!(matches!(asked(0, prefix), CommandError::PrefixOfNetwork(..)), "{prefix}");
+        assert!(
+            matches!(asked(0, prefix), CommandError::PrefixOfNetwork(..)),
+            "{prefix}"
+        );
     }
     assert_eq!(asked(1, OFFICE), CommandError::NotAdmin);
-    let none = lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now)).unwrap_err();
-    assert_eq!(none, CommandError::NoSuchRoute("b".parse().unwrap(), net(OFFICE)));
+    let none = lab
+        .command(0, |node, now| node.reject_route("b", net(OFFICE), now))
+        .unwrap_err();
+    assert_eq!(
+        none,
+        CommandError::NoSuchRoute("b".parse().unwrap(), net(OFFICE))
+    );
 }
 
 #[test]
 fn route_approvals_stop_at_the_credential_size_limit() {
     let mut lab = Lab::with(&["b"]);
-    let names: Vec<_> = (0..8).map(|n| format!("service-{n}").parse().unwrap()).collect();
-    lab.command(0, |node, now| node.delegate("b", names, now)).unwrap();
+    let names: Vec<_> = (0..8)
+        .map(|n| format!("service-{n}").parse().unwrap())
+        .collect();
+    lab.command(0, |node, now| node.delegate("b", names, now))
+        .unwrap();
     for router in ["a", "b"] {
         let mut routed = 0;
         let refused = loop {
@@ -467,7 +680,10 @@ fn route_approvals_stop_at_the_credential_size_limit() {
                 Err(error) => break error,
             }
         };
-        assert_eq!(refused, CommandError::TooManyRoutes(router.parse().unwrap()));
+        assert_eq!(
+            refused,
+            CommandError::TooManyRoutes(router.parse().unwrap())
+        );
         assert!((2..=8).contains(&routed), "{router}: {routed}");
         lab.run(2 * SECOND);
         let known = lab.machines[1].node.naming().routes().into_iter();
@@ -488,7 +704,8 @@ fn routes_survive_a_restart_and_end_with_their_routers_revocation() {
     lab.run(SECOND);
     assert!(came_by(&mut lab, 3).is_some());
     for router in ["b", "c"] {
-        lab.command(0, |node, now| node.revoke(router, now)).unwrap();
+        lab.command(0, |node, now| node.revoke(router, now))
+            .unwrap();
         lab.run(SECOND);
     }
     assert_eq!(state(&lab, 3, OFFICE), None);

@@ -12,7 +12,10 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Whether both ends encrypt with the same session, and it has an ML-KEM secret.
 fn is_secret(lab: &Lab, a: usize, b: usize) -> bool {
-    let index = |from, to| lab.session(from, to).map(|session| (session.local_index, session.remote_index));
+    let index = |from, to| {
+        lab.session(from, to)
+            .map(|session| (session.local_index, session.remote_index))
+    };
     let says = |from, to| lab.peer(from, to).unwrap().is_post_quantum == Some(true);
     index(a, b) == index(b, a).map(|(local, remote)| (remote, local)) && says(a, b) && says(b, a)
 }
@@ -30,8 +33,12 @@ fn lost_in(lab: &mut Lab, time: Duration) -> usize {
 }
 
 fn initiations(lab: &Lab) -> usize {
-    let is_initiation =
-        |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)));
+    let is_initiation = |flight: &&Flight| {
+        matches!(
+            Datagram::parse(&flight.bytes),
+            Some(Datagram::Initiation(_))
+        )
+    };
     lab.sent.iter().filter(is_initiation).count()
 }
 
@@ -52,7 +59,10 @@ fn each_rekey_has_a_new_secret() {
     let key_exchanges = |lab: &Lab| {
         let sent = [0, 1].map(|at| lab.machines[at].node.peering().sent().clone());
         let tallies = sent.iter().flat_map(|sent| sent.iter().collect::<Vec<_>>());
-        tallies.filter(|(kind, _)| *kind == "key_exchange").map(|(_, tally)| tally.datagrams).sum::<u64>()
+        tallies
+            .filter(|(kind, _)| *kind == "key_exchange")
+            .map(|(_, tally)| tally.datagrams)
+            .sum::<u64>()
     };
     assert_eq!(lost_in(&mut lab, SECOND), 0);
     for _ in 0..3 {
@@ -89,8 +99,15 @@ fn a_blocked_key_exchange_keeps_the_session_and_has_bounded_retries() {
     assert_eq!(lost_in(&mut lab, 3 * REKEY_AFTER), 0);
     assert!(lab.connected(0, 1) && !is_secret(&lab, 0, 1));
     assert!(initiations(&lab) <= 4, "{} initiations", initiations(&lab));
-    let asks = lab.sent.iter().filter(|flight| flight.bytes.len() == 1222).count();
-    assert!((8..=4 * KEM_ATTEMPTS_MAX as usize).contains(&asks), "{asks} keys");
+    let asks = lab
+        .sent
+        .iter()
+        .filter(|flight| flight.bytes.len() == 1222)
+        .count();
+    assert!(
+        (8..=4 * KEM_ATTEMPTS_MAX as usize).contains(&asks),
+        "{asks} keys"
+    );
     lab.lose = Box::new(|_| false);
     assert_eq!(lost_in(&mut lab, REKEY_AFTER + 20 * SECOND), 0);
     assert!(is_secret(&lab, 0, 1));
@@ -107,7 +124,13 @@ fn simultaneous_key_exchanges_agree_on_one_secret() {
         // Both sides rekey at the same time, with the existing secret.
         for (at, other) in [(1, 2), (2, 1)] {
             let other = lab.id(other);
-            lab.command(at, |node, now| node.transport.peers.get_mut(&other).unwrap().start_handshake(now));
+            lab.command(at, |node, now| {
+                node.transport
+                    .peers
+                    .get_mut(&other)
+                    .unwrap()
+                    .start_handshake(now)
+            });
         }
         lab.run(SECOND);
         assert!(is_secret(&lab, 1, 2), "round {round}, crossing");
@@ -122,11 +145,20 @@ fn no_key_exchange_is_sent_to_an_older_revision() {
     lab.run(SECOND);
     assert_eq!(lost_in(&mut lab, REKEY_AFTER + 20 * SECOND), 0);
     assert_eq!(lab.peer(0, 1).unwrap().is_post_quantum, Some(false));
-    assert_eq!((lab.drops(0, DropReason::Control), lab.drops(1, DropReason::Control)), (0, 0));
+    assert_eq!(
+        (
+            lab.drops(0, DropReason::Control),
+            lab.drops(1, DropReason::Control)
+        ),
+        (0, 0)
+    );
     lab.machines[1].revisions = range(1, 3);
     lab.restart(1);
     lab.run(SECOND);
-    assert!(is_secret(&lab, 0, 1), "the session must be post-quantum after the upgrade");
+    assert!(
+        is_secret(&lab, 0, 1),
+        "the session must be post-quantum after the upgrade"
+    );
 }
 
 #[test]
@@ -134,7 +166,8 @@ fn sessions_stay_post_quantum_across_epochs() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.run(SECOND);
     for revoked in ["c", "d"] {
-        lab.command(0, |node, now| node.revoke(revoked, now)).unwrap();
+        lab.command(0, |node, now| node.revoke(revoked, now))
+            .unwrap();
         assert_eq!(lost_in(&mut lab, REKEY_AFTER + 2 * SECOND), 0);
         assert!(is_secret(&lab, 0, 1), "after {revoked}");
     }

@@ -15,10 +15,22 @@ fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
     let tables = &lab.machines[from].tables;
     let mut batches = SegmentBatches::new();
-    let outcome = outbound(tables, Port::Host, Offload::NONE, &mut packet.clone(), &mut batches, &mut |_| {});
+    let outcome = outbound(
+        tables,
+        Port::Host,
+        Offload::NONE,
+        &mut packet.clone(),
+        &mut batches,
+        &mut |_| {},
+    );
     assert_eq!(outcome, Outbound::Sealed, "a session must exist");
     let (to, bytes) = batches.take().pop().unwrap();
-    Flight { from: lab.machines[from].remote, to, bytes, ttl: None }
+    Flight {
+        from: lab.machines[from].remote,
+        to,
+        bytes,
+        ttl: None,
+    }
 }
 
 /// Sends a numbered packet each way every 12 ms. Returns the number of lost packets.
@@ -41,17 +53,25 @@ fn the_responder_seals_once_the_initiator_has_used_the_session() {
     lab.run(SECOND);
     lab.machines[1].is_up = false;
     lab.run(REJECT_AFTER);
-    lab.lose = Box::new(|flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_))));
+    lab.lose =
+        Box::new(|flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_))));
     lab.restart(1);
     lab.run(SECOND / 4);
     assert!(lab.connected(1, 0), "the initiator has the response");
-    assert!(!lab.connected(0, 1), "the responder must wait for the initiator to use the session");
+    assert!(
+        !lab.connected(0, 1),
+        "the responder must wait for the initiator to use the session"
+    );
     assert!(matches!(lab.send(0, 1, b"early"), Outbound::Stage(_)));
     lab.send(1, 0, b"first");
     lab.run(SECOND / 4);
     assert!(lab.connected(0, 1));
     assert_eq!(lab.received(0), [b"first"]);
-    assert_eq!(lab.received(1), [b"early"], "the staged packet must be delivered");
+    assert_eq!(
+        lab.received(1),
+        [b"early"],
+        "the staged packet must be delivered"
+    );
 }
 
 #[test]
@@ -76,7 +96,10 @@ fn a_rekey_after_simultaneous_initiations_loses_no_packet() {
     lab.restart(1);
     lab.restart(2);
     lab.run(SECOND);
-    assert_eq!(lost_in(&mut lab, REKEY_AFTER + RESPONDER_REKEY_DELAY + 2 * SECOND), 0);
+    assert_eq!(
+        lost_in(&mut lab, REKEY_AFTER + RESPONDER_REKEY_DELAY + 2 * SECOND),
+        0
+    );
 }
 
 #[test]
@@ -95,20 +118,35 @@ fn crossing_handshakes_lose_no_packet_under_random_latency() {
             sent += 1;
         }
         lab.run(SECOND);
-        assert_eq!((lab.received(1).len(), lab.received(2).len()), (100, 100), "seed {seed}");
+        assert_eq!(
+            (lab.received(1).len(), lab.received(2).len()),
+            (100, 100),
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
 fn a_datagram_opens_after_one_rekey_but_not_after_two() {
     let mut lab = Lab::with(&["b"]);
-    let old = [sealed(&lab, 0, 1, b"late"), sealed(&lab, 1, 0, b"late"), sealed(&lab, 0, 1, b"too late")];
+    let old = [
+        sealed(&lab, 0, 1, b"late"),
+        sealed(&lab, 1, 0, b"late"),
+        sealed(&lab, 0, 1, b"too late"),
+    ];
     lab.run(REKEY_AFTER + SECOND);
     lab.arrive(&old[0]);
     lab.arrive(&old[1]);
-    assert_eq!((lab.received(1), lab.received(0)), (vec![b"late".to_vec()], vec![b"late".to_vec()]));
+    assert_eq!(
+        (lab.received(1), lab.received(0)),
+        (vec![b"late".to_vec()], vec![b"late".to_vec()])
+    );
     lab.arrive(&old[0]);
-    assert_eq!(lab.drops(1, DropReason::Replayed), 1, "the old session keeps its window");
+    assert_eq!(
+        lab.drops(1, DropReason::Replayed),
+        1,
+        "the old session keeps its window"
+    );
     lab.run(REKEY_AFTER);
     lab.arrive(&old[2]);
     assert!(lab.received(1).is_empty());
@@ -132,7 +170,10 @@ fn a_shorter_rekey_interval_is_applied() {
 fn a_session_expires_without_a_rekey() {
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lost_in(&mut lab, 3 * SECOND), 0);
-    let old = [sealed(&lab, 0, 1, b"in time"), sealed(&lab, 0, 1, b"too late")];
+    let old = [
+        sealed(&lab, 0, 1, b"in time"),
+        sealed(&lab, 0, 1, b"too late"),
+    ];
     lab.lose = Box::new(|_| true);
     // The session is some seconds old already.
     lab.run(REJECT_AFTER - 10 * SECOND);
@@ -159,7 +200,11 @@ fn an_idle_session_postpones_its_rekey() {
     let after = lab.session(0, 1).unwrap().local_index;
     assert_ne!(after, before);
     lab.run(IDLE_REKEY_AFTER + RESPONDER_REKEY_DELAY + SECOND);
-    assert_ne!(lab.session(0, 1).unwrap().local_index, after, "an idle session must be rekeyed eventually");
+    assert_ne!(
+        lab.session(0, 1).unwrap().local_index,
+        after,
+        "an idle session must be rekeyed eventually"
+    );
 }
 
 #[test]
@@ -195,12 +240,18 @@ fn a_peer_that_moves_to_another_address_is_followed_within_a_second() {
 fn a_copied_datagram_from_another_address_does_not_change_the_path() {
     let mut lab = Lab::with(&["b"]);
     let truth = lab.machines[1].remote;
-    let copied =
-        Flight { from: nat::Remote::udp("198.51.100.7:9".parse().unwrap()), ..sealed(&lab, 1, 0, b"copied") };
+    let copied = Flight {
+        from: nat::Remote::udp("198.51.100.7:9".parse().unwrap()),
+        ..sealed(&lab, 1, 0, b"copied")
+    };
     lab.arrive(&copied);
     lab.run(3 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().remote, Some(truth));
-    assert_eq!(lab.received(0), [b"copied"], "the authentic packet must still be delivered");
+    assert_eq!(
+        lab.received(0),
+        [b"copied"],
+        "the authentic packet must still be delivered"
+    );
     assert_eq!(lost_in(&mut lab, SECOND), 0);
 }
 
@@ -211,7 +262,11 @@ fn a_node_notifies_its_peers_at_shutdown() {
     lab.machines[1].is_up = false;
     lab.run(SECOND / 10);
     assert!(!lab.connected(0, 1));
-    assert!(lab.machines[0].events.contains(&Event::Closed(lab.id(1), "b".parse().unwrap())));
+    assert!(
+        lab.machines[0]
+            .events
+            .contains(&Event::Closed(lab.id(1), "b".parse().unwrap()))
+    );
     lab.restart(1);
     lab.run(SECOND);
     assert_eq!(lost_in(&mut lab, SECOND), 0);
@@ -236,17 +291,29 @@ fn changed_settings_apply_without_a_restart() {
     let is_hop = |lab: &Lab, seen_by: usize| {
         let own = lab.view(0).own.node;
         let mesh = lab.machines[seen_by].node.status().mesh();
-        mesh.nodes.iter().find(|node| node.node == own).map(|node| node.is_hop)
+        mesh.nodes
+            .iter()
+            .find(|node| node.node == own)
+            .map(|node| node.is_hop)
     };
     assert_eq!((is_hop(&lab, 0), is_hop(&lab, 1)), (Some(true), Some(true)));
     let age = |lab: &Lab| lab.view(0).peers[0].last_handshake.unwrap();
     assert_eq!(lost_in(&mut lab, 30 * SECOND), 0);
     assert!(age(&lab) > 20 * SECOND, "no rekey is due yet");
-    let hop = crate::HopParams { enabled: false, rate_max: None };
+    let hop = crate::HopParams {
+        enabled: false,
+        rate_max: None,
+    };
     let exit = crate::ExitParams::default();
-    lab.command(0, |node, now| node.handle_settings(5 * SECOND, hop, exit, now));
+    lab.command(0, |node, now| {
+        node.handle_settings(5 * SECOND, hop, exit, now)
+    });
     assert_eq!(lost_in(&mut lab, 30 * SECOND), 0);
-    assert!(age(&lab) < 15 * SECOND, "keys are replaced more often: {:?}", age(&lab));
+    assert!(
+        age(&lab) < 15 * SECOND,
+        "keys are replaced more often: {:?}",
+        age(&lab)
+    );
     assert_eq!(
         (is_hop(&lab, 0), is_hop(&lab, 1)),
         (Some(false), Some(false)),
@@ -263,7 +330,8 @@ fn shaped_packets_have_a_destination_just_after_a_change_of_the_path() {
         let peer = node.transport.peers.get_mut(&other).unwrap();
         let position = peer.position;
         peer.shaping.paths = vec![peer.paths.primary().unwrap()];
-        peer.paths.handle_handshake(nat::Remote::udp("198.51.100.9:7000".parse().unwrap()), now);
+        peer.paths
+            .handle_handshake(nat::Remote::udp("198.51.100.9:7000".parse().unwrap()), now);
         let tables = node.snapshot();
         let row = tables.peer(position).unwrap();
         assert!(row.destination(row.shaped_paths[0]).is_some());

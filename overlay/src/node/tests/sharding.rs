@@ -61,7 +61,10 @@ pub(super) fn crowded() -> Lab {
 
 fn publish_all(lab: &mut Lab, at: usize) {
     for n in 0..EACH {
-        lab.command(at, |node, now| node.naming_mut().publish(service(name(at, n), 80), now)).unwrap();
+        lab.command(at, |node, now| {
+            node.naming_mut().publish(service(name(at, n), 80), now)
+        })
+        .unwrap();
         lab.run(SECOND / 20);
     }
 }
@@ -70,7 +73,11 @@ fn publish_all(lab: &mut Lab, at: usize) {
 fn find(lab: &mut Lab, at: usize, name: &Name) -> Option<Arc<Zone>> {
     assert!(lab.command(at, |node, now| node.directory_mut().find(name, now)));
     for _ in 0..25 {
-        if let Some(place) = lab.machines[at].found.iter().position(|(found, _)| found == name) {
+        if let Some(place) = lab.machines[at]
+            .found
+            .iter()
+            .position(|(found, _)| found == name)
+        {
             return lab.machines[at].found.swap_remove(place).1;
         }
         lab.run(SECOND / 10);
@@ -81,7 +88,9 @@ fn find(lab: &mut Lab, at: usize, name: &Name) -> Option<Arc<Zone>> {
 /// Whether a machine finds a name of another, with its instance.
 fn finds(lab: &mut Lab, at: usize, of: usize, n: usize) -> bool {
     let zone = find(lab, at, &name(of, n));
-    let service = zone.as_ref().and_then(|zone| zone.services.get(&name(of, n)));
+    let service = zone
+        .as_ref()
+        .and_then(|zone| zone.services.get(&name(of, n)));
     service.is_some_and(|service| {
         service.owner == lab.id(of) && service.instances.iter().map(|i| i.node).eq([lab.id(of)])
     })
@@ -92,7 +101,10 @@ fn nodes_stay_within_their_record_limit_and_find_every_name() {
     let mut lab = crowded();
     for at in 0..MACHINES {
         let held = lab.machines[at].node.status().held();
-        assert!(held.sharded <= MAX && held.shards >= 2 && held.is_complete, "{held:?}");
+        assert!(
+            held.sharded <= MAX && held.shards >= 2 && held.is_complete,
+            "{held:?}"
+        );
         let zone = lab.machines[at].node.naming().zone();
         assert!(zone.services.len() < MACHINES * EACH && zone.knows(&name(at, 0)));
         assert!(
@@ -105,23 +117,44 @@ fn nodes_stay_within_their_record_limit_and_find_every_name() {
             assert!((0..EACH).all(|n| finds(&mut lab, at, of, n)), "{at} {of}");
         }
     }
-    let nothing = find(&mut lab, 3, &"nobody".parse().unwrap()).expect("the lookup must be answered");
+    let nothing =
+        find(&mut lab, 3, &"nobody".parse().unwrap()).expect("the lookup must be answered");
     assert!(nothing.services.is_empty());
 }
 
 #[test]
 fn lookup_results_are_cached_and_kept_current() {
     let mut lab = crowded();
-    let other = (1..MACHINES).find(|of| !lab.machines[0].node.naming().zone().knows(&name(*of, 0))).unwrap();
+    let other = (1..MACHINES)
+        .find(|of| !lab.machines[0].node.naming().zone().knows(&name(*of, 0)))
+        .unwrap();
     assert!(finds(&mut lab, 0, other, 0));
-    let shows = |lab: &Lab| lab.machines[0].node.naming().zone().services.contains_key(&name(other, 0));
+    let shows = |lab: &Lab| {
+        lab.machines[0]
+            .node
+            .naming()
+            .zone()
+            .services
+            .contains_key(&name(other, 0))
+    };
     lab.run(SECOND);
     assert!(shows(&lab));
-    lab.command(other, |node, now| node.naming_mut().unpublish(&name(other, 0), None, now)).unwrap();
+    lab.command(other, |node, now| {
+        node.naming_mut().unpublish(&name(other, 0), None, now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert!(!shows(&lab), "the withdrawal must update the cache");
-    assert!(find(&mut lab, 0, &name(other, 0)).unwrap().services.is_empty());
-    lab.command(other, |node, now| node.naming_mut().publish(service(name(other, 0), 81), now)).unwrap();
+    assert!(
+        find(&mut lab, 0, &name(other, 0))
+            .unwrap()
+            .services
+            .is_empty()
+    );
+    lab.command(other, |node, now| {
+        node.naming_mut().publish(service(name(other, 0), 81), now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert!(shows(&lab), "the new publication must update the cache");
     lab.run(40 * SECOND);
@@ -133,23 +166,48 @@ fn lookup_results_are_cached_and_kept_current() {
 fn a_name_in_another_shard_is_not_claimed_twice() {
     let mut lab = crowded();
     let taken = name(5, 0);
-    let other = (0..MACHINES).find(|at| !lab.machines[*at].node.naming().zone().knows(&taken)).unwrap();
+    let other = (0..MACHINES)
+        .find(|at| !lab.machines[*at].node.naming().zone().knows(&taken))
+        .unwrap();
     // It does not know the owner, so the command succeeds; but it looks the name up before claiming it.
-    lab.command(other, |node, now| node.naming_mut().publish(service(taken.clone(), 9), now)).unwrap();
+    lab.command(other, |node, now| {
+        node.naming_mut().publish(service(taken.clone(), 9), now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
-    assert_eq!(lab.machines[other].node.naming().name_status(&taken), NameStatus::Taken(lab.id(5)));
+    assert_eq!(
+        lab.machines[other].node.naming().name_status(&taken),
+        NameStatus::Taken(lab.id(5))
+    );
     let claims = |lab: &Lab, at: usize| {
         let registry = lab.machines[at].node.directory.registry();
-        registry.of_kind(Kind::Claim).filter(|record| record.body().name == taken.as_str()).count()
+        registry
+            .of_kind(Kind::Claim)
+            .filter(|record| record.body().name == taken.as_str())
+            .count()
     };
     assert!((0..MACHINES).all(|at| claims(&lab, at) <= 1));
     let free: Name = "free".parse().unwrap();
-    let third = (0..MACHINES).find(|at| !lab.machines[*at].node.naming().zone().knows(&free)).unwrap();
-    lab.command(third, |node, now| node.naming_mut().publish(service(free.clone(), 9), now)).unwrap();
+    let third = (0..MACHINES)
+        .find(|at| !lab.machines[*at].node.naming().zone().knows(&free))
+        .unwrap();
+    lab.command(third, |node, now| {
+        node.naming_mut().publish(service(free.clone(), 9), now)
+    })
+    .unwrap();
     lab.run(3 * SECOND);
-    assert_eq!(lab.machines[third].node.naming().name_status(&free), NameStatus::Held);
+    assert_eq!(
+        lab.machines[third].node.naming().name_status(&free),
+        NameStatus::Held
+    );
     for at in 0..MACHINES {
-        assert!(find(&mut lab, at, &free).unwrap().services.contains_key(&free), "{at}");
+        assert!(
+            find(&mut lab, at, &free)
+                .unwrap()
+                .services
+                .contains_key(&free),
+            "{at}"
+        );
     }
 }
 
@@ -172,8 +230,8 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
 fn a_shard_recovers_after_all_its_replicas_restart() {
     let mut lab = crowded();
     let shard = lab.machines[0].node.directory.registry().shard();
-    let (like, unlike): (Vec<usize>, Vec<usize>) =
-        (0..MACHINES).partition(|at| shard.covers(lab.machines[*at].node.directory.registry().position()));
+    let (like, unlike): (Vec<usize>, Vec<usize>) = (0..MACHINES)
+        .partition(|at| shard.covers(lab.machines[*at].node.directory.registry().position()));
     assert!(!unlike.is_empty(), "some nodes must hold other shards");
     like.iter().for_each(|at| lab.machines[*at].is_up = false);
     lab.run(30 * SECOND);
@@ -190,12 +248,21 @@ fn anti_entropy_stops_once_records_agree() {
     lab.run(60 * SECOND);
     let tally = |lab: &Lab| -> u64 {
         let kinds = ["have", "digests", "want", "record"];
-        let sent = lab.machines.iter().flat_map(|machine| machine.node.peering().sent().iter());
-        sent.filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
+        let sent = lab
+            .machines
+            .iter()
+            .flat_map(|machine| machine.node.peering().sent().iter());
+        sent.filter(|(kind, _)| kinds.contains(kind))
+            .map(|(_, tally)| tally.datagrams)
+            .sum()
     };
     let before = tally(&lab);
     lab.run(300 * SECOND);
-    assert_eq!(tally(&lab), before, "converged nodes must exchange no records");
+    assert_eq!(
+        tally(&lab),
+        before,
+        "converged nodes must exchange no records"
+    );
 }
 
 #[test]
@@ -203,7 +270,10 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     let mut lab = crowded();
     for at in 0..MACHINES {
         for n in 1..EACH {
-            lab.command(at, |node, now| node.naming_mut().unpublish(&name(at, n), None, now)).unwrap();
+            lab.command(at, |node, now| {
+                node.naming_mut().unpublish(&name(at, n), None, now)
+            })
+            .unwrap();
         }
     }
     // Tombstones live an hour, and are remembered for another.
@@ -216,7 +286,10 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
             (1, true, MACHINES),
             "{at} {held:?}"
         );
-        assert!((0..MACHINES).all(|of| zone.services.contains_key(&name(of, 0))), "{at}");
+        assert!(
+            (0..MACHINES).all(|of| zone.services.contains_key(&name(of, 0))),
+            "{at}"
+        );
     }
 }
 
@@ -227,10 +300,17 @@ fn excessive_queries_are_not_answered() {
     let other = lab.id(2);
     for nonce in 0..2000 {
         let name = (&name(3, usize::from(nonce) % EACH)).into();
-        lab.command(at, |node, now| node.send(&other, &wire::control::Message::Find { nonce, name }, now));
+        lab.command(at, |node, now| {
+            node.send(&other, &wire::control::Message::Find { nonce, name }, now)
+        });
     }
     let answers = |lab: &Lab| {
-        let sent = lab.machines[2].node.peering().sent().iter().find(|(kind, _)| *kind == "found");
+        let sent = lab.machines[2]
+            .node
+            .peering()
+            .sent()
+            .iter()
+            .find(|(kind, _)| *kind == "found");
         sent.map_or(0, |(_, tally)| tally.datagrams)
     };
     let before = answers(&lab);

@@ -14,7 +14,9 @@ const SECOND: Duration = Duration::from_secs(1);
 fn silent(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
     lab.lose = Box::new(|_| true);
-    lab.machines[1..].iter_mut().for_each(|other| other.is_up = false);
+    lab.machines[1..]
+        .iter_mut()
+        .for_each(|other| other.is_up = false);
     lab.send(0, 1, b"lost");
     lab.run(60 * SECOND);
     lab.machines[0].unreachable.clear();
@@ -23,7 +25,9 @@ fn silent(names: &[&str]) -> Lab {
 
 fn heal(lab: &mut Lab) {
     lab.lose = Box::new(|_| false);
-    lab.machines[1..].iter_mut().for_each(|other| other.is_up = true);
+    lab.machines[1..]
+        .iter_mut()
+        .for_each(|other| other.is_up = true);
 }
 
 #[test]
@@ -34,7 +38,10 @@ fn packets_wait_for_the_session_and_leave_in_order() {
         assert!(matches!(lab.send(0, 1, &[n]), Outbound::Stage(_)), "{n}");
     }
     lab.run(SECOND / 4);
-    assert_eq!(lab.received(1), (0..10u8).map(|n| vec![n]).collect::<Vec<_>>());
+    assert_eq!(
+        lab.received(1),
+        (0..10u8).map(|n| vec![n]).collect::<Vec<_>>()
+    );
     assert!(lab.machines[0].unreachable.is_empty());
 }
 
@@ -43,10 +50,17 @@ fn the_first_packet_triggers_a_handshake_despite_backoff() {
     let mut lab = silent(&["b"]);
     let sent = lab.sent.len();
     lab.send(0, 1, b"hurry");
-    assert!(lab.sent.len() > sent, "the first packet must trigger an initiation");
+    assert!(
+        lab.sent.len() > sent,
+        "the first packet must trigger an initiation"
+    );
     let sent = lab.sent.len();
     lab.send(0, 1, b"hurry");
-    assert_eq!(lab.sent.len(), sent, "the second packet must not trigger another");
+    assert_eq!(
+        lab.sent.len(),
+        sent,
+        "the second packet must not trigger another"
+    );
 }
 
 #[test]
@@ -57,7 +71,10 @@ fn a_lost_initiation_is_sent_again_while_packets_wait() {
     let a = lab.machines[0].remote;
     let mut left = 1;
     lab.lose = Box::new(move |flight| {
-        let is_initiation = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)));
+        let is_initiation = matches!(
+            Datagram::parse(&flight.bytes),
+            Some(Datagram::Initiation(_))
+        );
         let is_first = is_initiation && flight.from == a && left > 0;
         left -= usize::from(is_first);
         is_first || is_initiation && flight.from != a
@@ -74,8 +91,18 @@ fn the_oldest_staged_packet_is_dropped_at_the_limit() {
         lab.send(0, 1, &[n]);
     }
     let refused: Vec<_> = lab.machines[0].unreachable.drain(..).collect();
-    assert_eq!(refused.iter().map(|(packet, _)| packet[20]).collect::<Vec<_>>(), [0, 1]);
-    assert!(refused.iter().all(|(_, reason)| *reason == Unreachable::HostUnreachable));
+    assert_eq!(
+        refused
+            .iter()
+            .map(|(packet, _)| packet[20])
+            .collect::<Vec<_>>(),
+        [0, 1]
+    );
+    assert!(
+        refused
+            .iter()
+            .all(|(_, reason)| *reason == Unreachable::HostUnreachable)
+    );
     assert_eq!(lab.drops(0, DropReason::StagedFull), 2);
     heal(&mut lab);
     lab.run(2 * SECOND);
@@ -91,24 +118,34 @@ fn the_sender_of_an_expired_staged_packet_is_notified() {
     assert!(lab.machines[0].unreachable.is_empty());
     lab.run(SECOND / 50);
     let (packet, reason) = &lab.machines[0].unreachable[0];
-    assert_eq!((&packet[20..], *reason), (&b"patient"[..], Unreachable::HostUnreachable));
+    assert_eq!(
+        (&packet[20..], *reason),
+        (&b"patient"[..], Unreachable::HostUnreachable)
+    );
     assert_eq!(lab.drops(0, DropReason::PeerOffline), offline + 1);
     heal(&mut lab);
     lab.run(60 * SECOND);
-    assert!(lab.received(1).is_empty(), "the expired packet must not be delivered");
+    assert!(
+        lab.received(1).is_empty(),
+        "the expired packet must not be delivered"
+    );
 }
 
 #[test]
 fn staged_packets_have_a_limit_across_all_peers() {
-    let names: Vec<String> =
-        (0..STAGED_PACKETS_TOTAL_MAX / STAGED_PACKETS_MAX + 1).map(|n| format!("n{n}")).collect();
+    let names: Vec<String> = (0..STAGED_PACKETS_TOTAL_MAX / STAGED_PACKETS_MAX + 1)
+        .map(|n| format!("n{n}"))
+        .collect();
     let mut lab = silent(&names.iter().map(String::as_str).collect::<Vec<_>>());
     for to in 1..lab.machines.len() {
         for n in 0..STAGED_PACKETS_MAX as u8 {
             lab.send(0, to, &[n]);
         }
     }
-    assert_eq!(lab.drops(0, DropReason::StagedFull), STAGED_PACKETS_MAX as u64);
+    assert_eq!(
+        lab.drops(0, DropReason::StagedFull),
+        STAGED_PACKETS_MAX as u64
+    );
     assert_eq!(lab.machines[0].unreachable.len(), STAGED_PACKETS_MAX);
     lab.run(STAGED_LIFE);
     assert_eq!(
@@ -117,7 +154,10 @@ fn staged_packets_have_a_limit_across_all_peers() {
         "each sender must be notified"
     );
     assert!(matches!(lab.send(0, 1, b"room again"), Outbound::Stage(_)));
-    assert_eq!(lab.machines[0].unreachable.len(), names.len() * STAGED_PACKETS_MAX);
+    assert_eq!(
+        lab.machines[0].unreachable.len(),
+        names.len() * STAGED_PACKETS_MAX
+    );
 }
 
 #[test]

@@ -14,7 +14,10 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn open(lab: &mut Lab, at: usize, number: u32) {
     let remote = StreamAddress::Ip(([198, 51, 100, 7], 40_000).into());
-    lab.command(at, |node, now| node.peering_mut().handle_stream_opened(number, &remote, false, now));
+    lab.command(at, |node, now| {
+        node.peering_mut()
+            .handle_stream_opened(number, &remote, false, now)
+    });
 }
 
 #[test]
@@ -24,7 +27,12 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
     open(&mut lab, 0, 1);
     open(&mut lab, 0, 2);
     lab.command(0, |node, _| {
-        node.transport.peers.get_mut(&b).unwrap().paths.handle_stream(Remote::Stream(2))
+        node.transport
+            .peers
+            .get_mut(&b)
+            .unwrap()
+            .paths
+            .handle_stream(Remote::Stream(2))
     });
     lab.run(STREAM_PROOF_TIME - SECOND);
     assert!(lab.machines[0].closed_streams.is_empty());
@@ -42,13 +50,17 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
 fn a_dialled_stream_on_which_no_member_answers_is_closed() {
     let mut lab = Lab::with(&["b"]);
     lab.command(0, |node, now| {
-        node.peering_mut().handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+        node.peering_mut()
+            .handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
     });
     lab.run(60 * SECOND);
     lab.machines[0].is_up = false;
     lab.restart(1);
     let remote = StreamAddress::Url(url("a.example"));
-    lab.command(1, |node, now| node.peering_mut().handle_stream_opened(7, &remote, true, now));
+    lab.command(1, |node, now| {
+        node.peering_mut()
+            .handle_stream_opened(7, &remote, true, now)
+    });
     lab.run(STREAM_PROOF_TIME + SECOND);
     assert_eq!(lab.machines[1].closed_streams, [7]);
 }
@@ -57,7 +69,8 @@ fn a_dialled_stream_on_which_no_member_answers_is_closed() {
 fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
     let mut lab = Lab::with(&["b"]);
     lab.command(0, |node, now| {
-        node.peering_mut().handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+        node.peering_mut()
+            .handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
     });
     lab.run(60 * SECOND);
     lab.machines[0].is_up = false;
@@ -67,14 +80,24 @@ fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
     let targets = |lab: &Lab| -> Vec<Remote> {
         let is_initiation =
             |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
-        lab.sent.iter().filter(is_initiation).map(|flight| flight.to).collect()
+        lab.sent
+            .iter()
+            .filter(is_initiation)
+            .map(|flight| flight.to)
+            .collect()
     };
     let remote = StreamAddress::Url(url("a.example"));
     for _ in 0..30 {
-        lab.command(1, |node, now| node.peering_mut().handle_stream_opened(7, &remote, true, now));
+        lab.command(1, |node, now| {
+            node.peering_mut()
+                .handle_stream_opened(7, &remote, true, now)
+        });
         lab.run(SECOND / 10);
     }
-    assert_eq!(targets(&lab)[..3], [Remote::Stream(7), Remote::Stream(7), lab.machines[0].remote]);
+    assert_eq!(
+        targets(&lab)[..3],
+        [Remote::Stream(7), Remote::Stream(7), lab.machines[0].remote]
+    );
 }
 
 #[test]
@@ -84,12 +107,25 @@ fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     open(&mut lab, 0, 1);
     open(&mut lab, 0, 2);
     lab.apply(&invite, "c");
-    let is_first = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)));
-    let first = lab.sent.iter().find(is_first).expect("the joiner must send at once").clone();
-    lab.arrive_unchecked(&Flight { from: Remote::Stream(1), ..first.clone() });
+    let is_first =
+        |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)));
+    let first = lab
+        .sent
+        .iter()
+        .find(is_first)
+        .expect("the joiner must send at once")
+        .clone();
+    lab.arrive_unchecked(&Flight {
+        from: Remote::Stream(1),
+        ..first.clone()
+    });
     let from = Remote::Stream(2);
     let bytes = first.bytes[..first.bytes.len() - 1].to_vec();
-    lab.arrive_unchecked(&Flight { from, bytes, ..first });
+    lab.arrive_unchecked(&Flight {
+        from,
+        bytes,
+        ..first
+    });
     lab.run(STREAM_PROOF_TIME + SECOND);
     assert_eq!(lab.machines[0].closed_streams, [2]);
     lab.run(ENROLMENT_LIFE);
@@ -102,7 +138,13 @@ fn url(host: &str) -> StreamUrl {
 
 /// The URLs that a machine has dialled since the last call.
 fn dialled_urls(lab: &mut Lab, at: usize) -> Vec<StreamUrl> {
-    let url = |to| if let StreamAddress::Url(url) = to { Some(url) } else { None };
+    let url = |to| {
+        if let StreamAddress::Url(url) = to {
+            Some(url)
+        } else {
+            None
+        }
+    };
     lab.machines[at].dials.drain(..).filter_map(url).collect()
 }
 
@@ -110,7 +152,8 @@ fn dialled_urls(lab: &mut Lab, at: usize) -> Vec<StreamUrl> {
 fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer_is_connected() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| {
-        node.peering_mut().handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+        node.peering_mut()
+            .handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
     });
     lab.run(60 * SECOND);
     lab.machines[1].streams = DialStreams::WhenAlone;
@@ -129,8 +172,15 @@ fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer
     assert_eq!(dialled_urls(&mut lab, 1).len(), 5);
 
     let remote = StreamAddress::Url(url("a.example"));
-    lab.command(1, |node, now| node.peering_mut().handle_stream_opened(7, &remote, true, now));
-    let is_offered = |to| lab.machines[1].node.transport.peers[&lab.id(to)].paths.uses(Remote::Stream(7));
+    lab.command(1, |node, now| {
+        node.peering_mut()
+            .handle_stream_opened(7, &remote, true, now)
+    });
+    let is_offered = |to| {
+        lab.machines[1].node.transport.peers[&lab.id(to)]
+            .paths
+            .uses(Remote::Stream(7))
+    };
     assert!(is_offered(0) && !is_offered(2));
 }
 
@@ -142,7 +192,9 @@ fn the_urls_of_the_invite_are_dialled_in_turn_while_no_record_has_one() {
     lab.machines[1].streams = DialStreams::WhenAlone;
     lab.restart(1);
     let urls = vec![url("one.example"), url("two.example")];
-    lab.command(1, |node, _| node.peering_mut().handle_invite_urls(urls.clone()));
+    lab.command(1, |node, _| {
+        node.peering_mut().handle_invite_urls(urls.clone())
+    });
     lab.run(2 * STREAM_RETRY);
     assert_eq!(dialled_urls(&mut lab, 1), urls);
 }
@@ -152,11 +204,14 @@ fn netcheck_lists_the_members_with_tls_on_port_443() {
     let mut lab = Lab::with(&["b", "c"]);
     let mut members_after = |at, url: Option<StreamUrl>, port| {
         lab.command(at, |node, now| {
-            node.peering_mut().handle_endpoints(url.into_iter().map(Endpoint::Url).collect(), now);
+            node.peering_mut()
+                .handle_endpoints(url.into_iter().map(Endpoint::Url).collect(), now);
             node.peering_mut().handle_stream_port(Some(port), now);
         });
         lab.run(60 * SECOND);
-        lab.command(0, |node, now| node.status().netcheck(now)).web_members.len()
+        lab.command(0, |node, now| node.status().netcheck(now))
+            .web_members
+            .len()
     };
     assert_eq!(members_after(1, Some(url("b.example:8443")), 8443), 0);
     assert_eq!(members_after(1, Some(url("b.example")), 8443), 1);

@@ -17,17 +17,22 @@ impl Lab {
 #[test]
 fn every_machine_resolves_an_address_to_its_owner() {
     let mut lab = Lab::with(&["b", "c"]);
-    let delegated = lab.command(0, |node, now| node.delegate("b", vec!["web".parse().unwrap()], now));
+    let delegated = lab.command(0, |node, now| {
+        node.delegate("b", vec!["web".parse().unwrap()], now)
+    });
     assert!(delegated.is_ok());
     // The guest's address becomes a prefix of its host, but does not identify the host.
     let guest = request("phone", 5, Some("10.7.0.77"));
-    lab.command(1, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_guest(guest, now))
+        .unwrap();
     lab.run(3 * SECOND);
     for at in 0..3 {
         for (machine, name) in ["a", "b", "c"].into_iter().enumerate() {
             for address in lab.mesh(machine) {
                 let found = lab.who_is(at, address);
-                let Some(WhoIs::Node(claims)) = found else { panic!("{address} is {found:?}") };
+                let Some(WhoIs::Node(claims)) = found else {
+                    panic!("{address} is {found:?}")
+                };
                 assert_eq!((claims.node, claims.name.as_str()), (lab.id(machine), name));
                 assert_eq!(claims.services.len(), usize::from(name == "b"));
             }
@@ -35,7 +40,11 @@ fn every_machine_resolves_an_address_to_its_owner() {
         let phone = lab.machines[at].node.naming().guests().remove(0);
         assert_eq!(phone.addresses().len(), 2);
         for address in &phone.addresses() {
-            assert_eq!(lab.who_is(at, *address), Some(WhoIs::Guest(phone.clone(), vec![])), "{address}");
+            assert_eq!(
+                lab.who_is(at, *address),
+                Some(WhoIs::Guest(phone.clone(), vec![])),
+                "{address}"
+            );
         }
     }
 }
@@ -47,7 +56,14 @@ fn whois_resolves_ipv4_mapped_addresses_but_not_foreign_or_revoked_ones() {
     let mapped = format!("::ffff:{v4}").parse().unwrap();
     assert_eq!(lab.who_is(0, mapped), lab.who_is(0, v4));
     assert!(lab.who_is(0, v6).is_some());
-    for stranger in ["10.7.0.200", "192.0.2.1", "127.0.0.1", "::1", "fd00::1", "::ffff:192.0.2.1"] {
+    for stranger in [
+        "10.7.0.200",
+        "192.0.2.1",
+        "127.0.0.1",
+        "::1",
+        "fd00::1",
+        "::ffff:192.0.2.1",
+    ] {
         assert_eq!(lab.who_is(0, stranger.parse().unwrap()), None, "{stranger}");
     }
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();

@@ -41,7 +41,12 @@ impl MemoryFile {
     /// # Errors
     /// The system's.
     pub fn erase(&self, offset: u64, length: u64) -> io::Result<()> {
-        Ok(fallocate(&self.0, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length)?)
+        Ok(fallocate(
+            &self.0,
+            FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+            offset,
+            length,
+        )?)
     }
 }
 

@@ -39,14 +39,17 @@ fn judge(effective: Option<u64>) -> Outcome {
 /// The effective capabilities of a process, one bit each.
 fn capabilities(pid: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("CapEff:"))?;
     u64::from_str_radix(line.trim(), 16).ok()
 }
 
 /// Whether the executable of a process was replaced after it started. `false` if this user cannot see the process.
 #[must_use]
 pub fn is_replaced(pid: u32) -> bool {
-    fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|path| path.to_string_lossy().ends_with(DELETED))
+    fs::read_link(format!("/proc/{pid}/exe"))
+        .is_ok_and(|path| path.to_string_lossy().ends_with(DELETED))
 }
 
 /// The executable that the service of `network` starts. `None` if the service is not installed.
@@ -56,7 +59,13 @@ pub fn service_program(network: &str) -> Option<PathBuf> {
     if !systemd.has_booted() || !systemd.has_unit() {
         return None;
     }
-    started(&subprocess::run("systemctl", &["show", "--property=ExecStart", &systemd::unit(network)]).ok()?)
+    started(
+        &subprocess::run(
+            "systemctl",
+            &["show", "--property=ExecStart", &systemd::unit(network)],
+        )
+        .ok()?,
+    )
 }
 
 /// Parses a line like `ExecStart={ path=/usr/bin/hopmeshd ; argv[]=… }`.
@@ -71,8 +80,16 @@ mod tests {
 
     #[test]
     fn missing_capabilities_are_named() {
-        assert_eq!(judge(Some(0x1ff_ffff_ffff)).word(), "ok", "root's capabilities must suffice");
-        assert_eq!(judge(Some(0x1400)).word(), "ok", "the unit's capabilities must suffice");
+        assert_eq!(
+            judge(Some(0x1ff_ffff_ffff)).word(),
+            "ok",
+            "root's capabilities must suffice"
+        );
+        assert_eq!(
+            judge(Some(0x1400)).word(),
+            "ok",
+            "the unit's capabilities must suffice"
+        );
         assert_eq!(judge(Some(0x1000)).word(), "warning");
         assert!(judge(Some(0)).reason().contains("CAP_NET_ADMIN"));
         assert_eq!(judge(Some(0x400)).word(), "failed");

@@ -15,11 +15,20 @@ const JOURNAL_LINES: &str = "500";
 /// Checks that this process can open the TUN device.
 #[must_use]
 pub fn check_tun() -> Outcome {
-    judge_tun(File::options().read(true).write(true).open(tun::DEVICE).err().as_ref())
+    judge_tun(
+        File::options()
+            .read(true)
+            .write(true)
+            .open(tun::DEVICE)
+            .err()
+            .as_ref(),
+    )
 }
 
 fn judge_tun(obstacle: Option<&io::Error>) -> Outcome {
-    let Some(error) = obstacle else { return Outcome::ok("/dev/net/tun can be opened") };
+    let Some(error) = obstacle else {
+        return Outcome::ok("/dev/net/tun can be opened");
+    };
     match Errno::from_io_error(error) {
         Some(Errno::NOENT) => Outcome::failed(
             "there is no /dev/net/tun",
@@ -37,25 +46,32 @@ fn judge_tun(obstacle: Option<&io::Error>) -> Outcome {
             "this user may not open /dev/net/tun",
             "run the doctor as root; Debian's default mode is 0666",
         ),
-        _ => {
-            Outcome::failed(format!("/dev/net/tun cannot be opened: {error}"), "check `dmesg` for the reason")
-        }
+        _ => Outcome::failed(
+            format!("/dev/net/tun cannot be opened: {error}"),
+            "check `dmesg` for the reason",
+        ),
     }
 }
 
 /// The reason why programs on this machine ask no DNS server, if there is one.
 #[must_use]
 pub fn dns_obstacle() -> Option<Trouble> {
-    judge_hosts(&hosts_line(&fs::read_to_string("/etc/nsswitch.conf").ok()?)?)
+    judge_hosts(&hosts_line(
+        &fs::read_to_string("/etc/nsswitch.conf").ok()?,
+    )?)
 }
 
 fn hosts_line(text: &str) -> Option<String> {
-    let line = text.lines().find_map(|line| line.trim().strip_prefix("hosts:"))?;
+    let line = text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("hosts:"))?;
     Some(line.split('#').next().unwrap_or_default().trim().to_owned())
 }
 
 fn judge_hosts(hosts_line: &str) -> Option<Trouble> {
-    let asks_dns = hosts_line.split_whitespace().any(|source| matches!(source, "dns" | "resolve"));
+    let asks_dns = hosts_line
+        .split_whitespace()
+        .any(|source| matches!(source, "dns" | "resolve"));
     (!asks_dns).then(|| Trouble {
         reason: "/etc/nsswitch.conf does not use DNS for hosts".to_owned(),
         to_do: "add `dns` (or `resolve`, with systemd-resolved) to its `hosts:` line".to_owned(),
@@ -68,13 +84,23 @@ fn judge_hosts(hosts_line: &str) -> Option<Trouble> {
 pub fn describe_system(network: &str) -> Vec<(&'static str, String)> {
     let unit = systemd::unit(network);
     let properties = "--property=ActiveState,SubState,Result,NRestarts,ExecStart";
-    let journal =
-        ["--unit", &unit, "--lines", JOURNAL_LINES, "--no-pager", "--output=short-iso", "--no-hostname"];
+    let journal = [
+        "--unit",
+        &unit,
+        "--lines",
+        JOURNAL_LINES,
+        "--no-pager",
+        "--output=short-iso",
+        "--no-hostname",
+    ];
     vec![
         ("system", system()),
         ("unit", output_of("systemctl", &["show", properties, &unit])),
         ("addresses", output_of("ip", &["address"])),
-        ("routes", in_both_families(&["route", "show", "table", "all"])),
+        (
+            "routes",
+            in_both_families(&["route", "show", "table", "all"]),
+        ),
         ("rules", in_both_families(&["rule"])),
         ("firewall", output_of("nft", &["list", "ruleset"])),
         ("journal", output_of("journalctl", &journal)),
@@ -83,8 +109,14 @@ pub fn describe_system(network: &str) -> Vec<(&'static str, String)> {
 
 fn system() -> String {
     let os = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = os.lines().find(|line| line.starts_with("PRETTY_NAME=")).unwrap_or("no /etc/os-release");
-    format!("{}{name}", output_of("uname", &["--kernel-name", "--kernel-release", "--machine"]))
+    let name = os
+        .lines()
+        .find(|line| line.starts_with("PRETTY_NAME="))
+        .unwrap_or("no /etc/os-release");
+    format!(
+        "{}{name}",
+        output_of("uname", &["--kernel-name", "--kernel-release", "--machine"])
+    )
 }
 
 /// The output of `ip` for IPv4, and then for IPv6.
@@ -127,6 +159,11 @@ mod tests {
     #[test]
     fn a_hosts_line_without_dns_is_an_obstacle() {
         assert_eq!(judge_hosts("files resolve [!UNAVAIL=return] dns"), None);
-        assert!(judge_hosts("files myhostname").unwrap().reason.contains("nsswitch"));
+        assert!(
+            judge_hosts("files myhostname")
+                .unwrap()
+                .reason
+                .contains("nsswitch")
+        );
     }
 }

@@ -42,7 +42,10 @@ pub fn check_routes(ours: &[IpNet], interface: &str) -> Outcome {
         match part.and_then(|part| Ok((part, parse::<Rule>(&read(&["rule", "show"])?)?))) {
             Ok((some_routes, some_rules)) => {
                 routes.extend(some_routes);
-                rules.extend(some_rules.into_iter().map(|rule| Rule { is_ipv6: family == "-6", ..rule }));
+                rules.extend(some_rules.into_iter().map(|rule| Rule {
+                    is_ipv6: family == "-6",
+                    ..rule
+                }));
             }
             Err(why) => return Outcome::skipped(format!("cannot read the routes: {why}")),
         }
@@ -51,7 +54,9 @@ pub fn check_routes(ours: &[IpNet], interface: &str) -> Outcome {
     if matches!(tables, Outcome::Failed { .. }) {
         return tables;
     }
-    probes(&routes, interface).find_map(|address| diverted(address, interface)).unwrap_or(tables)
+    probes(&routes, interface)
+        .find_map(|address| diverted(address, interface))
+        .unwrap_or(tables)
 }
 
 /// The interface of the default route, if there is one.
@@ -76,19 +81,25 @@ fn probes<'a>(routes: &'a [Route], interface: &'a str) -> impl Iterator<Item = I
         let address = prefix.hosts().next_back()?;
         let others = routes.iter().filter(|other| other.table == route.table);
         let mut others = others.filter_map(|other| destination(&other.dst));
-        let is_shadowed =
-            others.any(|other| other.contains(&address) && other.prefix_len() > prefix.prefix_len());
+        let is_shadowed = others
+            .any(|other| other.contains(&address) && other.prefix_len() > prefix.prefix_len());
         (!is_shadowed).then_some(address)
     };
-    routes.iter().filter(is_ours).filter_map(probe).take(PROBES_MAX)
+    routes
+        .iter()
+        .filter(is_ours)
+        .filter_map(probe)
+        .take(PROBES_MAX)
 }
 
 /// Asks the kernel for the route to an address. Our table has no effect if an earlier rule selects another one.
 fn diverted(address: IpAddr, interface: &str) -> Option<Outcome> {
-    let answer =
-        subprocess::run("ip", &["-j", "route", "get", &address.to_string()]).and_then(|text| parse(&text));
+    let answer = subprocess::run("ip", &["-j", "route", "get", &address.to_string()])
+        .and_then(|text| parse(&text));
     let route: Option<Route> = answer.ok().and_then(|mut routes| routes.pop());
-    let dev = route.and_then(|route| route.dev).unwrap_or_else(|| "nowhere".to_owned());
+    let dev = route
+        .and_then(|route| route.dev)
+        .unwrap_or_else(|| "nowhere".to_owned());
     (dev != interface && dev != "lo").then(|| {
         Outcome::failed(
             format!("{address} is routed to {dev} instead of {interface}, because a rule of another program comes first"),
@@ -111,36 +122,53 @@ fn judge(routes: &[Route], rules: &[Rule], ours: &[IpNet], interface: &str) -> O
         // If this machine is attached to a network with the same addresses, the daemon reports that and adds a `throw`
         // route, which leaves these addresses to other tables.
         let leads = |route: &&Route| {
-            let is_way = route.dev.as_deref() == Some(interface) || route.kind.as_deref() == Some("throw");
+            let is_way =
+                route.dev.as_deref() == Some(interface) || route.kind.as_deref() == Some("throw");
             is_way && destination(&route.dst).is_some_and(|to| to.contains(prefix))
         };
         let is_ipv6 = prefix.addr().is_ipv6();
         let looks_there = |table: &String| {
-            rules.iter().any(|rule| rule.is_ipv6 == is_ipv6 && rule.table.as_ref() == Some(table))
+            rules
+                .iter()
+                .any(|rule| rule.is_ipv6 == is_ipv6 && rule.table.as_ref() == Some(table))
         };
         let restart = "restart the daemon, which sets it, and stop other programs from removing it";
         match routes.iter().find(leads).map(|route| &route.table) {
-            None => {
-                found.push(Outcome::failed(format!("there is no route for {prefix} to {interface}"), restart))
-            }
+            None => found.push(Outcome::failed(
+                format!("there is no route for {prefix} to {interface}"),
+                restart,
+            )),
             Some(Some(table)) if !looks_there(table) => found.push(Outcome::failed(
                 format!("no rule selects table {table}, which contains the route for {prefix}"),
                 restart,
             )),
             Some(_) => {}
         }
-        found.extend(routes.iter().filter_map(|route| clash(route, *prefix, interface)));
+        found.extend(
+            routes
+                .iter()
+                .filter_map(|route| clash(route, *prefix, interface)),
+        );
     }
     Outcome::worst(found, || {
-        let ours = ours.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
-        Outcome::ok(format!("{ours} are routed to {interface}, and no other route conflicts"))
+        let ours = ours
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(" and ");
+        Outcome::ok(format!(
+            "{ours} are routed to {interface}, and no other route conflicts"
+        ))
     })
 }
 
 fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
     let to = destination(&route.dst)?;
     let dev = route.dev.as_deref().unwrap_or("nowhere");
-    let is_local = matches!(route.kind.as_deref(), Some("local" | "broadcast" | "multicast" | "anycast"));
+    let is_local = matches!(
+        route.kind.as_deref(),
+        Some("local" | "broadcast" | "multicast" | "anycast")
+    );
     // `unreachable` and `throw` routes belong to our own table, where the routes into the interface take precedence.
     if matches!(route.kind.as_deref(), Some("unreachable" | "throw"))
         || dev == interface
@@ -169,7 +197,9 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
 
 /// Parses a prefix, or a single address as a prefix.
 fn destination(text: &str) -> Option<IpNet> {
-    text.parse().ok().or_else(|| text.parse().ok().map(|address: IpAddr| address.into()))
+    text.parse()
+        .ok()
+        .or_else(|| text.parse().ok().map(|address: IpAddr| address.into()))
 }
 
 #[cfg(test)]
@@ -193,17 +223,31 @@ mod tests {
         for dst in ["10.77.0.0/16", "10.77.4.0/24", "10.77.0.9"] {
             let outcome = judged(&format!(r#",{{"dst":"{dst}","dev":"wlan0","flags":[]}}"#));
             assert_eq!(outcome.word(), "failed", "{dst}");
-            assert!(outcome.reason().contains(dst) && outcome.reason().contains("wlan0"), "{outcome:?}");
+            assert!(
+                outcome.reason().contains(dst) && outcome.reason().contains("wlan0"),
+                "{outcome:?}"
+            );
         }
         let wide = judged(r#",{"dst":"10.0.0.0/8","dev":"tun0","flags":[]}"#);
         assert_eq!(wide.word(), "warning", "{wide:?}");
-        assert_eq!(judged(r#",{"dst":"10.78.0.0/16","dev":"tun0","flags":[]}"#).word(), "ok");
+        assert_eq!(
+            judged(r#",{"dst":"10.78.0.0/16","dev":"tun0","flags":[]}"#).word(),
+            "ok"
+        );
     }
 
     #[test]
     fn a_missing_route_is_reported() {
-        let outcome = judge(&parse("").unwrap(), &[], &["fd12::/48".parse().unwrap()], "hm-home");
-        assert!(outcome.word() == "failed" && outcome.reason().contains("fd12::/48"), "{outcome:?}");
+        let outcome = judge(
+            &parse("").unwrap(),
+            &[],
+            &["fd12::/48".parse().unwrap()],
+            "hm-home",
+        );
+        assert!(
+            outcome.word() == "failed" && outcome.reason().contains("fd12::/48"),
+            "{outcome:?}"
+        );
         assert!(parse::<Route>("no JSON").is_err());
     }
 
@@ -214,11 +258,19 @@ mod tests {
         let judged = |rules: &str| {
             let routes = parse(routes).unwrap();
             let rules = parse(rules).unwrap();
-            judge(&routes, &rules, &["10.77.0.0/16".parse().unwrap()], "hm-home")
+            judge(
+                &routes,
+                &rules,
+                &["10.77.0.0/16".parse().unwrap()],
+                "hm-home",
+            )
         };
         let ours = r#"{"priority":30000,"not":null,"src":"all","fwmark":"0x484d","table":"1212"}"#;
         assert_eq!(judged(&format!("[{ours}]")).word(), "ok");
         let missed = judged(r#"[{"priority":32766,"src":"all","table":"main"}]"#);
-        assert!(missed.word() == "failed" && missed.reason().contains("1212"), "{missed:?}");
+        assert!(
+            missed.word() == "failed" && missed.reason().contains("1212"),
+            "{missed:?}"
+        );
     }
 }

@@ -45,18 +45,33 @@ impl Findings {
     /// One problem for each kind of traffic that is needed and dropped.
     #[must_use]
     pub fn problems(&self, audience: Audience) -> Vec<Problem> {
-        self.urgent_groups(audience).iter().map(|group| Blockade::new(group).into()).collect()
+        self.urgent_groups(audience)
+            .iter()
+            .map(|group| Blockade::new(group).into())
+            .collect()
     }
 
     /// The same for `doctor`, which also mentions dropped traffic that is not needed.
     #[must_use]
     pub fn outcome(&self, audience: Audience) -> Outcome {
-        let urgent = self.urgent_groups(Audience { expects_clients: true, ..audience });
-        let is_server_only =
-            |it: &&Obstacle| matches!(it.urgency, Urgency::IfServer | Urgency::IfExpected | Urgency::Never);
-        let severity =
-            if urgent.iter().flatten().all(is_server_only) { Outcome::Warning } else { Outcome::Failed };
-        let outcomes = urgent.iter().map(|group| severity(Blockade::new(group).trouble()));
+        let urgent = self.urgent_groups(Audience {
+            expects_clients: true,
+            ..audience
+        });
+        let is_server_only = |it: &&Obstacle| {
+            matches!(
+                it.urgency,
+                Urgency::IfServer | Urgency::IfExpected | Urgency::Never
+            )
+        };
+        let severity = if urgent.iter().flatten().all(is_server_only) {
+            Outcome::Warning
+        } else {
+            Outcome::Failed
+        };
+        let outcomes = urgent
+            .iter()
+            .map(|group| severity(Blockade::new(group).trouble()));
         Outcome::worst(outcomes.collect(), || {
             if let Some(why) = self.unread.first() {
                 return Outcome::skipped(format!("cannot read the rules: {why}"));
@@ -65,7 +80,9 @@ impl Findings {
                 return Outcome::ok("no rule is known to drop our packets");
             }
             let closed = distinct(self.obstacles.iter().map(|it| it.target.as_str())).join(", ");
-            Outcome::ok(format!("at least partly closed, which this node can do without: {closed}"))
+            Outcome::ok(format!(
+                "at least partly closed, which this node can do without: {closed}"
+            ))
         })
     }
 
@@ -85,7 +102,12 @@ impl Findings {
         }
         kinds
             .into_iter()
-            .map(|kind| self.obstacles.iter().filter(|it| it.traffic == kind).collect())
+            .map(|kind| {
+                self.obstacles
+                    .iter()
+                    .filter(|it| it.traffic == kind)
+                    .collect()
+            })
             .collect()
     }
 }
@@ -121,7 +143,10 @@ impl Blockade {
 
     fn trouble(&self) -> Trouble {
         Trouble {
-            reason: format!("the firewall {}", firewall_reason(self.traffic, &self.target, &self.culprit)),
+            reason: format!(
+                "the firewall {}",
+                firewall_reason(self.traffic, &self.target, &self.culprit)
+            ),
             to_do: firewall_remedy(&self.commands, self.is_permanent, self.is_optional),
         }
     }
@@ -129,8 +154,22 @@ impl Blockade {
 
 impl From<Blockade> for Problem {
     fn from(blockade: Blockade) -> Self {
-        let Blockade { traffic, target, culprit, commands, is_permanent, is_optional } = blockade;
-        Self::FirewallDrops { traffic, target, culprit, commands, is_permanent, is_optional }
+        let Blockade {
+            traffic,
+            target,
+            culprit,
+            commands,
+            is_permanent,
+            is_optional,
+        } = blockade;
+        Self::FirewallDrops {
+            traffic,
+            target,
+            culprit,
+            commands,
+            is_permanent,
+            is_optional,
+        }
     }
 }
 

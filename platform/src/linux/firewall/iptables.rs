@@ -53,7 +53,11 @@ pub(super) fn parse(text: &str, program: &str, family: Family) -> Vec<Chain> {
                     table: Table::Iptables(program.to_owned()),
                     name: name.to_owned(),
                     family: family.table().to_owned(),
-                    hook: if BUILTIN_CHAINS.contains(&name) { name.to_lowercase() } else { String::new() },
+                    hook: if BUILTIN_CHAINS.contains(&name) {
+                        name.to_lowercase()
+                    } else {
+                        String::new()
+                    },
                     drops_by_policy: policy == "DROP",
                     rules: vec![],
                 };
@@ -62,7 +66,10 @@ pub(super) fn parse(text: &str, program: &str, family: Family) -> Vec<Chain> {
             ["-A", name, ref options @ ..] => {
                 let statements = statements(options, family, |target| chains.contains_key(target));
                 if let Some(Chain { rules, .. }) = chains.get_mut(name) {
-                    rules.push(Rule { number: rules.len() as u64 + 1, statements });
+                    rules.push(Rule {
+                        number: rules.len() as u64 + 1,
+                        statements,
+                    });
                 }
             }
             _ => {}
@@ -94,14 +101,20 @@ fn statements(words: &[&str], family: Family, is_chain: impl Fn(&str) -> bool) -
                 continue;
             }
             ("-m" | "--comment", _) => continue,
-            ("-j", "ACCEPT" | "DROP" | "REJECT" | "RETURN") => json!({ argument.to_lowercase(): null }),
+            ("-j", "ACCEPT" | "DROP" | "REJECT" | "RETURN") => {
+                json!({ argument.to_lowercase(): null })
+            }
             ("-j", "QUEUE" | "NFQUEUE" | "SYNPROXY") => json!({ "queue": null }),
             ("-j", target) if is_chain(target) => json!({ "jump": { "target": target } }),
             ("-g", target) => json!({ "goto": { "target": target } }),
             // Other targets, such as LOG, decide nothing.
             ("-j", _) => return vec![],
             _ => {
-                let op = if std::mem::take(&mut is_negated) { "!=" } else { "==" };
+                let op = if std::mem::take(&mut is_negated) {
+                    "!="
+                } else {
+                    "=="
+                };
                 let (left, right) = operands(option, family).unwrap_or_default();
                 statements.push(json!({ "match": { "op": op, "left": left, "right": right } }));
                 continue;
@@ -130,7 +143,10 @@ fn operands(option: &[&str], family: Family) -> Option<(Value, Value)> {
         ["--sport" | "--sports", list] => (header("th", "sport"), ports(list)),
         ["--dport" | "--dports", list] => (header("th", "dport"), ports(list)),
         ["--state" | "--ctstate", list] => (json!({ "ct": { "key": "state" } }), names(list)),
-        ["--dst-type", list] => (json!({ "fib": { "result": "type", "flags": ["daddr"] } }), names(list)),
+        ["--dst-type", list] => (
+            json!({ "fib": { "result": "type", "flags": ["daddr"] } }),
+            names(list),
+        ),
         ["--pkt-type", name] => (meta("pkttype"), names(name)),
         ["--mark", masked] => (meta("mark"), number(masked.split('/').next()?)),
         _ => return None,
@@ -146,6 +162,8 @@ fn port(text: &str) -> Value {
 
 /// A decimal or hexadecimal number, or else the text itself.
 fn number(text: &str) -> Value {
-    let parsed = text.strip_prefix("0x").map_or(text.parse(), |digits| u64::from_str_radix(digits, 16));
+    let parsed = text
+        .strip_prefix("0x")
+        .map_or(text.parse(), |digits| u64::from_str_radix(digits, 16));
     parsed.map_or_else(|_| text.into(), Value::from)
 }

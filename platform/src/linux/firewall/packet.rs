@@ -83,7 +83,11 @@ impl<'a> Packet<'a> {
 
     /// The field of the header that contains [`Self::port`].
     pub(super) fn port_field(&self) -> &'static str {
-        if self.direction == Direction::Output { "sport" } else { "dport" }
+        if self.direction == Direction::Output {
+            "sport"
+        } else {
+            "dport"
+        }
     }
 
     /// Our port or the mesh interface, for use in a sentence.
@@ -99,7 +103,11 @@ impl Family {
     pub(super) const ALL: [Self; 2] = [Self::V4, Self::V6];
 
     pub(super) fn of(prefix: IpNet) -> Self {
-        if prefix.addr().is_ipv4() { Self::V4 } else { Self::V6 }
+        if prefix.addr().is_ipv4() {
+            Self::V4
+        } else {
+            Self::V6
+        }
     }
 
     /// The name of this address family in nftables.
@@ -143,7 +151,9 @@ pub(super) fn fit(condition: &Value, packet: &Packet<'_>) -> Fit {
     if is_foreign(left, packet) {
         return Fit::No;
     }
-    let fits = values(condition).iter().map(|value| equals(left, value, packet).unwrap_or(Fit::Unknown));
+    let fits = values(condition)
+        .iter()
+        .map(|value| equals(left, value, packet).unwrap_or(Fit::Unknown));
     match (text_of(condition, "op"), fits.max().unwrap_or(Fit::No)) {
         ("==" | "in", fit) => fit,
         ("!=", Fit::Yes) => Fit::No,
@@ -156,10 +166,12 @@ pub(super) fn fit(condition: &Value, packet: &Packet<'_>) -> Fit {
 pub(super) fn is_specific(condition: &Value, packet: &Packet<'_>) -> bool {
     let names = |value: &Value| match (property(&condition["left"]), packet.range) {
         (field, None) => field == packet.port_field() && port(value, packet.port) == Some(Fit::Yes),
-        ("iifname" | "iif" | "oifname" | "oif", _) => {
-            value.as_str().is_some_and(|pattern| is_named(packet.mesh, pattern))
+        ("iifname" | "iif" | "oifname" | "oif", _) => value
+            .as_str()
+            .is_some_and(|pattern| is_named(packet.mesh, pattern)),
+        ("saddr" | "daddr", Some(range)) => {
+            prefix(value).is_some_and(|prefix| range.contains(&prefix))
         }
-        ("saddr" | "daddr", Some(range)) => prefix(value).is_some_and(|prefix| range.contains(&prefix)),
         _ => false,
     };
     text_of(condition, "op") != "!=" && values(condition).iter().any(names)
@@ -189,8 +201,16 @@ fn property(left: &Value) -> &str {
     if left["&"][0]["meta"]["key"] == "mark" {
         return "mark";
     }
-    let names = [&left["meta"]["key"], &left["ct"]["key"], &left["payload"]["field"], &left["fib"]["result"]];
-    names.into_iter().find_map(Value::as_str).unwrap_or_default()
+    let names = [
+        &left["meta"]["key"],
+        &left["ct"]["key"],
+        &left["payload"]["field"],
+        &left["fib"]["result"],
+    ];
+    names
+        .into_iter()
+        .find_map(Value::as_str)
+        .unwrap_or_default()
 }
 
 /// Here and below, `None` means that the property or the form of the value is unknown.
@@ -200,20 +220,34 @@ fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Option<Fit> {
         "state" | "status" if value == "dnat" => Some(packet.is_translated.into()),
         "state" => is(if packet.is_new { "new" } else { "established" }),
         "l4proto" | "protocol" | "nexthdr" if left["meta"]["key"] != "protocol" => {
-            let number = if packet.protocol == Protocol::Tcp { 6 } else { 17 };
+            let number = if packet.protocol == Protocol::Tcp {
+                6
+            } else {
+                17
+            };
             is(packet.protocol_name()).or_else(|| Some((value.as_u64()? == number).into()))
         }
         "protocol" => is(packet.family.table()),
-        "nfproto" => is(if packet.family == Family::V4 { "ipv4" } else { "ipv6" }),
+        "nfproto" => is(if packet.family == Family::V4 {
+            "ipv4"
+        } else {
+            "ipv6"
+        }),
         "iifname" | "iif" => Some(interface(value.as_str()?, packet.arrives, packet)),
-        "oifname" | "oif" if left["fib"].is_null() => Some(interface(value.as_str()?, packet.leaves, packet)),
+        "oifname" | "oif" if left["fib"].is_null() => {
+            Some(interface(value.as_str()?, packet.leaves, packet))
+        }
         "saddr" => address(value, packet.source),
         "daddr" => address(value, packet.destination),
-        field @ ("sport" | "dport") => port(value, packet.port.filter(|_| field == packet.port_field())),
+        field @ ("sport" | "dport") => {
+            port(value, packet.port.filter(|_| field == packet.port_field()))
+        }
         "type" | "pkttype" if matches!(value.as_str()?, "broadcast" | "multicast" | "anycast") => {
             Some(Fit::No)
         }
-        "type" if left["fib"]["flags"][0] == "daddr" && packet.direction == Direction::Input => is("local"),
+        "type" if left["fib"]["flags"][0] == "daddr" && packet.direction == Direction::Input => {
+            is("local")
+        }
         // Other programs mark their own packets.
         "mark" if *value != MARK && *value != 0 => Some(Fit::Rarely),
         _ => None,
@@ -233,7 +267,11 @@ fn interface(pattern: &str, own: Option<&str>, packet: &Packet<'_>) -> Fit {
 }
 
 fn is_named(interface: &str, pattern: &str) -> bool {
-    pattern.strip_suffix('*').map_or(interface == pattern, |beginning| interface.starts_with(beginning))
+    pattern
+        .strip_suffix('*')
+        .map_or(interface == pattern, |beginning| {
+            interface.starts_with(beginning)
+        })
 }
 
 fn address(value: &Value, own: Option<IpNet>) -> Option<Fit> {
@@ -249,14 +287,19 @@ fn address(value: &Value, own: Option<IpNet>) -> Option<Fit> {
 
 fn prefix(value: &Value) -> Option<IpNet> {
     if let Some(text) = value.as_str() {
-        return text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+        return text
+            .parse()
+            .ok()
+            .or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
     }
     let address = text_of(&value["prefix"], "addr").parse().ok()?;
     IpNet::new(address, value["prefix"]["len"].as_u64()?.try_into().ok()?).ok()
 }
 
 fn port(value: &Value, own: Option<u16>) -> Option<Fit> {
-    let Some(own) = own.map(u64::from) else { return Some(Fit::Rarely) };
+    let Some(own) = own.map(u64::from) else {
+        return Some(Fit::Rarely);
+    };
     if let Some([low, high]) = value["range"].as_array().map(Vec::as_slice) {
         return Some((low.as_u64()?..=high.as_u64()?).contains(&own).into());
     }

@@ -22,18 +22,29 @@ pub(super) struct Remedy {
 }
 
 pub(super) fn remedy(denial: &Denial<'_>, packet: &Packet<'_>) -> Remedy {
-    ufw(denial, packet).or_else(|| firewalld(denial, packet)).unwrap_or_else(|| plain(denial, packet))
+    ufw(denial, packet)
+        .or_else(|| firewalld(denial, packet))
+        .unwrap_or_else(|| plain(denial, packet))
 }
 
 /// The rules of ufw help only if the packet reaches them, which other programs' rules may prevent.
 fn ufw(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
-    let is_of_user = |chain: &str| chain.starts_with("ufw-user-") || chain.starts_with("ufw6-user-");
+    let is_of_user =
+        |chain: &str| chain.starts_with("ufw-user-") || chain.starts_with("ufw6-user-");
     if !denial.trail.iter().any(|chain| is_of_user(chain)) {
         return None;
     }
-    let route = if packet.direction == Direction::Forward { "route " } else { "" };
+    let route = if packet.direction == Direction::Forward {
+        "route "
+    } else {
+        ""
+    };
     // ufw replaces a rule for the same traffic, and appends all others.
-    let place = if is_of_user(&denial.chain.name) && !denial.is_specific { "prepend " } else { "" };
+    let place = if is_of_user(&denial.chain.name) && !denial.is_specific {
+        "prepend "
+    } else {
+        ""
+    };
     let mesh = packet.mesh;
     let protocol = packet.protocol_name();
     let traffic = match (mesh_side(packet), packet.port) {
@@ -43,24 +54,36 @@ fn ufw(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
         (None, port) => format!("out from any port {} proto {protocol}", port?),
     };
     let command = format!("ufw {route}{place}allow {traffic}");
-    Some(Remedy { culprit: "ufw".to_owned(), command, finish: None, is_permanent: true })
+    Some(Remedy {
+        culprit: "ufw".to_owned(),
+        command,
+        finish: None,
+        is_permanent: true,
+    })
 }
 
 /// Opens a port in the zone that the packet has entered, or makes the mesh interface trusted, which also permits
 /// forwarding.
 fn firewalld(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     let is_firewalld = denial.base.table == Table::Nftables("inet firewalld".to_owned())
-        || denial.trail.iter().any(|chain| matches!(*chain, "INPUT_direct" | "FORWARD_direct"));
+        || denial
+            .trail
+            .iter()
+            .any(|chain| matches!(*chain, "INPUT_direct" | "FORWARD_direct"));
     if !is_firewalld || packet.direction == Direction::Output {
         return None;
     }
     // A port in a zone is open on all of its interfaces, which is too much for traffic of the mesh.
     let change = match packet.port.filter(|_| packet.range.is_none()) {
         Some(port) => {
-            let chains = denial.trail.iter().map(|chain| chain.trim_start_matches("filter_"));
+            let chains = denial
+                .trail
+                .iter()
+                .map(|chain| chain.trim_start_matches("filter_"));
             let mut zones = chains.filter_map(|chain| chain.strip_prefix("IN_"));
-            let zone =
-                zones.find(|zone| !zone.starts_with("policy_") && !zone.starts_with("allow-host-ipv6"))?;
+            let zone = zones.find(|zone| {
+                !zone.starts_with("policy_") && !zone.starts_with("allow-host-ipv6")
+            })?;
             format!("--zone={zone} --add-port={port}/{}", packet.protocol_name())
         }
         None => format!("--zone=trusted --change-interface={}", packet.mesh),
@@ -75,26 +98,48 @@ fn firewalld(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
 
 /// Inserts a rule before all others.
 fn plain(denial: &Denial<'_>, packet: &Packet<'_>) -> Remedy {
-    let Denial { base, chain, rule, .. } = denial;
+    let Denial {
+        base, chain, rule, ..
+    } = denial;
     let side = mesh_side(packet).map(|side| &side[..1]);
     let mesh = packet.mesh;
     let protocol = packet.protocol_name();
     let field = packet.port_field();
     let (place, command) = match &base.table {
         Table::Nftables(table) => {
-            let interface = side.map(|side| format!("{side}ifname {mesh} ")).unwrap_or_default();
-            let port = packet.port.map(|port| format!("{protocol} {field} {port} ")).unwrap_or_default();
+            let interface = side
+                .map(|side| format!("{side}ifname {mesh} "))
+                .unwrap_or_default();
+            let port = packet
+                .port
+                .map(|port| format!("{protocol} {field} {port} "))
+                .unwrap_or_default();
             (
                 format!("table {table}"),
-                format!("nft insert rule {table} {} {interface}{port}accept", base.name),
+                format!(
+                    "nft insert rule {table} {} {interface}{port}accept",
+                    base.name
+                ),
             )
         }
         Table::Iptables(program) => {
             // Docker moves its own rules to the top of FORWARD whenever it starts.
-            let name = if denial.trail.contains(&DOCKER_CHAIN) { DOCKER_CHAIN } else { &base.name };
-            let interface = side.map(|side| format!("-{side} {mesh} ")).unwrap_or_default();
-            let port = packet.port.map(|port| format!("-p {protocol} --{field} {port} ")).unwrap_or_default();
-            (program.clone(), format!("{program} -I {name} {interface}{port}-j ACCEPT"))
+            let name = if denial.trail.contains(&DOCKER_CHAIN) {
+                DOCKER_CHAIN
+            } else {
+                &base.name
+            };
+            let interface = side
+                .map(|side| format!("-{side} {mesh} "))
+                .unwrap_or_default();
+            let port = packet
+                .port
+                .map(|port| format!("-p {protocol} --{field} {port} "))
+                .unwrap_or_default();
+            (
+                program.clone(),
+                format!("{program} -I {name} {interface}{port}-j ACCEPT"),
+            )
         }
     };
     let rule = rule.map_or("the policy".to_owned(), |number| format!("rule {number}"));
@@ -108,5 +153,11 @@ fn plain(denial: &Denial<'_>, packet: &Packet<'_>) -> Remedy {
 
 /// Whether the packet comes `in` or goes `out` through the mesh interface, if it does either.
 fn mesh_side(packet: &Packet<'_>) -> Option<&'static str> {
-    packet.range.map(|_| if packet.arrives == Some(packet.mesh) { "in" } else { "out" })
+    packet.range.map(|_| {
+        if packet.arrives == Some(packet.mesh) {
+            "in"
+        } else {
+            "out"
+        }
+    })
 }

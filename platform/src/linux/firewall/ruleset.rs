@@ -80,37 +80,60 @@ impl Ruleset {
     }
 
     pub(super) fn add(&mut self, chains: impl IntoIterator<Item = Chain>) {
-        self.chains.extend(chains.into_iter().map(|it| ((it.table.clone(), it.name.clone()), it)));
+        self.chains.extend(
+            chains
+                .into_iter()
+                .map(|it| ((it.table.clone(), it.name.clone()), it)),
+        );
     }
 
     /// Adds the items in the output of `nft --json list ruleset`. `sets` replace the references to them.
     pub(super) fn add_nftables(&mut self, items: &[Value], sets: &[Value]) {
         let chains = items.iter().filter_map(|item| item.get("chain"));
         // Tables for NAT can be huge, and no walk enters them.
-        let walked: BTreeSet<Table> =
-            chains.clone().filter(|json| is_foreign_filter(json)).map(table).collect();
-        self.add(chains.filter(|json| walked.contains(&table(json))).map(|json| Chain {
-            table: table(json),
-            name: text_of(json, "name").to_owned(),
-            family: text_of(json, "family").to_owned(),
-            hook: text_of(json, "hook").to_owned(),
-            drops_by_policy: json["policy"] == "drop",
-            rules: vec![],
-        }));
+        let walked: BTreeSet<Table> = chains
+            .clone()
+            .filter(|json| is_foreign_filter(json))
+            .map(table)
+            .collect();
+        self.add(
+            chains
+                .filter(|json| walked.contains(&table(json)))
+                .map(|json| Chain {
+                    table: table(json),
+                    name: text_of(json, "name").to_owned(),
+                    family: text_of(json, "family").to_owned(),
+                    hook: text_of(json, "hook").to_owned(),
+                    drops_by_policy: json["policy"] == "drop",
+                    rules: vec![],
+                }),
+        );
         for rule in items.iter().filter_map(|item| item.get("rule")) {
             let key = (table(rule), text_of(rule, "chain").to_owned());
-            let Some(chain) = self.chains.get_mut(&key) else { continue };
+            let Some(chain) = self.chains.get_mut(&key) else {
+                continue;
+            };
             let mut statements = rule["expr"].as_array().cloned().unwrap_or_default();
-            for right in statements.iter_mut().filter_map(|statement| statement.pointer_mut("/match/right")) {
-                let Some(name) = right.as_str().and_then(|text| text.strip_prefix('@')) else { continue };
-                if let Some(set) = sets.iter().find(|set| set["name"] == name && table(set) == chain.table) {
+            for right in statements
+                .iter_mut()
+                .filter_map(|statement| statement.pointer_mut("/match/right"))
+            {
+                let Some(name) = right.as_str().and_then(|text| text.strip_prefix('@')) else {
+                    continue;
+                };
+                if let Some(set) = sets
+                    .iter()
+                    .find(|set| set["name"] == name && table(set) == chain.table)
+                {
                     *right = set.get("elem").cloned().unwrap_or_else(|| json!([]));
                 }
             }
             let number = rule["handle"].as_u64().unwrap_or(0);
-            chain
-                .rules
-                .extend(expand_map(statements).into_iter().map(|statements| Rule { number, statements }));
+            chain.rules.extend(
+                expand_map(statements)
+                    .into_iter()
+                    .map(|statements| Rule { number, statements }),
+            );
         }
     }
 
@@ -118,9 +141,14 @@ impl Ruleset {
         self.chains.get(&(table.clone(), name.to_owned()))
     }
 
-    pub(super) fn base_chains(&self, family: Family, direction: Direction) -> impl Iterator<Item = &Chain> {
+    pub(super) fn base_chains(
+        &self,
+        family: Family,
+        direction: Direction,
+    ) -> impl Iterator<Item = &Chain> {
         self.chains.values().filter(move |chain| {
-            chain.hook == direction.hook() && (chain.family == "inet" || chain.family == family.table())
+            chain.hook == direction.hook()
+                && (chain.family == "inet" || chain.family == family.table())
         })
     }
 }
@@ -136,8 +164,8 @@ fn is_foreign_filter(chain: &Value) -> bool {
 /// Runs `nft`, and returns the items that it lists.
 fn nft(arguments: &[&str]) -> Result<Vec<Value>, String> {
     let text = subprocess::run("nft", &[&["--json"], arguments].concat())?;
-    let mut json: BTreeMap<String, Vec<Value>> =
-        serde_json::from_str(&text).map_err(|error| format!("cannot parse the output of nft: {error}"))?;
+    let mut json: BTreeMap<String, Vec<Value>> = serde_json::from_str(&text)
+        .map_err(|error| format!("cannot parse the output of nft: {error}"))?;
     Ok(json.remove("nftables").unwrap_or_default())
 }
 
@@ -150,22 +178,34 @@ fn named_sets(items: &[Value]) -> Vec<Value> {
     });
     let read = |set: &Value| {
         let [family, table, name] = ["family", "table", "name"].map(|key| text_of(set, key));
-        nft(&["list", "set", family, table, name]).ok()?.iter().find_map(|item| item.get("set").cloned())
+        nft(&["list", "set", family, table, name])
+            .ok()?
+            .iter()
+            .find_map(|item| item.get("set").cloned())
     };
     wanted.take(SETS_MAX).filter_map(read).collect()
 }
 
 /// Turns a rule that ends with a literal verdict map into one rule for each entry.
 fn expand_map(statements: Vec<Value>) -> Vec<Vec<Value>> {
-    let Some((last, before)) = statements.split_last() else { return vec![] };
-    let Some(entries) = last["vmap"]["data"]["set"].as_array() else { return vec![statements] };
+    let Some((last, before)) = statements.split_last() else {
+        return vec![];
+    };
+    let Some(entries) = last["vmap"]["data"]["set"].as_array() else {
+        return vec![statements];
+    };
     let rule = |entry: &Value| {
-        let condition = json!({ "match": { "op": "==", "left": last["vmap"]["key"], "right": entry[0] } });
+        let condition =
+            json!({ "match": { "op": "==", "left": last["vmap"]["key"], "right": entry[0] } });
         [before, &[condition, entry[1].clone()]].concat()
     };
     entries.iter().map(rule).collect()
 }
 
 fn table(json: &Value) -> Table {
-    Table::Nftables(format!("{} {}", text_of(json, "family"), text_of(json, "table")))
+    Table::Nftables(format!(
+        "{} {}",
+        text_of(json, "family"),
+        text_of(json, "table")
+    ))
 }

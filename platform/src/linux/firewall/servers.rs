@@ -30,7 +30,11 @@ pub(super) fn list(needs: &Needs) -> BTreeSet<SocketAddr> {
         ![LLMNR_PORT, SPEEDTEST_PORT].contains(&server.port())
             && needs.ranges.iter().any(|range| listens_in(*server, *range))
     };
-    servers.into_iter().filter(is_for_members).take(SERVERS_MAX).collect()
+    servers
+        .into_iter()
+        .filter(is_for_members)
+        .take(SERVERS_MAX)
+        .collect()
 }
 
 /// Whether a server accepts connections to this machine's address in `range`.

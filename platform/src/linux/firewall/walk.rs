@@ -65,13 +65,28 @@ struct Walk<'a, 'p> {
 pub(super) fn denials<'a>(ruleset: &'a Ruleset, packet: &Packet<'_>) -> Vec<Denial<'a>> {
     let mut found = vec![];
     for base in ruleset.base_chains(packet.family, packet.direction) {
-        let mut walk = Walk { ruleset, packet, steps: 0, trail: vec![] };
+        let mut walk = Walk {
+            ruleset,
+            packet,
+            steps: 0,
+            trail: vec![],
+        };
         let (chain, rule, is_specific) = match walk.follow(base, Conditions::default()) {
-            Some(Verdict::Drop { chain, rule, is_specific }) => (chain, Some(rule), is_specific),
+            Some(Verdict::Drop {
+                chain,
+                rule,
+                is_specific,
+            }) => (chain, Some(rule), is_specific),
             Some(Verdict::Return) | None if base.drops_by_policy => (base, None, false),
             Some(Verdict::Accept | Verdict::Return) | None => continue,
         };
-        found.push(Denial { base, chain, rule, is_specific, trail: walk.trail });
+        found.push(Denial {
+            base,
+            chain,
+            rule,
+            is_specific,
+            trail: walk.trail,
+        });
     }
     found
 }
@@ -87,7 +102,12 @@ impl<'a> Walk<'a, '_> {
         })
     }
 
-    fn rule(&mut self, chain: &'a Chain, rule: &Rule, mut conditions: Conditions) -> Option<Verdict<'a>> {
+    fn rule(
+        &mut self,
+        chain: &'a Chain,
+        rule: &Rule,
+        mut conditions: Conditions,
+    ) -> Option<Verdict<'a>> {
         let mut is_certain = true;
         for statement in &rule.statements {
             let is = |key: &str| statement.get(key).is_some();
@@ -103,7 +123,11 @@ impl<'a> Walk<'a, '_> {
             } else if is("jump") || is("goto") {
                 self.jump(chain, statement, conditions)?
             } else if is("drop") || is("reject") {
-                Verdict::Drop { chain, rule: rule.number, is_specific: conditions.are_specific }
+                Verdict::Drop {
+                    chain,
+                    rule: rule.number,
+                    is_specific: conditions.are_specific,
+                }
             } else if !["accept", "return", "vmap", "queue"].into_iter().any(is) {
                 // A rate limit or an iptables extension may or may not match this packet.
                 is_certain &= HARMLESS.into_iter().any(is);
@@ -124,14 +148,27 @@ impl<'a> Walk<'a, '_> {
         None
     }
 
-    fn jump(&mut self, from: &Chain, statement: &Value, conditions: Conditions) -> Option<Verdict<'a>> {
+    fn jump(
+        &mut self,
+        from: &Chain,
+        statement: &Value,
+        conditions: Conditions,
+    ) -> Option<Verdict<'a>> {
         let is_final = statement.get("goto").is_some();
         let target = text_of(&statement[if is_final { "goto" } else { "jump" }], "target");
-        let Some(to) = self.ruleset.chain(&from.table, target) else { return Some(Verdict::Accept) };
+        let Some(to) = self.ruleset.chain(&from.table, target) else {
+            return Some(Verdict::Accept);
+        };
         if !conditions.are_rare {
             self.trail.push(&to.name);
         }
-        let verdict = self.follow(to, Conditions { depth: conditions.depth + 1, ..conditions });
+        let verdict = self.follow(
+            to,
+            Conditions {
+                depth: conditions.depth + 1,
+                ..conditions
+            },
+        );
         let verdict = verdict.filter(|verdict| !matches!(verdict, Verdict::Return));
         verdict.or((is_final && !conditions.are_rare).then_some(Verdict::Return))
     }

@@ -32,10 +32,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// # Errors
 /// If the routes cannot be read.
 pub fn inspect(needs: &Needs) -> io::Result<Findings> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let egress = runtime.block_on(egress(needs))?;
-    Ok(Inspection { needs, egress: &egress, servers: &servers::list(needs), ruleset: &Ruleset::read() }
-        .findings())
+    Ok(Inspection {
+        needs,
+        egress: &egress,
+        servers: &servers::list(needs),
+        ruleset: &Ruleset::read(),
+    }
+    .findings())
 }
 
 /// Keeps the findings up to date in a task, because listing a large ruleset takes seconds.
@@ -52,7 +59,11 @@ impl Watch {
     pub fn start(needs: Needs) -> Self {
         let (needs, needs_receiver) = watch::channel(needs);
         let (findings_sender, findings) = watch::channel(Findings::default());
-        Self { needs, findings, task: tokio::spawn(run(needs_receiver, findings_sender)) }
+        Self {
+            needs,
+            findings,
+            task: tokio::spawn(run(needs_receiver, findings_sender)),
+        }
     }
 
     /// The traffic that is checked.
@@ -86,7 +97,9 @@ impl Drop for Watch {
 async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings>) {
     let mut rule_changes = Changes::of_firewall().ok();
     let mut route_changes = Changes::of_routing().ok();
-    let Ok((mut ruleset, mut next_read)) = read().await else { return };
+    let Ok((mut ruleset, mut next_read)) = read().await else {
+        return;
+    };
     loop {
         let current = needs.borrow_and_update().clone();
         let is_router = !current.routes.is_empty();
@@ -118,7 +131,10 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
 async fn read() -> io::Result<(Arc<Ruleset>, Instant)> {
     let started = Instant::now();
     let ruleset = spawn_blocking(Ruleset::read).await?;
-    Ok((Arc::new(ruleset), started + started.elapsed() * READ_PAUSE_FACTOR))
+    Ok((
+        Arc::new(ruleset),
+        started + started.elapsed() * READ_PAUSE_FACTOR,
+    ))
 }
 
 async fn inspect_again(
@@ -128,7 +144,13 @@ async fn inspect_again(
 ) -> io::Result<Findings> {
     let egress = egress(&needs).await?;
     let inspect = move || {
-        Inspection { needs: &needs, egress: &egress, servers: &servers, ruleset: &ruleset }.findings()
+        Inspection {
+            needs: &needs,
+            egress: &egress,
+            servers: &servers,
+            ruleset: &ruleset,
+        }
+        .findings()
     };
     Ok(spawn_blocking(inspect).await?)
 }
@@ -145,12 +167,22 @@ async fn egress(needs: &Needs) -> io::Result<Egress> {
     let links = netlink.working_links(&needs.interface).await?;
     let mut egress = Egress::default();
     for family in Family::ALL {
-        let mut interfaces = netlink.interfaces_to(family.internet_host(), MARK, &links).await?;
-        egress.underlay.extend(interfaces.pop_first().map(|name| (family, name)));
+        let mut interfaces = netlink
+            .interfaces_to(family.internet_host(), MARK, &links)
+            .await?;
+        egress
+            .underlay
+            .extend(interfaces.pop_first().map(|name| (family, name)));
     }
     for &subnet in needs.routes.values() {
-        let target = if subnet.prefix_len() == 0 { Family::of(subnet).internet_host() } else { subnet };
-        egress.subnets.insert(subnet, netlink.interfaces_to(target, 0, &links).await?);
+        let target = if subnet.prefix_len() == 0 {
+            Family::of(subnet).internet_host()
+        } else {
+            subnet
+        };
+        egress
+            .subnets
+            .insert(subnet, netlink.interfaces_to(target, 0, &links).await?);
     }
     Ok(egress)
 }

@@ -37,17 +37,24 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
     // A server on a bridge, such as that of podman or libvirt, knows the names of containers and asks us for the rest.
     rules.extend(containers.iter().map(accept_destination));
     let short_names = format!("{SHORT_NAMES_LABEL}.{}", dns.zone.as_str());
-    for (zone, verdict) in
-        [(&*short_names, "goto container_other"), (dns.zone.as_str(), "goto container_own")]
-    {
-        rules.extend(zone_matches(zone).iter().map(|name| format!("meta l4proto udp {name} {verdict}")));
+    for (zone, verdict) in [
+        (&*short_names, "goto container_other"),
+        (dns.zone.as_str(), "goto container_own"),
+    ] {
+        rules.extend(
+            zone_matches(zone)
+                .iter()
+                .map(|name| format!("meta l4proto udp {name} {verdict}")),
+        );
     }
     rules.push("goto container_other".to_owned());
 
     let mut own = vec![];
     for server in &dns.servers {
         let ip = family(*server);
-        let sources = containers.iter().filter(|prefix| family(prefix.addr()) == ip);
+        let sources = containers
+            .iter()
+            .filter(|prefix| family(prefix.addr()) == ip);
         own.extend(sources.map(|source| format!("{ip} saddr {source} dnat {ip} to {server}")));
     }
     let mut other = vec![];
@@ -56,8 +63,19 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
         other.extend(plan.confined.iter().map(accept_destination));
         other.extend(LOCAL_NETWORKS.map(|networks| format!("{networks} goto container_own")));
     }
-    let queries = chain("container_queries", "nat hook prerouting priority dstnat + 10", rules);
-    Some([regular_chain("container_own", &own), regular_chain("container_other", &other), queries].concat())
+    let queries = chain(
+        "container_queries",
+        "nat hook prerouting priority dstnat + 10",
+        rules,
+    );
+    Some(
+        [
+            regular_chain("container_own", &own),
+            regular_chain("container_other", &other),
+            queries,
+        ]
+        .concat(),
+    )
 }
 
 fn accept_destination(prefix: &IpNet) -> String {

@@ -38,7 +38,9 @@ use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
 use super::nftables::{self, Baseline};
-use crate::host::{ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect};
+use crate::host::{
+    ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect,
+};
 use crate::underlay::Bridge;
 use refusal::{Feature, Refusal};
 use switch::Switch;
@@ -143,7 +145,11 @@ impl ForwardingPlan {
 
     /// The kernel switches that the plan needs.
     fn switches(&self) -> impl Iterator<Item = Switch> {
-        let serves = |is_ipv4| self.served.iter().any(|offer| offer.prefix.addr().is_ipv4() == is_ipv4);
+        let serves = |is_ipv4| {
+            self.served
+                .iter()
+                .any(|offer| offer.prefix.addr().is_ipv4() == is_ipv4)
+        };
         Switch::ALL.into_iter().filter(move |switch| match switch {
             Switch::V4 => serves(true),
             Switch::V6 => serves(false),
@@ -163,8 +169,14 @@ impl Forwarding {
 
     /// Applies the last plan, or tries again where the machine has refused it.
     pub(super) async fn enforce(&mut self, state: &dyn Journal) {
-        let Some(wanted) = self.wanted.clone() else { return };
-        self.failure = self.change_where_accepted(&wanted, state).await.err().map(|error| error.to_string());
+        let Some(wanted) = self.wanted.clone() else {
+            return;
+        };
+        self.failure = self
+            .change_where_accepted(&wanted, state)
+            .await
+            .err()
+            .map(|error| error.to_string());
         if self.failure.is_some() {
             self.applied = None;
             self.refused_switches.clear();
@@ -178,41 +190,64 @@ impl Forwarding {
     /// One problem for each part of the plan that is not in effect.
     pub(super) fn problems(&self) -> Vec<Problem> {
         if let Some(failure) = &self.failure {
-            return vec![Problem::NftablesFailed { reason: failure.to_string() }];
+            return vec![Problem::NftablesFailed {
+                reason: failure.to_string(),
+            }];
         }
 
-        let switches = self.refused_switches.iter().map(|(switch, why)| Problem::KernelSettingRefused {
-            loss: switch.loss(),
-            reason: why.to_string(),
-        });
-        switches.chain(self.refused_rules.iter().map(Refusal::problem)).collect()
+        let switches =
+            self.refused_switches
+                .iter()
+                .map(|(switch, why)| Problem::KernelSettingRefused {
+                    loss: switch.loss(),
+                    reason: why.to_string(),
+                });
+        switches
+            .chain(self.refused_rules.iter().map(Refusal::problem))
+            .collect()
     }
 
     /// The prefixes of the plan to which the machine does not forward.
     pub(super) fn refused_routes(&self) -> Vec<IpNet> {
         let is_forwarded = |offer: &AdvertisedRoute| {
-            let switch = if offer.prefix.addr().is_ipv4() { Switch::V4 } else { Switch::V6 };
-            self.applied.as_ref().is_some_and(|plan| plan.served.contains(offer))
+            let switch = if offer.prefix.addr().is_ipv4() {
+                Switch::V4
+            } else {
+                Switch::V6
+            };
+            self.applied
+                .as_ref()
+                .is_some_and(|plan| plan.served.contains(offer))
                 && !self.refused_switches.contains_key(&switch)
         };
         let offers = self.wanted.iter().flat_map(|plan| &plan.served);
-        offers.filter(|offer| !is_forwarded(offer)).map(|offer| offer.prefix).collect()
+        offers
+            .filter(|offer| !is_forwarded(offer))
+            .map(|offer| offer.prefix)
+            .collect()
     }
 
     /// Whether the machine redirects ports. It does not without nftables.
     pub(super) fn redirects_ports(&self) -> bool {
         self.applied.is_some()
-            && self.refused_rules.iter().all(|refusal| refusal.feature != Feature::Redirects)
+            && self
+                .refused_rules
+                .iter()
+                .all(|refusal| refusal.feature != Feature::Redirects)
     }
 
     /// Whether the plan needs any of the kernel's switches.
     pub(super) fn has_switches(&self) -> bool {
-        self.applied.as_ref().is_some_and(|plan| plan.switches().next().is_some())
+        self.applied
+            .as_ref()
+            .is_some_and(|plan| plan.switches().next().is_some())
     }
 
     /// Whether our rules keep musl's queries for mesh names from other servers.
     pub(super) fn confines_names(&self) -> bool {
-        self.applied.as_ref().is_some_and(|plan| plan.resolver.is_some())
+        self.applied
+            .as_ref()
+            .is_some_and(|plan| plan.resolver.is_some())
     }
 
     /// Stops forwarding and removes our rules. The machine is then as it was found, except for the routing table.
@@ -230,14 +265,18 @@ impl Forwarding {
         }
         if self.undo.table != table {
             let before = std::mem::replace(&mut self.undo.table, table);
-            self.undo.save(state).inspect_err(|_| self.undo.table = before)?;
+            self.undo
+                .save(state)
+                .inspect_err(|_| self.undo.table = before)?;
         }
         Ok(())
     }
 
     /// Restores our nftables rules if another program has changed them. Returns whether this was necessary.
     pub(super) async fn hold_rules(&mut self, state: &dyn Journal) -> bool {
-        let Some(plan) = &self.applied else { return false };
+        let Some(plan) = &self.applied else {
+            return false;
+        };
         let rules = self.rules(plan);
         if let Ok(is_restored) = self.baseline.hold(&plan.table(), &rules).await {
             return is_restored;
@@ -249,7 +288,9 @@ impl Forwarding {
 
     /// Turns on the switches of the plan that are off. Returns whether there were any.
     pub(super) fn hold_switches(&mut self) -> bool {
-        let Some(plan) = &self.applied else { return false };
+        let Some(plan) = &self.applied else {
+            return false;
+        };
         let mut is_restored = false;
         for switch in plan.switches() {
             // A refused switch is not in the journal, so only `change` may try it again.
@@ -265,31 +306,50 @@ impl Forwarding {
         is_restored
     }
 
-    async fn change_where_accepted(&mut self, wanted: &ForwardingPlan, state: &dyn Journal) -> Result<()> {
+    async fn change_where_accepted(
+        &mut self,
+        wanted: &ForwardingPlan,
+        state: &dyn Journal,
+    ) -> Result<()> {
         let expects_success = self.failure.is_none() && self.refused_rules.is_empty();
         if expects_success && self.change(wanted, state).await.is_ok() {
             return Ok(());
         }
         let mut refusals = refusal::find(wanted).await.map_err(rules_error)?;
         // The node withdraws refused redirects. If that ended the refusal, it would request them again.
-        if refusals.iter().all(|refusal| refusal.feature != Feature::Redirects) {
-            let earlier = self.refused_rules.iter().find(|refusal| refusal.feature == Feature::Redirects);
+        if refusals
+            .iter()
+            .all(|refusal| refusal.feature != Feature::Redirects)
+        {
+            let earlier = self
+                .refused_rules
+                .iter()
+                .find(|refusal| refusal.feature == Feature::Redirects);
             refusals.extend(earlier.cloned());
         }
         self.refused_rules = refusals;
-        let accepted = refusal::without(wanted, self.refused_rules.iter().map(|refusal| refusal.feature));
+        let accepted = refusal::without(
+            wanted,
+            self.refused_rules.iter().map(|refusal| refusal.feature),
+        );
         self.change(&accepted, state).await
     }
 
     /// Sets all rules of `plan` or none, and then those of its switches that the machine permits.
     async fn change(&mut self, plan: &ForwardingPlan, state: &dyn Journal) -> Result<()> {
         if self.applied.as_ref() == Some(plan)
-            && !self.refused_switches.keys().any(|switch| switch.can_turn_on())
+            && !self
+                .refused_switches
+                .keys()
+                .any(|switch| switch.can_turn_on())
         {
             return Ok(());
         }
         // Restore a switch as soon as it is no longer needed, even if other subnets remain.
-        if Switch::ALL.iter().any(|s| self.undo.restores(*s) && plan.switches().all(|needed| needed != *s)) {
+        if Switch::ALL
+            .iter()
+            .any(|s| self.undo.restores(*s) && plan.switches().all(|needed| needed != *s))
+        {
             self.undo.restore_switches()?;
             self.applied = None;
         }
@@ -320,13 +380,19 @@ impl Forwarding {
     fn share_switches(&mut self, bridges: &[Bridge]) {
         // No engine relies on a switch that somebody has turned off.
         if let Some(shared) = &mut self.undo.shared {
-            shared.paths.retain(|path| !Switch::ALL.iter().any(|it| it.path() == path && it.can_turn_on()));
+            shared.paths.retain(|path| {
+                !Switch::ALL
+                    .iter()
+                    .any(|it| it.path() == path && it.can_turn_on())
+            });
         }
         self.undo.shared.take_if(|shared| shared.paths.is_empty());
         if !self.undo.has(Switch::V4) && !self.undo.has(Switch::V6) {
             self.earlier_bridges = bridges.iter().map(|bridge| bridge.name.clone()).collect();
         }
-        let later = bridges.iter().filter(|bridge| !self.earlier_bridges.contains(&bridge.name));
+        let later = bridges
+            .iter()
+            .filter(|bridge| !self.earlier_bridges.contains(&bridge.name));
         let prefixes: Vec<&IpNet> = later.flat_map(|bridge| &bridge.containers).collect();
         for switch in Switch::ALL {
             if self.undo.restores(switch) && prefixes.iter().any(|prefix| switch.forwards(prefix)) {
@@ -336,13 +402,18 @@ impl Forwarding {
     }
 
     fn rules(&self, plan: &ForwardingPlan) -> String {
-        let shared: Vec<Switch> = plan.switches().filter(|switch| self.undo.is_shared(*switch)).collect();
+        let shared: Vec<Switch> = plan
+            .switches()
+            .filter(|switch| self.undo.is_shared(*switch))
+            .collect();
         ruleset::ruleset(plan, &self.turned_on(plan), &shared)
     }
 
     /// The switches of a plan that we turn on ourselves because they were off before.
     fn turned_on(&self, plan: &ForwardingPlan) -> Vec<Switch> {
-        plan.switches().filter(|switch| self.undo.has(*switch)).collect()
+        plan.switches()
+            .filter(|switch| self.undo.has(*switch))
+            .collect()
     }
 }
 
@@ -363,9 +434,15 @@ pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<boo
             Some(_) | None => Err(error),
         };
     }
-    let Some(table) = undo.table.filter(|_| !is_restart) else { return Ok(has_rules) };
+    let Some(table) = undo.table.filter(|_| !is_restart) else {
+        return Ok(has_rules);
+    };
     Netlink::open()?.undivert(table).await?;
-    Undo { table: None, ..undo }.save(state)?;
+    Undo {
+        table: None,
+        ..undo
+    }
+    .save(state)?;
     Ok(true)
 }
 
@@ -377,7 +454,11 @@ impl Undo {
     }
 
     fn save(&self, state: &dyn Journal) -> Result<()> {
-        Ok(if *self == Self::default() { JOURNAL.clear(state) } else { JOURNAL.write(state, self) }?)
+        Ok(if *self == Self::default() {
+            JOURNAL.clear(state)
+        } else {
+            JOURNAL.write(state, self)
+        }?)
     }
 
     /// Whether we have changed a switch.
@@ -392,19 +473,27 @@ impl Undo {
     /// Leaves a switch on at the end, with the settings that belong to it.
     fn share(&mut self, switch: Switch) {
         self.switches.retain(|(path, _)| !switch.has_file(path));
-        let shared = self.shared.get_or_insert_with(|| Shared { boot_id: boot_id(), paths: vec![] });
+        let shared = self.shared.get_or_insert_with(|| Shared {
+            boot_id: boot_id(),
+            paths: vec![],
+        });
         shared.paths.push(switch.path().to_owned());
     }
 
     fn is_shared(&self, switch: Switch) -> bool {
-        self.shared.iter().flat_map(|shared| &shared.paths).any(|path| path == switch.path())
+        self.shared
+            .iter()
+            .flat_map(|shared| &shared.paths)
+            .any(|path| path == switch.path())
     }
 
     /// Turns forwarding off before removing the rules that restrict it.
     async fn revert_forwarding(&mut self, state: &dyn Journal) -> Result<()> {
         self.restore_switches()?;
         if let Some(table) = &self.rules {
-            nftables::apply(&nftables::removal(table)).await.map_err(rules_error)?;
+            nftables::apply(&nftables::removal(table))
+                .await
+                .map_err(rules_error)?;
             self.rules = None;
         }
         self.save(state)
@@ -447,11 +536,17 @@ mod tests {
             rules: Some("hopmesh-home".to_owned()),
             switches: vec![("/proc/sys/net/ipv4/ip_forward".to_owned(), "0".to_owned())],
             table: Some(7),
-            shared: Some(Shared { boot_id: boot_id(), paths: vec![Switch::V6.path().to_owned()] }),
+            shared: Some(Shared {
+                boot_id: boot_id(),
+                paths: vec![Switch::V6.path().to_owned()],
+            }),
         };
         undo.save(&state).unwrap();
         assert_eq!(Undo::load(&state).unwrap(), undo);
-        let shared = Some(Shared { boot_id: "earlier".to_owned(), paths: vec![] });
+        let shared = Some(Shared {
+            boot_id: "earlier".to_owned(),
+            paths: vec![],
+        });
         Undo { shared, ..undo }.save(&state).unwrap();
         assert_eq!(Undo::load(&state).unwrap().shared, None);
         Undo::default().save(&state).unwrap();
@@ -464,10 +559,18 @@ mod tests {
         let path = parent.path().join("state");
         let state = PlainJournal::open(&path).unwrap();
         for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
-            Undo { table: Some(1), ..Undo::default() }.save(&state).unwrap();
+            Undo {
+                table: Some(1),
+                ..Undo::default()
+            }
+            .save(&state)
+            .unwrap();
             std::fs::write(path.join("forwarding.state"), damage).unwrap();
             let error = Undo::load(&state).unwrap_err();
-            assert!(error.to_string().contains("forwarding.state.corrupt-"), "{error}");
+            assert!(
+                error.to_string().contains("forwarding.state.corrupt-"),
+                "{error}"
+            );
             assert_eq!(Undo::load(&state).unwrap(), Undo::default());
         }
     }

@@ -52,7 +52,10 @@ pub(super) async fn find(wanted: &ForwardingPlan) -> Result<Vec<Refusal>, String
 }
 
 /// A plan without these features.
-pub(super) fn without(plan: &ForwardingPlan, features: impl IntoIterator<Item = Feature>) -> ForwardingPlan {
+pub(super) fn without(
+    plan: &ForwardingPlan,
+    features: impl IntoIterator<Item = Feature>,
+) -> ForwardingPlan {
     let mut plan = plan.clone();
     for feature in features {
         match feature {
@@ -87,12 +90,20 @@ fn features(plan: &ForwardingPlan) -> Vec<Feature> {
         Feature::Marks,
     ];
     let routes = plan.served.iter().map(|offer| Feature::Route(offer.prefix));
-    general.into_iter().chain(routes).filter(|feature| without(plan, [*feature]) != *plan).collect()
+    general
+        .into_iter()
+        .chain(routes)
+        .filter(|feature| without(plan, [*feature]) != *plan)
+        .collect()
 }
 
 async fn check(plan: &ForwardingPlan, omitted: &[Feature]) -> Result<(), String> {
-    nftables::check(&ruleset::ruleset(&without(plan, omitted.iter().copied()), &Switch::ALL, &Switch::ALL))
-        .await
+    nftables::check(&ruleset::ruleset(
+        &without(plan, omitted.iter().copied()),
+        &Switch::ALL,
+        &Switch::ALL,
+    ))
+    .await
 }
 
 impl Refusal {
@@ -102,13 +113,21 @@ impl Refusal {
             Feature::Confinement => (Loss::Confinement, "nf_tables"),
             Feature::Redirects => (Loss::Redirects, "nf_tables, outside a user namespace"),
             Feature::Names => (Loss::MuslNames, "nf_tables"),
-            Feature::ContainerNames => (Loss::ContainerNames, "nft_chain_nat, nft_nat and nft_fib_inet"),
+            Feature::ContainerNames => (
+                Loss::ContainerNames,
+                "nft_chain_nat, nft_nat and nft_fib_inet",
+            ),
             Feature::DirectReplies => (Loss::DirectReplies, "nft_ct"),
             Feature::Marks => (Loss::Marks, "nft_ct and nft_fib_inet"),
-            Feature::Route(prefix) => {
-                (Loss::Route(prefix.to_string()), "nft_ct, nft_chain_nat, nft_nat and nft_masq")
-            }
+            Feature::Route(prefix) => (
+                Loss::Route(prefix.to_string()),
+                "nft_ct, nft_chain_nat, nft_nat and nft_masq",
+            ),
         };
-        Problem::NftablesRejectsRule { loss, modules: modules.to_owned(), reason: self.reason.clone() }
+        Problem::NftablesRejectsRule {
+            loss,
+            modules: modules.to_owned(),
+            reason: self.reason.clone(),
+        }
     }
 }

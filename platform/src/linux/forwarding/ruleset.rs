@@ -21,8 +21,7 @@ use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, accept_bridged, chain, container_interfaces};
 
 /// The local ports that have just sent a query to our DNS server. If the set is full, musl's copies pass.
-const ASKERS: &str =
-    "\tset askers { type inet_service; size 65535; flags dynamic,timeout; timeout 1s; gc-interval 10s; }\n";
+const ASKERS: &str = "\tset askers { type inet_service; size 65535; flags dynamic,timeout; timeout 1s; gc-interval 10s; }\n";
 /// Offset of a DNS query's name from the UDP header, in bytes (RFC 1035 section 4.1).
 const NAME_OFFSET: usize = 20;
 /// The most bytes before the zone in a name that the rules recognise. This covers every short name, and keeps all
@@ -39,7 +38,11 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
     let mut chains = vec![arrive(plan)];
     if plan.marked_port.is_some() {
         let remember_mark = format!("meta mark {MARK:#x} ct mark set {MARK:#x}");
-        chains.push(chain("leaving", "filter hook output priority mangle", [remember_mark]));
+        chains.push(chain(
+            "leaving",
+            "filter hook output priority mangle",
+            [remember_mark],
+        ));
     }
     if !plan.confined.is_empty() {
         chains.push(confine(plan));
@@ -56,11 +59,19 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
     if let Some(resolver) = &plan.resolver {
         let refusals = plan.port_redirects.iter().filter_map(redirect_refusal);
         let rules = refusals.chain(confine_names(resolver));
-        chains.extend([ASKERS.to_owned(), chain("names", "filter hook output priority raw", rules)]);
+        chains.extend([
+            ASKERS.to_owned(),
+            chain("names", "filter hook output priority raw", rules),
+        ]);
     }
     chains.extend(container_dns::chains(plan));
     if !plan.served.is_empty() {
-        chains.extend([forward(plan), drop_others(plan, off, shared), translate(plan), enter_mesh(plan)]);
+        chains.extend([
+            forward(plan),
+            drop_others(plan, off, shared),
+            translate(plan),
+            enter_mesh(plan),
+        ]);
     } else if plan.has_refused_routes {
         // Another program may have turned on forwarding.
         chains.push(enter_mesh(plan));
@@ -72,13 +83,19 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
 /// this machine to containers.
 fn arrive(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
-    let outside = container_interfaces(&plan.bridges).map(|containers| format!("iifname != {containers} "));
-    let outside = format!("iifname != {{ \"lo\", \"{mesh}\" }} {}", outside.unwrap_or_default());
+    let outside =
+        container_interfaces(&plan.bridges).map(|containers| format!("iifname != {containers} "));
+    let outside = format!(
+        "iifname != {{ \"lo\", \"{mesh}\" }} {}",
+        outside.unwrap_or_default()
+    );
     let only_from_mesh = |own: &IpAddr| format!("{outside}{} daddr {own} drop", family(*own));
     let mut rules: Vec<String> = plan.own.iter().map(only_from_mesh).collect();
     if let Some(port) = plan.marked_port {
         rules.push(format!("ct mark {MARK:#x} meta mark set {MARK:#x}"));
-        rules.push(format!("fib daddr type local udp dport {port} meta mark set {MARK:#x}"));
+        rules.push(format!(
+            "fib daddr type local udp dport {port} meta mark set {MARK:#x}"
+        ));
     }
     chain("arriving", "filter hook prerouting priority mangle", rules)
 }
@@ -87,13 +104,20 @@ fn arrive(plan: &ForwardingPlan) -> String {
 /// routing rules before ours, until the node has moved ours.
 fn confine(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
-    let mut rules =
-        vec![format!("oifname {{ \"lo\", \"{mesh}\" }} accept"), format!("meta mark {MARK:#x} accept")];
+    let mut rules = vec![
+        format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
+        format!("meta mark {MARK:#x} accept"),
+    ];
     for (prefixes, verdict) in [(&plan.beside, "accept"), (&plan.confined, "drop")] {
         // The elements of a set must not overlap.
-        for set in IpNet::aggregate(prefixes).chunk_by(|a, b| family(a.addr()) == family(b.addr())) {
+        for set in IpNet::aggregate(prefixes).chunk_by(|a, b| family(a.addr()) == family(b.addr()))
+        {
             let elements: Vec<String> = set.iter().map(IpNet::to_string).collect();
-            rules.push(format!("{} daddr {{ {} }} {verdict}", family(set[0].addr()), elements.join(", ")));
+            rules.push(format!(
+                "{} daddr {{ {} }} {verdict}",
+                family(set[0].addr()),
+                elements.join(", ")
+            ));
         }
     }
     chain("astray", "filter hook postrouting priority filter", rules) + &hide_mark()
@@ -104,8 +128,15 @@ fn confine(plan: &ForwardingPlan) -> String {
 fn hide_mark() -> String {
     let hidden = MARK & !KUBE_MASQUERADE_MARK;
     let replace = |from: u32, to: u32| [format!("meta mark {from:#x} meta mark set {to:#x}")];
-    chain("before_nat", "filter hook postrouting priority srcnat - 1", replace(MARK, hidden))
-        + &chain("after_nat", "filter hook postrouting priority srcnat + 1", replace(hidden, MARK))
+    chain(
+        "before_nat",
+        "filter hook postrouting priority srcnat - 1",
+        replace(MARK, hidden),
+    ) + &chain(
+        "after_nat",
+        "filter hook postrouting priority srcnat + 1",
+        replace(hidden, MARK),
+    )
 }
 
 /// Marks the connections that reach this machine from a nearby subnet without the mesh, so that replies bypass it too.
@@ -113,7 +144,11 @@ fn hide_mark() -> String {
 /// A connection that we open through the mesh has a mesh address as its source, so no neighbour can get it marked. That
 /// does not hold in a family without a mesh address.
 fn reply_directly(plan: &ForwardingPlan) -> String {
-    let has_own = |subnet: &&IpNet| plan.own.iter().any(|own| family(*own) == family(subnet.addr()));
+    let has_own = |subnet: &&IpNet| {
+        plan.own
+            .iter()
+            .any(|own| family(*own) == family(subnet.addr()))
+    };
     let remember = |subnet: &IpNet| {
         format!(
             "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set {MARK:#x}",
@@ -122,9 +157,17 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
         )
     };
     let restore = format!("ct mark {MARK:#x} meta mark set {MARK:#x}");
-    let arriving = plan.nearby.iter().filter(has_own).map(remember).chain([restore.clone()]);
-    chain("visitors", "filter hook prerouting priority mangle + 1", arriving)
-        + &chain("returning", "route hook output priority mangle", [restore])
+    let arriving = plan
+        .nearby
+        .iter()
+        .filter(has_own)
+        .map(remember)
+        .chain([restore.clone()]);
+    chain(
+        "visitors",
+        "filter hook prerouting priority mangle + 1",
+        arriving,
+    ) + &chain("returning", "route hook output priority mangle", [restore])
 }
 
 /// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
@@ -132,18 +175,32 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
 /// see port 53.
 fn redirect_dns(plan: &ForwardingPlan) -> String {
     let redirects = &plan.port_redirects;
-    let mut queries = vec![skip_other_ports("dport", redirects.iter().map(|it| it.asked.port()))];
-    let mut replies = vec![skip_other_ports("sport", redirects.iter().map(|it| it.port))];
+    let mut queries = vec![skip_other_ports(
+        "dport",
+        redirects.iter().map(|it| it.asked.port()),
+    )];
+    let mut replies = vec![skip_other_ports(
+        "sport",
+        redirects.iter().map(|it| it.port),
+    )];
     for PortRedirect { asked, port } in redirects {
         let own = asked.ip();
         let ip = family(own);
         let asked = asked.port();
-        let clients = plan.dns_clients.iter().filter(|it| family(it.addr()) == ip && !own.is_loopback());
-        let from_mesh = clients.map(|client| format!("iifname \"{}\" {ip} saddr {client}", plan.interface));
+        let clients = plan
+            .dns_clients
+            .iter()
+            .filter(|it| family(it.addr()) == ip && !own.is_loopback());
+        let from_mesh =
+            clients.map(|client| format!("iifname \"{}\" {ip} saddr {client}", plan.interface));
         let containers = container_interfaces(&plan.bridges).filter(|_| !own.is_loopback());
         let from_containers = containers.map(|containers| format!("iifname {containers}"));
-        for from in from_mesh.chain(from_containers).chain(["iifname \"lo\"".to_owned()]) {
-            let query = |l4| format!("{from} {ip} daddr {own} {l4} dport {asked} {l4} dport set {port}");
+        for from in from_mesh
+            .chain(from_containers)
+            .chain(["iifname \"lo\"".to_owned()])
+        {
+            let query =
+                |l4| format!("{from} {ip} daddr {own} {l4} dport {asked} {l4} dport set {port}");
             queries.extend(["udp", "tcp"].map(query));
         }
         let reply = |l4| format!("{ip} saddr {own} {l4} sport {port} {l4} sport set {asked}");
@@ -156,10 +213,20 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
 /// Redirects published ports to our proxies, in the same way as [`redirect_dns`] and after it. Packets that are sent to
 /// a proxy's own port are dropped, because the access policy and firewalls know only the published one.
 fn redirect_services(redirects: &[ServiceRedirect]) -> String {
-    let ports = redirects.iter().flat_map(|it| [it.published.port(), it.port]);
+    let ports = redirects
+        .iter()
+        .flat_map(|it| [it.published.port(), it.port]);
     let mut requests = vec![skip_other_ports("dport", ports)];
-    let mut replies = vec![skip_other_ports("sport", redirects.iter().map(|it| it.port))];
-    for ServiceRedirect { protocol, published, port } in redirects {
+    let mut replies = vec![skip_other_ports(
+        "sport",
+        redirects.iter().map(|it| it.port),
+    )];
+    for ServiceRedirect {
+        protocol,
+        published,
+        port,
+    } in redirects
+    {
         let own = published.ip();
         let ip = family(own);
         let published = published.port();
@@ -167,12 +234,19 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
             Protocol::Tcp => "tcp",
             Protocol::Udp => "udp",
         };
-        requests.push(format!("{ip} daddr {own} {l4} dport {published} {l4} dport set {port} accept"));
+        requests.push(format!(
+            "{ip} daddr {own} {l4} dport {published} {l4} dport set {port} accept"
+        ));
         requests.push(format!("{ip} daddr {own} {l4} dport {port} drop"));
-        replies.push(format!("{ip} saddr {own} {l4} sport {port} {l4} sport set {published} accept"));
+        replies.push(format!(
+            "{ip} saddr {own} {l4} sport {port} {l4} sport set {published} accept"
+        ));
     }
-    chain("requests", "filter hook input priority security + 11", requests)
-        + &chain("replies", "filter hook output priority raw", replies)
+    chain(
+        "requests",
+        "filter hook input priority security + 11",
+        requests,
+    ) + &chain("replies", "filter hook output priority raw", replies)
 }
 
 /// Restores the asked port in the ICMP error that a query causes after the node has been killed. Otherwise, the client's
@@ -194,13 +268,25 @@ fn redirect_refusal(&PortRedirect { asked, port }: &PortRedirect) -> Option<Stri
 /// Dropping the copies of all queries would need far fewer rules, but would leave musl without DNS after the node has
 /// been killed.
 fn confine_names(resolver: &ResolverPlan) -> Vec<String> {
-    let Some(name) = resolver.zones.first() else { return vec![] };
-    let mut rules = vec!["th dport != 53 accept".to_owned(), "meta l4proto != udp accept".to_owned()];
+    let Some(name) = resolver.zones.first() else {
+        return vec![];
+    };
+    let mut rules = vec![
+        "th dport != 53 accept".to_owned(),
+        "meta l4proto != udp accept".to_owned(),
+    ];
     for server in &resolver.servers {
-        rules.push(format!("{} daddr {server} update @askers {{ udp sport }} accept", family(*server)));
+        rules.push(format!(
+            "{} daddr {server} update @askers {{ udp sport }} accept",
+            family(*server)
+        ));
     }
     rules.push("udp sport != @askers accept".to_owned());
-    rules.extend(zone_matches(name.as_str()).iter().map(|name| format!("{name} drop")));
+    rules.extend(
+        zone_matches(name.as_str())
+            .iter()
+            .map(|name| format!("{name} drop")),
+    );
     rules
 }
 
@@ -214,7 +300,9 @@ pub(super) fn zone_matches(name: &str) -> Vec<String> {
     }
     let mut conditions = vec![];
     for start in NAME_OFFSET..=NAME_OFFSET + PREFIX_LENGTH_MAX {
-        let parts = (start..).step_by(MATCH_LENGTH_MAX).zip(zone.chunks(MATCH_LENGTH_MAX));
+        let parts = (start..)
+            .step_by(MATCH_LENGTH_MAX)
+            .zip(zone.chunks(MATCH_LENGTH_MAX));
         let matches: Vec<String> = parts
             .map(|(at, bytes)| format!("@th,{},{} 0x{}", at * 8, bytes.len() * 8, bytes.concat()))
             .collect();
@@ -226,7 +314,10 @@ pub(super) fn zone_matches(name: &str) -> Vec<String> {
 /// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
 fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
     let ports: BTreeSet<u16> = ports.collect();
-    let others: Vec<String> = ports.iter().map(|port| format!("th {field} != {port}")).collect();
+    let others: Vec<String> = ports
+        .iter()
+        .map(|port| format!("th {field} != {port}"))
+        .collect();
     format!("{} accept", others.join(" "))
 }
 
@@ -240,24 +331,41 @@ fn forward(plan: &ForwardingPlan) -> String {
     for offer in subnets(plan).chain(exits(plan)) {
         let subnet = offer.subnet();
         let ip = family(offer.prefix.addr());
-        rules.push(format!("iifname \"{mesh}\" oifname != \"{mesh}\" {ip} daddr {subnet} {accept}"));
+        rules.push(format!(
+            "iifname \"{mesh}\" oifname != \"{mesh}\" {ip} daddr {subnet} {accept}"
+        ));
         // Without masquerading, the subnet has a route to the mesh and may open connections. Its replies may also take
         // another router than the requests did.
-        let state = if offer.is_masqueraded { "ct state established,related " } else { "" };
-        rules.push(format!("iifname != \"{mesh}\" oifname \"{mesh}\" {ip} saddr {subnet} {state}{accept}"));
+        let state = if offer.is_masqueraded {
+            "ct state established,related "
+        } else {
+            ""
+        };
+        rules.push(format!(
+            "iifname != \"{mesh}\" oifname \"{mesh}\" {ip} saddr {subnet} {state}{accept}"
+        ));
     }
     // ICMP errors from routers on the path to a subnet.
-    rules.push(format!("iifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}"));
+    rules.push(format!(
+        "iifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}"
+    ));
     // Requests to a published port of a container, and replies to a container.
     rules.extend(["ct status dnat accept", "ct direction reply accept"].map(String::from));
     rules.push(format!("iifname \"{mesh}\" drop"));
     // A masqueraded subnet opens no connections, even if a rule that was meant for the internet gives it our address.
-    rules
-        .extend(container_interfaces(&plan.bridges).map(|containers| format!("iifname {containers} accept")));
-    let closed = subnets(plan).filter(|offer| offer.is_masqueraded).map(AdvertisedRoute::subnet);
     rules.extend(
-        closed.map(|subnet| format!("oifname \"{mesh}\" {} saddr {subnet} drop", family(subnet.addr()))),
+        container_interfaces(&plan.bridges)
+            .map(|containers| format!("iifname {containers} accept")),
     );
+    let closed = subnets(plan)
+        .filter(|offer| offer.is_masqueraded)
+        .map(AdvertisedRoute::subnet);
+    rules.extend(closed.map(|subnet| {
+        format!(
+            "oifname \"{mesh}\" {} saddr {subnet} drop",
+            family(subnet.addr())
+        )
+    }));
     chain("forward", "filter hook forward priority filter", rules)
 }
 
@@ -271,7 +379,9 @@ fn drop_others(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) -> Stri
         }
     }
     let were_off = off.iter().filter_map(|switch| switch.family());
-    rules.extend(were_off.map(|family| format!("meta mark != {MARK:#x} meta nfproto {family} drop")));
+    rules.extend(
+        were_off.map(|family| format!("meta mark != {MARK:#x} meta nfproto {family} drop")),
+    );
     chain("others", "filter hook forward priority filter + 10", rules)
 }
 
@@ -288,11 +398,19 @@ fn enter_mesh(plan: &ForwardingPlan) -> String {
     if !plan.served.is_empty() {
         rules.push("ct state established,related accept".to_owned());
     }
-    let routed = plan.served.iter().filter(|offer| !offer.is_masqueraded).map(|offer| offer.prefix);
+    let routed = plan
+        .served
+        .iter()
+        .filter(|offer| !offer.is_masqueraded)
+        .map(|offer| offer.prefix);
     let sources = plan.own.iter().copied().map(IpNet::from).chain(routed);
     rules.extend(sources.map(|source| format!("{} saddr {source} accept", family(source.addr()))));
     rules.push("drop".to_owned());
-    chain("entering", "filter hook postrouting priority srcnat + 10", rules)
+    chain(
+        "entering",
+        "filter hook postrouting priority srcnat + 10",
+        rules,
+    )
 }
 
 fn translate(plan: &ForwardingPlan) -> String {
@@ -301,7 +419,9 @@ fn translate(plan: &ForwardingPlan) -> String {
     let mut snat = vec![];
     // The replies of containers return through this machine anyway, so they can see the member's address.
     let containers = container_interfaces(&plan.bridges);
-    let not_to_containers = containers.map(|names| format!("oifname != {names} ")).unwrap_or_default();
+    let not_to_containers = containers
+        .map(|names| format!("oifname != {names} "))
+        .unwrap_or_default();
     for offer in subnets(plan).chain(exits(plan)) {
         let subnet = offer.subnet();
         let ip = family(offer.prefix.addr());
@@ -311,15 +431,27 @@ fn translate(plan: &ForwardingPlan) -> String {
             false if exits(plan).next().is_some() => "accept",
             false => continue,
         };
-        let exception = if offer.is_exit() { &*not_to_containers } else { "" };
+        let exception = if offer.is_exit() {
+            &*not_to_containers
+        } else {
+            ""
+        };
         snat.push(format!(
             "iifname \"{mesh}\" oifname != \"{mesh}\" {exception}{ip} daddr {subnet} {verdict}"
         ));
     }
-    for (prefix, behind) in plan.served.iter().filter_map(|offer| Some((offer.prefix, offer.behind?))) {
+    for (prefix, behind) in plan
+        .served
+        .iter()
+        .filter_map(|offer| Some((offer.prefix, offer.behind?)))
+    {
         let ip = family(prefix.addr());
-        dnat.push(format!("iifname \"{mesh}\" dnat {ip} prefix to {ip} daddr map {{ {prefix} : {behind} }}"));
-        snat.push(format!("oifname \"{mesh}\" snat {ip} prefix to {ip} saddr map {{ {behind} : {prefix} }}"));
+        dnat.push(format!(
+            "iifname \"{mesh}\" dnat {ip} prefix to {ip} daddr map {{ {prefix} : {behind} }}"
+        ));
+        snat.push(format!(
+            "oifname \"{mesh}\" snat {ip} prefix to {ip} saddr map {{ {behind} : {prefix} }}"
+        ));
     }
     // A kernel without NAT rejects even empty chains.
     if dnat.is_empty() && snat.is_empty() {
@@ -349,11 +481,12 @@ mod tests {
     use super::*;
 
     fn plan(offers: &[(&str, Option<&str>, bool)]) -> ForwardingPlan {
-        let offer = |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| AdvertisedRoute {
-            prefix: prefix.parse().unwrap(),
-            behind: behind.map(|behind| behind.parse().unwrap()),
-            is_masqueraded: *is_masqueraded,
-        };
+        let offer =
+            |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| AdvertisedRoute {
+                prefix: prefix.parse().unwrap(),
+                behind: behind.map(|behind| behind.parse().unwrap()),
+                is_masqueraded: *is_masqueraded,
+            };
         ForwardingPlan {
             network: "home".to_owned(),
             interface: "hm-home".to_owned(),
@@ -375,7 +508,10 @@ mod tests {
 
     #[test]
     fn no_network_gets_the_table_of_a_kill_switch() {
-        let plan = ForwardingPlan { network: "home-exit".to_owned(), ..plan(&[]) };
+        let plan = ForwardingPlan {
+            network: "home-exit".to_owned(),
+            ..plan(&[])
+        };
         assert_eq!(plan.table(), "hopmesh-home-exit_");
     }
 
@@ -428,20 +564,39 @@ table inet hopmesh-home {
     #[test]
     fn a_machine_without_subnets_filters_only_packets_for_its_mesh_addresses() {
         let rules = ruleset(&plan(&[]), &[], &[]);
-        assert_eq!((rules.matches("chain").count(), rules.matches("drop").count()), (1, 2), "{rules}");
-        let marked =
-            ruleset(&ForwardingPlan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks], &[]);
+        assert_eq!(
+            (
+                rules.matches("chain").count(),
+                rules.matches("drop").count()
+            ),
+            (1, 2),
+            "{rules}"
+        );
+        let marked = ruleset(
+            &ForwardingPlan {
+                marked_port: Some(41820),
+                ..plan(&[])
+            },
+            &[Switch::Marks],
+            &[],
+        );
         for line in [
             "fib daddr type local udp dport 41820 meta mark set 0x484d",
             "meta mark 0x484d ct mark set 0x484d",
         ] {
-            assert!(marked.lines().any(|written| written.trim() == line), "expected {line:?} in\n{marked}");
+            assert!(
+                marked.lines().any(|written| written.trim() == line),
+                "expected {line:?} in\n{marked}"
+            );
         }
     }
 
     #[test]
     fn only_dns_queries_of_allowed_clients_are_redirected_to_our_port() {
-        let door = |asked: &str| PortRedirect { asked: asked.parse().unwrap(), port: 4053 };
+        let door = |asked: &str| PortRedirect {
+            asked: asked.parse().unwrap(),
+            port: 4053,
+        };
         let port_redirects = ["10.77.0.1:53", "127.77.1.2:53"].map(door).to_vec();
         let rules = ruleset(
             &ForwardingPlan {
@@ -452,8 +607,11 @@ table inet hopmesh-home {
             &[],
             &[],
         );
-        let asked: Vec<&str> =
-            rules.lines().filter(|line| line.contains("udp dport set")).map(str::trim).collect();
+        let asked: Vec<&str> = rules
+            .lines()
+            .filter(|line| line.contains("udp dport set"))
+            .map(str::trim)
+            .collect();
         assert_eq!(
             asked,
             [
@@ -462,14 +620,26 @@ table inet hopmesh-home {
                 "iifname \"lo\" ip daddr 127.77.1.2 udp dport 53 udp dport set 4053",
             ]
         );
-        assert_eq!(rules.matches("tcp sport 4053 tcp sport set 53").count(), 2, "{rules}");
+        assert_eq!(
+            rules.matches("tcp sport 4053 tcp sport set 53").count(),
+            2,
+            "{rules}"
+        );
     }
 
     #[test]
     fn an_exit_masquerades_everything_except_subnets_with_a_return_route() {
-        let offers = [("0.0.0.0/0", None, true), ("192.168.9.0/24", None, false), ("::/0", None, true)];
+        let offers = [
+            ("0.0.0.0/0", None, true),
+            ("192.168.9.0/24", None, false),
+            ("::/0", None, true),
+        ];
         let rules = ruleset(&plan(&offers), &[], &[]);
-        let place = |line: &str| rules.find(line).unwrap_or_else(|| panic!("no {line:?} in\n{rules}"));
+        let place = |line: &str| {
+            rules
+                .find(line)
+                .unwrap_or_else(|| panic!("no {line:?} in\n{rules}"))
+        };
         let mesh = "iifname \"hm-home\" oifname != \"hm-home\"";
         let subnet = place(&format!("{mesh} ip daddr 192.168.9.0/24 accept"));
         assert!(subnet < place(&format!("{mesh} ip daddr 0.0.0.0/0 masquerade")));
@@ -481,7 +651,10 @@ table inet hopmesh-home {
 
     #[test]
     fn a_subnet_with_another_prefix_is_translated_one_to_one_both_ways() {
-        let offers = [("10.50.1.0/24", Some("192.168.1.0/24"), false), ("fd00:9::/64", None, false)];
+        let offers = [
+            ("10.50.1.0/24", Some("192.168.1.0/24"), false),
+            ("fd00:9::/64", None, false),
+        ];
         let rules = ruleset(&plan(&offers), &[], &[]);
         for line in [
             "iifname \"hm-home\" oifname != \"hm-home\" ip daddr 192.168.1.0/24 meta mark set 0x484d accept",
@@ -490,8 +663,14 @@ table inet hopmesh-home {
             "iifname \"hm-home\" dnat ip prefix to ip daddr map { 10.50.1.0/24 : 192.168.1.0/24 }",
             "oifname \"hm-home\" snat ip prefix to ip saddr map { 192.168.1.0/24 : 10.50.1.0/24 }",
         ] {
-            assert!(rules.lines().any(|written| written.trim() == line), "expected {line:?} in\n{rules}");
+            assert!(
+                rules.lines().any(|written| written.trim() == line),
+                "expected {line:?} in\n{rules}"
+            );
         }
-        assert!(!rules.contains("masquerade") && !rules.contains("nfproto"), "{rules}");
+        assert!(
+            !rules.contains("masquerade") && !rules.contains("nfproto"),
+            "{rules}"
+        );
     }
 }

@@ -63,7 +63,11 @@ impl Switch {
 
     /// Whether this switch forwards the packets of a prefix.
     pub(super) fn forwards(self, prefix: &IpNet) -> bool {
-        self == if prefix.addr().is_ipv4() { Self::V4 } else { Self::V6 }
+        self == if prefix.addr().is_ipv4() {
+            Self::V4
+        } else {
+            Self::V6
+        }
     }
 
     /// Whether [`Switch::changes`] may list this file.
@@ -86,8 +90,12 @@ impl Switch {
     pub(super) fn changes(self) -> Result<Vec<(String, String)>> {
         let change = |path: PathBuf| Ok((path.display().to_string(), read(&path)?));
         let mut changes: Vec<PathBuf> = match self {
-            Self::V4 => with_one(IPV4_INTERFACES, "forwarding").chain([IPV4_REDIRECTS.into()]).collect(),
-            Self::V6 => with_one(IPV6_INTERFACES, "forwarding").chain(accept_ra_files()).collect(),
+            Self::V4 => with_one(IPV4_INTERFACES, "forwarding")
+                .chain([IPV4_REDIRECTS.into()])
+                .collect(),
+            Self::V6 => with_one(IPV6_INTERFACES, "forwarding")
+                .chain(accept_ra_files())
+                .collect(),
             Self::Marks => vec![],
         };
         changes.push(self.path().into());
@@ -96,7 +104,8 @@ impl Switch {
 
     /// Whether the switch is off, and we may change that.
     pub(super) fn can_turn_on(self) -> bool {
-        self.is_on().is_ok_and(|is_on| !is_on) && File::options().write(true).open(self.path()).is_ok()
+        self.is_on().is_ok_and(|is_on| !is_on)
+            && File::options().write(true).open(self.path()).is_ok()
     }
 
     /// Turns the switch on if it is off, and restores the settings of single interfaces that depend on it. Unless the
@@ -109,7 +118,10 @@ impl Switch {
         }
         let (mut files, value): (Vec<PathBuf>, _) = match self {
             Self::V4 if is_ours => (files_of(IPV4_INTERFACES, "forwarding").collect(), "1"),
-            Self::V4 => (vec![Path::new(IPV4_INTERFACES).join(mesh).join("forwarding")], "1"),
+            Self::V4 => (
+                vec![Path::new(IPV4_INTERFACES).join(mesh).join("forwarding")],
+                "1",
+            ),
             Self::V6 if is_ours => (accept_ra_files().collect(), "2"),
             Self::V6 | Self::Marks => return Ok(was_off),
         };
@@ -130,7 +142,10 @@ impl Switch {
     fn turn_on(self) -> Result<()> {
         // Change no other setting for a switch that is read-only.
         let path = Path::new(self.path());
-        File::options().write(true).open(path).map_err(|error| refusal(path, "1", &error))?;
+        File::options()
+            .write(true)
+            .open(path)
+            .map_err(|error| refusal(path, "1", &error))?;
         if self == Self::V6 {
             accept_ra_files().try_for_each(|path| set(&path, "2"))?;
         }
@@ -156,20 +171,37 @@ fn files_of(interfaces: &str, name: &'static str) -> impl Iterator<Item = PathBu
 
 fn read(path: &Path) -> Result<String> {
     let unreadable = |error: io::Error| {
-        anyhow!("cannot read {}: {error}; check that the kernel supports it, and mount /proc", path.display())
+        anyhow!(
+            "cannot read {}: {error}; check that the kernel supports it, and mount /proc",
+            path.display()
+        )
     };
-    Ok(fs::read_to_string(path).map_err(unreadable)?.trim_end().to_owned())
+    Ok(fs::read_to_string(path)
+        .map_err(unreadable)?
+        .trim_end()
+        .to_owned())
 }
 
 /// Sets a switch. Ignores switches of interfaces that no longer exist, and read-only ones that have this value.
 pub(super) fn set(path: &Path, value: &str) -> Result<()> {
-    let Err(error) = fs::write(path, value) else { return Ok(()) };
-    let is_harmless = error.kind() == io::ErrorKind::NotFound || read(path).is_ok_and(|found| found == value);
-    if is_harmless { Ok(()) } else { Err(refusal(path, value, &error)) }
+    let Err(error) = fs::write(path, value) else {
+        return Ok(());
+    };
+    let is_harmless =
+        error.kind() == io::ErrorKind::NotFound || read(path).is_ok_and(|found| found == value);
+    if is_harmless {
+        Ok(())
+    } else {
+        Err(refusal(path, value, &error))
+    }
 }
 
 fn refusal(path: &Path, value: &str, error: &io::Error) -> Error {
-    let name = path.strip_prefix("/proc/sys").unwrap_or(path).to_string_lossy().replace('/', ".");
+    let name = path
+        .strip_prefix("/proc/sys")
+        .unwrap_or(path)
+        .to_string_lossy()
+        .replace('/', ".");
     anyhow!(
         "cannot set {name}: {error}; run `sysctl -w {name}={value}`, or start the container with `--sysctl {name}={value}`"
     )

@@ -12,8 +12,9 @@ use super::{address_of, is_choosable, is_tun, name_of, output_of};
 use crate::underlay::Bridge;
 
 /// How Docker, podman, CNI plugins, nerdctl, libvirt, LXC, LXD and Incus begin the names of their bridges.
-const ENGINE_BRIDGES: [&str; 8] =
-    ["docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr"];
+const ENGINE_BRIDGES: [&str; 8] = [
+    "docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr",
+];
 /// Docker names the bridge of a user-defined network `br-` and this many hexadecimal digits.
 const DOCKER_ID_LENGTH: usize = 12;
 
@@ -25,18 +26,31 @@ pub(super) fn bridges(
 ) -> Vec<Bridge> {
     let mut bridges = vec![];
     for link in links {
-        let Some(name) = name_of(link).filter(|name| is_plain(name)) else { continue };
+        let Some(name) = name_of(link).filter(|name| is_plain(name)) else {
+            continue;
+        };
         if !has_kind(link, InfoKind::Bridge) && !is_engine_name(name) {
             continue;
         }
         let index = link.header.index;
-        let is_port = |port: &&LinkMessage| attribute!(port, LinkAttribute::Controller) == Some(&index);
+        let is_port =
+            |port: &&LinkMessage| attribute!(port, LinkAttribute::Controller) == Some(&index);
         let ports: Vec<&LinkMessage> = links.iter().filter(is_port).collect();
         let is_default = |route: &RouteMessage| route.header.destination_prefix_length == 0;
-        let is_uplink = routes.iter().any(|route| is_default(route) && output_of(route) == Some(index));
+        let is_uplink = routes
+            .iter()
+            .any(|route| is_default(route) && output_of(route) == Some(index));
         let is_for_containers = !is_uplink && has_only_containers(name, &ports);
-        let containers = if is_for_containers { prefixes(index, addresses) } else { vec![] };
-        bridges.push(Bridge { name: name.to_owned(), index, containers });
+        let containers = if is_for_containers {
+            prefixes(index, addresses)
+        } else {
+            vec![]
+        };
+        bridges.push(Bridge {
+            name: name.to_owned(),
+            index,
+            containers,
+        });
     }
     bridges
 }
@@ -56,28 +70,35 @@ fn leads_to_container(port: &LinkMessage) -> bool {
 }
 
 fn is_engine_name(name: &str) -> bool {
-    let is_id = |id: &str| id.len() == DOCKER_ID_LENGTH && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    ENGINE_BRIDGES.iter().any(|start| name.starts_with(start)) || name.strip_prefix("br-").is_some_and(is_id)
+    let is_id =
+        |id: &str| id.len() == DOCKER_ID_LENGTH && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ENGINE_BRIDGES.iter().any(|start| name.starts_with(start))
+        || name.strip_prefix("br-").is_some_and(is_id)
 }
 
 /// Whether a name can stand in an nftables rule. Linux also allows quotes and wildcards.
 fn is_plain(name: &str) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    name.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
 fn has_kind(link: &LinkMessage, kind: InfoKind) -> bool {
-    attribute!(link, LinkAttribute::LinkInfo).is_some_and(|infos| infos.contains(&LinkInfo::Kind(kind)))
+    attribute!(link, LinkAttribute::LinkInfo)
+        .is_some_and(|infos| infos.contains(&LinkInfo::Kind(kind)))
 }
 
 /// The prefixes of an interface, except those with a lifetime: a server on another machine has assigned them.
 fn prefixes(interface: u32, addresses: &[AddressMessage]) -> Vec<IpNet> {
-    let is_static = |message: &&AddressMessage| message.header.flags.contains(AddressHeaderFlags::Permanent);
+    let is_static =
+        |message: &&AddressMessage| message.header.flags.contains(AddressHeaderFlags::Permanent);
     let own = addresses
         .iter()
         .filter(|message| message.header.index == interface)
         .filter(is_static)
         .filter_map(address_of);
-    own.map(|address| address.trunc()).filter(is_choosable).collect()
+    own.map(|address| address.trunc())
+        .filter(is_choosable)
+        .collect()
 }
 
 #[cfg(test)]
@@ -92,7 +113,8 @@ mod tests {
     fn link(name: &str, kind: InfoKind) -> LinkMessage {
         let mut link = LinkMessage::default();
         link.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        link.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind)]));
+        link.attributes
+            .push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind)]));
         link
     }
 
@@ -102,37 +124,65 @@ mod tests {
         for (name, kind) in ports {
             let mut port = link(name, kind.clone());
             port.attributes.push(LinkAttribute::Controller(INDEX));
-            port.attributes.extend(name.ends_with("-ns").then_some(LinkAttribute::LinkNetNsId(0)));
+            port.attributes.extend(
+                name.ends_with("-ns")
+                    .then_some(LinkAttribute::LinkNetNsId(0)),
+            );
             links.push(port);
         }
         let mut address = AddressMessage::default();
         address.header.index = INDEX;
         address.header.prefix_len = 16;
         address.header.flags = AddressHeaderFlags::Permanent;
-        address.attributes.push(AddressAttribute::Local([172, 17, 0, 1].into()));
-        bridges(&links, &[address], routes).iter().any(|bridge| !bridge.containers.is_empty())
+        address
+            .attributes
+            .push(AddressAttribute::Local([172, 17, 0, 1].into()));
+        bridges(&links, &[address], routes)
+            .iter()
+            .any(|bridge| !bridge.containers.is_empty())
     }
 
     #[test]
     fn bridges_of_engines_are_container_networks() {
-        for name in ["docker0", "br-0123456789ab", "podman1", "cni-podman0", "virbr0"] {
+        for name in [
+            "docker0",
+            "br-0123456789ab",
+            "podman1",
+            "cni-podman0",
+            "virbr0",
+        ] {
             assert!(is_for_containers(name, &[], &[]), "{name}");
         }
-        assert!(is_for_containers("apps", &[("veth-ns", InfoKind::Veth)], &[]));
+        assert!(is_for_containers(
+            "apps",
+            &[("veth-ns", InfoKind::Veth)],
+            &[]
+        ));
     }
 
     #[test]
     fn bridges_that_may_lead_to_other_machines_are_not_container_networks() {
         let container = ("veth-ns", InfoKind::Veth);
-        assert!(!is_for_containers("br1", &[("veth0", InfoKind::Veth)], &[]), "a patch to another bridge");
+        assert!(
+            !is_for_containers("br1", &[("veth0", InfoKind::Veth)], &[]),
+            "a patch to another bridge"
+        );
         assert!(
             !is_for_containers("br1", &[("vnet0", InfoKind::Tun)], &[]),
             "a firewall in a virtual machine"
         );
         assert!(!is_for_containers("br-lan", &[], &[]));
-        assert!(!is_for_containers("br0", &[container.clone(), ("eth0", InfoKind::Veth)], &[]));
+        assert!(!is_for_containers(
+            "br0",
+            &[container.clone(), ("eth0", InfoKind::Veth)],
+            &[]
+        ));
         assert!(!is_for_containers("br0", &[("tap0", InfoKind::Tun)], &[]));
-        assert!(!is_for_containers("docker0", &[container.clone(), ("bond0", InfoKind::Bond)], &[]));
+        assert!(!is_for_containers(
+            "docker0",
+            &[container.clone(), ("bond0", InfoKind::Bond)],
+            &[]
+        ));
         assert!(!is_for_containers("docker\"", &[], &[]));
         let mut default = RouteMessage::default();
         default.attributes.push(RouteAttribute::Oif(INDEX));

@@ -16,7 +16,9 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType};
+use rtnetlink::packet_route::route::{
+    RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType,
+};
 use rustix::io::Errno;
 
 use super::rules::blocking_rules;
@@ -48,22 +50,34 @@ impl Table {
     fn entries(&self, number: u32) -> BTreeSet<Entry> {
         let through = || self.mesh.iter().chain(&self.through);
         // Default routes need no fallback: the kill switch has a table of its own.
-        let backed = through().filter(|prefix| prefix.prefix_len() > 0).chain(&self.blocked);
+        let backed = through()
+            .filter(|prefix| prefix.prefix_len() > 0)
+            .chain(&self.blocked);
         let is_bridged = |prefix: &IpNet| self.containers.iter().any(|(_, other)| other == prefix);
         let beside = self.beside.iter().filter(|prefix| !is_bridged(prefix));
         let own = backed
             .map(|prefix| (RouteAction::Reject, prefix))
             .chain(beside.map(|prefix| (RouteAction::Beside, prefix)))
-            .chain(self.containers.iter().map(|(index, prefix)| (RouteAction::Bridge(*index), prefix)))
+            .chain(
+                self.containers
+                    .iter()
+                    .map(|(index, prefix)| (RouteAction::Bridge(*index), prefix)),
+            )
             .chain(through().map(|prefix| (RouteAction::Through, prefix)))
             .map(|(action, prefix)| (action, number, prefix.trunc()));
-        own.chain(self.mesh.iter().map(|prefix| (RouteAction::Reject, MAIN, prefix.trunc()))).collect()
+        own.chain(
+            self.mesh
+                .iter()
+                .map(|prefix| (RouteAction::Reject, MAIN, prefix.trunc())),
+        )
+        .collect()
     }
 
     /// Whether we added this route to the main table for the mesh. If another network has since taken its prefix, only
     /// our own fallbacks (`backed`) distinguish it from that network's route.
     fn is_own_route(&self, route: &RouteMessage, backed: &[IpNet]) -> bool {
-        let is_ours = |p: IpNet| self.mesh.contains(&p) || (self.beside.contains(&p) && backed.contains(&p));
+        let is_ours =
+            |p: IpNet| self.mesh.contains(&p) || (self.beside.contains(&p) && backed.contains(&p));
         is_last_in_main(route) && prefix_of(route).is_some_and(is_ours)
     }
 }
@@ -74,13 +88,21 @@ impl Netlink {
     pub async fn block(&self, table: u32, mark: u32, mesh: &Table) -> io::Result<bool> {
         // Use a route instead of a rejecting rule, because the kernel skips a route when it checks the gateway of a new
         // one.
-        let content = Table { blocked: everything().into(), mesh: vec![], through: vec![], ..mesh.clone() };
+        let content = Table {
+            blocked: everything().into(),
+            mesh: vec![],
+            through: vec![],
+            ..mesh.clone()
+        };
         let selected = self.set_rules(table, |all| blocking_rules(all, mark)).await;
         // A kernel without rules would put the routes into the main table.
         if selected.is_err() && !self.is_selected(table).await {
             return selected;
         }
-        any_change(vec![selected, self.fill(table, NO_INTERFACE, &content).await])
+        any_change(vec![
+            selected,
+            self.fill(table, NO_INTERFACE, &content).await,
+        ])
     }
 
     /// Routes `prefixes` to `interface` in the main table, for a machine that refuses rules. The routes disappear with
@@ -92,7 +114,8 @@ impl Netlink {
     ) -> io::Result<()> {
         let index = self.index(interface).await?;
         for prefix in prefixes {
-            self.add_route(index, (RouteAction::Through, MAIN, prefix.trunc())).await?;
+            self.add_route(index, (RouteAction::Through, MAIN, prefix.trunc()))
+                .await?;
         }
         Ok(())
     }
@@ -101,10 +124,17 @@ impl Netlink {
     pub async fn undivert(&self, table: u32) -> io::Result<()> {
         self.set_rules(table, |_| vec![]).await?;
         let routes = self.dump_routes()?;
-        let (own, others): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| table_of(route) == table);
-        let blocked: Vec<_> =
-            own.iter().filter(|r| r.header.kind == RouteType::Unreachable).map(prefix_of).collect();
-        let in_main = others.into_iter().filter(|r| is_last_in_main(r) && blocked.contains(&prefix_of(r)));
+        let (own, others): (Vec<_>, Vec<_>) = routes
+            .into_iter()
+            .partition(|route| table_of(route) == table);
+        let blocked: Vec<_> = own
+            .iter()
+            .filter(|r| r.header.kind == RouteType::Unreachable)
+            .map(prefix_of)
+            .collect();
+        let in_main = others
+            .into_iter()
+            .filter(|r| is_last_in_main(r) && blocked.contains(&prefix_of(r)));
         // Remove those in the main table first, because the routes in our table identify them.
         for route in in_main.chain(own) {
             self.remove_route(route).await?;
@@ -114,13 +144,22 @@ impl Netlink {
 
     /// Whether the table with this number has a route. Asking needs no privilege.
     pub fn has_table(&self, table: u32) -> io::Result<bool> {
-        Ok(self.dump_routes()?.iter().any(|route| table_of(route) == table))
+        Ok(self
+            .dump_routes()?
+            .iter()
+            .any(|route| table_of(route) == table))
     }
 
     /// Makes `content` the exact content of the table with this number. Returns whether any route was missing. A refused
     /// route does not keep out the others.
-    pub async fn fill_table(&self, number: u32, interface: &str, content: &Table) -> io::Result<bool> {
-        self.fill(number, self.index(interface).await?, content).await
+    pub async fn fill_table(
+        &self,
+        number: u32,
+        interface: &str,
+        content: &Table,
+    ) -> io::Result<bool> {
+        self.fill(number, self.index(interface).await?, content)
+            .await
     }
 
     async fn fill(&self, number: u32, index: u32, content: &Table) -> io::Result<bool> {
@@ -129,7 +168,11 @@ impl Netlink {
         let routes = self.dump_routes()?;
         let is_fallback =
             |it: &&RouteMessage| table_of(it) == number && it.header.kind == RouteType::Unreachable;
-        let backed: Vec<IpNet> = routes.iter().filter(is_fallback).filter_map(prefix_of).collect();
+        let backed: Vec<IpNet> = routes
+            .iter()
+            .filter(is_fallback)
+            .filter_map(prefix_of)
+            .collect();
         for route in routes {
             let table = table_of(&route);
             if table != number && !content.is_own_route(&route, &backed) {
@@ -143,8 +186,9 @@ impl Netlink {
         let mut outcomes = vec![];
         // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
         // unencrypted.
-        let (first, then): (Vec<_>, Vec<_>) =
-            missing.into_iter().partition(|(action, ..)| *action == RouteAction::Reject);
+        let (first, then): (Vec<_>, Vec<_>) = missing
+            .into_iter()
+            .partition(|(action, ..)| *action == RouteAction::Reject);
         for entry in first {
             outcomes.push(self.add_route(index, entry).await);
         }
@@ -164,30 +208,41 @@ impl Netlink {
             .destination_prefix(prefix.network(), prefix.prefix_len())
             .map_err(io::Error::other)?
             .table_id(table);
-        let scope = if prefix.addr().is_ipv4() { RouteScope::Link } else { RouteScope::Universe };
+        let scope = if prefix.addr().is_ipv4() {
+            RouteScope::Link
+        } else {
+            RouteScope::Universe
+        };
         let route = match action {
-            RouteAction::Reject => {
-                builder.kind(RouteType::Unreachable).scope(RouteScope::Universe).priority(LAST)
-            }
+            RouteAction::Reject => builder
+                .kind(RouteType::Unreachable)
+                .scope(RouteScope::Universe)
+                .priority(LAST),
             RouteAction::Beside => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
             RouteAction::Bridge(index) => builder.output_interface(index).scope(scope),
             RouteAction::Through => builder.output_interface(interface).scope(scope),
         };
         // Engines remove their bridges at any time.
         let is_bridge_gone = |errno: Option<Errno>| {
-            matches!((action, errno), (RouteAction::Bridge(_), Some(Errno::NODEV | Errno::NETDOWN)))
+            matches!(
+                (action, errno),
+                (RouteAction::Bridge(_), Some(Errno::NODEV | Errno::NETDOWN))
+            )
         };
         match self.handle.route().add(route.build()).execute().await {
             Ok(()) => Ok(true),
             Err(error) if is_bridge_gone(errno(&error)) => Ok(false),
-            Err(error) if errno(&error) == Some(Errno::EXIST) || is_ipv6_off(&prefix, &error) => Ok(false),
+            Err(error) if errno(&error) == Some(Errno::EXIST) || is_ipv6_off(&prefix, &error) => {
+                Ok(false)
+            }
             Err(error) => Err(failure(&format!("setting the route to {prefix}"), &error)),
         }
     }
 
     async fn remove_route(&self, route: RouteMessage) -> io::Result<()> {
-        let what =
-            prefix_of(&route).map_or("removing a route".to_owned(), |p| format!("removing the route to {p}"));
+        let what = prefix_of(&route).map_or("removing a route".to_owned(), |p| {
+            format!("removing the route to {p}")
+        });
         match self.handle.route().del(route).execute().await {
             Ok(()) => Ok(()),
             Err(error) if errno(&error) == Some(Errno::SRCH) => Ok(()),
@@ -197,12 +252,22 @@ impl Netlink {
 }
 
 fn action_of(route: &RouteMessage, interface: u32) -> Option<RouteAction> {
-    let actions = [(RouteType::Unreachable, RouteAction::Reject), (RouteType::Throw, RouteAction::Beside)];
+    let actions = [
+        (RouteType::Unreachable, RouteAction::Reject),
+        (RouteType::Throw, RouteAction::Beside),
+    ];
     if route.header.kind == RouteType::Unicast {
         let output = output_of(route)?;
-        return Some(if output == interface { RouteAction::Through } else { RouteAction::Bridge(output) });
+        return Some(if output == interface {
+            RouteAction::Through
+        } else {
+            RouteAction::Bridge(output)
+        });
     }
-    actions.into_iter().find(|(kind, _)| *kind == route.header.kind).map(|(_, action)| action)
+    actions
+        .into_iter()
+        .find(|(kind, _)| *kind == route.header.kind)
+        .map(|(_, action)| action)
 }
 
 /// Whether this is a fallback route in the main table, like the ones that we add.
@@ -215,7 +280,10 @@ fn is_last_in_main(route: &RouteMessage) -> bool {
 /// The prefix of a route. The kernel omits the destination of a default route.
 fn prefix_of(route: &RouteMessage) -> Option<IpNet> {
     let [v4, v6] = everything();
-    match (route.header.destination_prefix_length, route.header.address_family) {
+    match (
+        route.header.destination_prefix_length,
+        route.header.address_family,
+    ) {
         (0, AddressFamily::Inet) => Some(v4),
         (0, AddressFamily::Inet6) => Some(v6),
         _ => destination(route),

@@ -23,12 +23,18 @@ impl Netlink {
     /// Lists the interfaces that have a carrier, except for `mesh`.
     pub(in crate::linux) async fn working_links(&self, mesh: &str) -> io::Result<WorkingLinks> {
         let links = self.dump_links().await?;
-        let working = links.iter().filter(|link| link.header.flags.contains(LinkFlags::LowerUp));
-        let mut names: BTreeMap<u32, String> =
-            working.filter_map(|link| Some((link.header.index, name_of(link)?.to_owned()))).collect();
+        let working = links
+            .iter()
+            .filter(|link| link.header.flags.contains(LinkFlags::LowerUp));
+        let mut names: BTreeMap<u32, String> = working
+            .filter_map(|link| Some((link.header.index, name_of(link)?.to_owned())))
+            .collect();
         names.retain(|_, name| name != mesh);
         let addresses = self.dump_addresses().await?;
-        let addresses = addresses.iter().filter_map(|it| Some((address_of(it)?, it.header.index))).collect();
+        let addresses = addresses
+            .iter()
+            .filter_map(|it| Some((address_of(it)?, it.header.index)))
+            .collect();
         Ok(WorkingLinks { names, addresses })
     }
 
@@ -40,15 +46,24 @@ impl Netlink {
         mark: u32,
         links: &WorkingLinks,
     ) -> io::Result<BTreeSet<String>> {
-        let attached = links.addresses.iter().filter(|(own, _)| prefix.contains(&own.trunc()));
+        let attached = links
+            .addresses
+            .iter()
+            .filter(|(own, _)| prefix.contains(&own.trunc()));
         let mut indices: Vec<u32> = attached.map(|(_, index)| *index).collect();
         // If a subnet of the machine has lost its link, the default route takes its packets, but does not lead there.
         if !links.addresses.iter().any(|(own, _)| own.trunc() == prefix) {
-            for host in [prefix.hosts().next(), prefix.hosts().next_back()].into_iter().flatten() {
+            for host in [prefix.hosts().next(), prefix.hosts().next_back()]
+                .into_iter()
+                .flatten()
+            {
                 indices.extend(self.output_to(host, mark).await?);
             }
         }
-        Ok(indices.iter().filter_map(|index| links.names.get(index).cloned()).collect())
+        Ok(indices
+            .iter()
+            .filter_map(|index| links.names.get(index).cloned())
+            .collect())
     }
 
     /// The index of the interface that the kernel would use; `None` if it has no route.

@@ -5,7 +5,13 @@
 /// The value of a message's first attribute of this kind.
 macro_rules! attribute {
     ($message:expr, $kind:path) => {
-        $message.attributes.iter().find_map(|it| if let $kind(value) = it { Some(value) } else { None })
+        $message.attributes.iter().find_map(|it| {
+            if let $kind(value) = it {
+                Some(value)
+            } else {
+                None
+            }
+        })
     };
 }
 
@@ -54,7 +60,11 @@ impl Netlink {
     pub fn open() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(unavailable)?;
         let dumps = route_dump::open().map_err(unavailable)?;
-        Ok(Self { handle, connection: tokio::spawn(connection), dumps: Mutex::new(dumps) })
+        Ok(Self {
+            handle,
+            connection: tokio::spawn(connection),
+            dumps: Mutex::new(dumps),
+        })
     }
 
     async fn index(&self, interface: &str) -> io::Result<u32> {
@@ -62,18 +72,38 @@ impl Netlink {
     }
 
     async fn link(&self, interface: &str) -> io::Result<LinkMessage> {
-        let absent =
-            || io::Error::new(ErrorKind::NotFound, format!("there is no interface named {interface}"));
-        match self.handle.link().get().match_name(interface).execute().try_next().await {
+        let absent = || {
+            io::Error::new(
+                ErrorKind::NotFound,
+                format!("there is no interface named {interface}"),
+            )
+        };
+        match self
+            .handle
+            .link()
+            .get()
+            .match_name(interface)
+            .execute()
+            .try_next()
+            .await
+        {
             Ok(link) => link.ok_or_else(absent),
             Err(error) if errno(&error) == Some(Errno::NODEV) => Err(absent()),
-            Err(error) => Err(failure(&format!("looking for the interface {interface}"), &error)),
+            Err(error) => Err(failure(
+                &format!("looking for the interface {interface}"),
+                &error,
+            )),
         }
     }
 
     /// Changes the settings of an interface. `action` describes this in an error.
     async fn set_link(&self, settings: LinkMessage, action: &str) -> io::Result<()> {
-        self.handle.link().set(settings).execute().await.map_err(|error| failure(action, &error))
+        self.handle
+            .link()
+            .set(settings)
+            .execute()
+            .await
+            .map_err(|error| failure(action, &error))
     }
 
     async fn dump_links(&self) -> io::Result<Vec<LinkMessage>> {
@@ -96,7 +126,11 @@ impl Netlink {
             match route_dump::dump(&socket, family) {
                 Ok(part) => routes.extend(part),
                 Err(error) if is_family_off(Errno::from_io_error(&error)) => {}
-                Err(error) => return Err(io::Error::other(format!("listing the routes failed: {error}"))),
+                Err(error) => {
+                    return Err(io::Error::other(format!(
+                        "listing the routes failed: {error}"
+                    )));
+                }
             }
         }
         routes.retain(|route| !route.header.flags.contains(RouteFlags::Cloned));
@@ -128,8 +162,8 @@ fn is_tun(link: &LinkMessage) -> bool {
 /// The interface's own address, with the prefix length of its network. If both attributes are present, `Address` is the
 /// remote end's, so `Local` takes precedence.
 fn address_of(message: &AddressMessage) -> Option<IpNet> {
-    let own =
-        attribute!(message, AddressAttribute::Local).or(attribute!(message, AddressAttribute::Address))?;
+    let own = attribute!(message, AddressAttribute::Local)
+        .or(attribute!(message, AddressAttribute::Address))?;
     IpNet::new(*own, message.header.prefix_len).ok()
 }
 
@@ -142,7 +176,11 @@ fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(ip) = address {
         return Some((*ip).into());
     }
-    if let RouteAddress::Inet6(ip) = address { Some((*ip).into()) } else { None }
+    if let RouteAddress::Inet6(ip) = address {
+        Some((*ip).into())
+    } else {
+        None
+    }
 }
 
 fn output_of(route: &RouteMessage) -> Option<u32> {
@@ -150,16 +188,22 @@ fn output_of(route: &RouteMessage) -> Option<u32> {
 }
 
 fn table_of(route: &RouteMessage) -> u32 {
-    attribute!(route, RouteAttribute::Table).copied().unwrap_or(route.header.table.into())
+    attribute!(route, RouteAttribute::Table)
+        .copied()
+        .unwrap_or(route.header.table.into())
 }
 
 /// Whether any of several steps has changed something, or the first error.
 fn any_change(outcomes: Vec<io::Result<bool>>) -> io::Result<bool> {
-    outcomes.into_iter().try_fold(false, |is_changed, outcome| Ok(outcome? || is_changed))
+    outcomes
+        .into_iter()
+        .try_fold(false, |is_changed, outcome| Ok(outcome? || is_changed))
 }
 
 fn errno(error: &rtnetlink::Error) -> Option<Errno> {
-    let rtnetlink::Error::NetlinkError(message) = error else { return None };
+    let rtnetlink::Error::NetlinkError(message) = error else {
+        return None;
+    };
     Some(Errno::from_raw_os_error(message.raw_code().abs()))
 }
 
@@ -171,7 +215,12 @@ fn is_family_off(errno: Option<Errno>) -> bool {
 /// Whether the kernel rejected an IPv6 setting because IPv6 is switched off, by sysctl or on the kernel's command
 /// line.
 fn is_ipv6_off(prefix: &IpNet, error: &rtnetlink::Error) -> bool {
-    let refused = [Errno::ACCESS, Errno::OPNOTSUPP, Errno::AFNOSUPPORT, Errno::NODEV];
+    let refused = [
+        Errno::ACCESS,
+        Errno::OPNOTSUPP,
+        Errno::AFNOSUPPORT,
+        Errno::NODEV,
+    ];
     prefix.addr().is_ipv6() && errno(error).is_some_and(|errno| refused.contains(&errno))
 }
 
@@ -187,7 +236,8 @@ fn failure(action: &str, error: &rtnetlink::Error) -> io::Error {
 }
 
 pub(super) fn unavailable(error: io::Error) -> io::Error {
-    let problem = "the kernel provides no netlink socket, which Hopmesh needs to set addresses and routes";
+    let problem =
+        "the kernel provides no netlink socket, which Hopmesh needs to set addresses and routes";
     io::Error::other(format!("{problem}: {error}"))
 }
 
@@ -220,7 +270,9 @@ mod tests {
     async fn this_machine_can_be_read_without_privilege() {
         let netlink = Netlink::open().unwrap();
         let routes = netlink.routes().await.unwrap();
-        for LocalAddress { ip: address, .. } in netlink.local_addresses("no-such-device").await.unwrap() {
+        for LocalAddress { ip: address, .. } in
+            netlink.local_addresses("no-such-device").await.unwrap()
+        {
             assert!(!address.is_loopback());
             assert!(
                 routes.iter().any(|prefix| prefix.contains(&address)),
@@ -233,6 +285,9 @@ mod tests {
     async fn a_missing_interface_is_named_in_the_error() {
         let netlink = Netlink::open().unwrap();
         let error = netlink.index("no-such-device").await.unwrap_err();
-        assert_eq!(error.to_string(), "there is no interface named no-such-device");
+        assert_eq!(
+            error.to_string(),
+            "there is no interface named no-such-device"
+        );
     }
 }

@@ -13,7 +13,9 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteType};
 
 use super::bridges::bridges;
-use super::{Netlink, address_of, destination, has_neighbours, is_tun, name_of, output_of, table_of};
+use super::{
+    Netlink, address_of, destination, has_neighbours, is_tun, name_of, output_of, table_of,
+};
 use crate::underlay::{InterfaceRole, NAME_START, Reached, Underlay};
 
 /// The alias of a mesh interface, and that of a public member's.
@@ -25,9 +27,18 @@ const TABLE_START: [u8; 2] = *b"HM";
 impl Netlink {
     /// Labels `interface` as that of a mesh, for the other nodes on this machine. Call it before it gets addresses.
     pub async fn label(&self, interface: &str, is_public_member: bool) -> io::Result<()> {
-        let alias = LinkAttribute::IfAlias(if is_public_member { PUBLIC_ALIAS } else { ALIAS }.to_owned());
-        let link = LinkUnspec::new_with_index(self.index(interface).await?).append_extra_attribute(alias);
-        self.set_link(link.build(), &format!("setting the alias of {interface}")).await
+        let alias = LinkAttribute::IfAlias(
+            if is_public_member {
+                PUBLIC_ALIAS
+            } else {
+                ALIAS
+            }
+            .to_owned(),
+        );
+        let link =
+            LinkUnspec::new_with_index(self.index(interface).await?).append_extra_attribute(alias);
+        self.set_link(link.build(), &format!("setting the alias of {interface}"))
+            .await
     }
 
     /// The networks of [`Underlay::reached_beside`].
@@ -40,8 +51,9 @@ impl Netlink {
         };
         let mut reached = Reached::default();
         let routes = self.dump_routes()?;
-        for route in
-            routes.iter().filter(|it| matches!(it.header.kind, RouteType::Unicast | RouteType::Local))
+        for route in routes
+            .iter()
+            .filter(|it| matches!(it.header.kind, RouteType::Unicast | RouteType::Local))
         {
             if let Some(prefix) = destination(route) {
                 reached.add_route(prefix, role_of(output_of(route)));
@@ -55,11 +67,17 @@ impl Netlink {
             }
         }
         let is_ignored = |route: &&RouteMessage| {
-            matches!(role_of(output_of(route)), InterfaceRole::Own | InterfaceRole::YieldingMesh)
+            matches!(
+                role_of(output_of(route)),
+                InterfaceRole::Own | InterfaceRole::YieldingMesh
+            )
         };
         let ignored = routes.iter().filter(is_ignored).map(table_of).collect();
         reached.held = held(&routes, &ignored);
-        let gateway = self.default_gateway().await?.map(|found| IpAddr::from(found.gateway));
+        let gateway = self
+            .default_gateway()
+            .await?
+            .map(|found| IpAddr::from(found.gateway));
         reached.local.extend(gateway.map(IpNet::from));
         reached.gateways.extend(gateway.map(IpNet::from));
         Ok(reached.sorted())
@@ -71,13 +89,16 @@ impl Netlink {
 fn held(routes: &[RouteMessage], ignored_tables: &BTreeSet<u32>) -> Vec<(u32, IpNet)> {
     let of_kind = |kind| {
         let all = routes.iter().filter(move |route| route.header.kind == kind);
-        all.filter_map(|route| Some((table_of(route), destination(route)?))).filter(|(table, _)| {
-            table.to_be_bytes().starts_with(&TABLE_START) && !ignored_tables.contains(table)
-        })
+        all.filter_map(|route| Some((table_of(route), destination(route)?)))
+            .filter(|(table, _)| {
+                table.to_be_bytes().starts_with(&TABLE_START) && !ignored_tables.contains(table)
+            })
     };
     let left: Vec<(u32, IpNet)> = of_kind(RouteType::Throw).collect();
     let is_whole = |(table, prefix): &(u32, IpNet)| {
-        !left.iter().any(|(other, part)| other == table && prefix.contains(part))
+        !left
+            .iter()
+            .any(|(other, part)| other == table && prefix.contains(part))
     };
     of_kind(RouteType::Unreachable).filter(is_whole).collect()
 }
@@ -88,7 +109,11 @@ fn interface_role(link: &LinkMessage, own: Option<&LinkMessage>) -> InterfaceRol
     if own.is_some_and(|own| own.header.index == link.header.index) {
         InterfaceRole::Own
     } else if !is_mesh(link) {
-        if has_neighbours(link) { InterfaceRole::Lan } else { InterfaceRole::Tunnel }
+        if has_neighbours(link) {
+            InterfaceRole::Lan
+        } else {
+            InterfaceRole::Tunnel
+        }
     } else if !has_alias(link, PUBLIC_ALIAS) || own.is_some_and(is_later_public_member) {
         InterfaceRole::Mesh
     } else {

@@ -8,7 +8,9 @@ use std::os::fd::OwnedFd;
 use rtnetlink::packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::route::{RouteHeader, RouteMessage};
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
+use rustix::net::{
+    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with,
+};
 use wire::address::is_internet;
 
 /// The kernel puts at most 32 KiB into one datagram of a dump.
@@ -40,7 +42,10 @@ impl GatewayRoute {
         let prefix_length = headers[17];
         let table = headers[20];
         if prefix_length == 0
-            || !matches!(u16::from_ne_bytes([headers[4], headers[5]]), NEW_ROUTE | DELETED_ROUTE)
+            || !matches!(
+                u16::from_ne_bytes([headers[4], headers[5]]),
+                NEW_ROUTE | DELETED_ROUTE
+            )
         {
             return None;
         }
@@ -53,7 +58,11 @@ impl GatewayRoute {
                 (DESTINATION, 8) => destination = Some(IpAddr::from(*value.first_chunk::<4>()?)),
                 (DESTINATION, 20) => destination = Some(IpAddr::from(*value.first_chunk::<16>()?)),
                 (GATEWAY | MULTIPATH | VIA, _) => {
-                    return Some(Self { destination: destination?, prefix_length, table });
+                    return Some(Self {
+                        destination: destination?,
+                        prefix_length,
+                        table,
+                    });
                 }
                 _ => {}
             }
@@ -77,16 +86,29 @@ pub(in crate::linux) fn is_route_of_others(notice: &[u8]) -> bool {
 
 /// Opens a socket for [`exchange`].
 pub(super) fn open() -> io::Result<OwnedFd> {
-    Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?)
+    Ok(socket_with(
+        AddressFamily::NETLINK,
+        SocketType::RAW,
+        SocketFlags::CLOEXEC,
+        None,
+    )?)
 }
 
 /// Lists the routes of the request's address family.
 pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<RouteMessage>> {
-    let route = |reply| if let RouteNetlinkMessage::NewRoute(route) = reply { Some(route) } else { None };
-    Ok(exchange(socket, RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP)?
-        .into_iter()
-        .filter_map(route)
-        .collect())
+    let route = |reply| {
+        if let RouteNetlinkMessage::NewRoute(route) = reply {
+            Some(route)
+        } else {
+            None
+        }
+    };
+    Ok(
+        exchange(socket, RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP)?
+            .into_iter()
+            .filter_map(route)
+            .collect(),
+    )
 }
 
 /// Returns the parts of a dump, or the one reply to another request. It never waits: the kernel writes each part while
@@ -109,10 +131,13 @@ pub(super) fn exchange(
     loop {
         let (length, _) = recv(socket, &mut buffer[..], RecvFlags::DONTWAIT)?;
         let mut rest = &buffer[..length];
-        while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length).max(4) as usize)
+        while let Some(length) = rest
+            .first_chunk()
+            .map(|length| u32::from_ne_bytes(*length).max(4) as usize)
         {
             let message = rest.split_off(..length).ok_or(io::ErrorKind::InvalidData)?;
-            if is_dump && GatewayRoute::read(message).is_some_and(|route| route.leads_to_internet()) {
+            if is_dump && GatewayRoute::read(message).is_some_and(|route| route.leads_to_internet())
+            {
                 continue;
             }
             match NetlinkMessage::deserialize(message).map(|message| message.payload) {
@@ -137,7 +162,8 @@ mod tests {
     #[test]
     fn route_changes_of_other_programs_are_ignored() {
         let notice = |prefix: (Ipv4Addr, u8), router: Option<Ipv4Addr>| {
-            let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(prefix.0.into(), prefix.1);
+            let builder =
+                RouteMessageBuilder::<IpAddr>::new().destination_prefix(prefix.0.into(), prefix.1);
             let builder = builder.unwrap().output_interface(2);
             let route = match router {
                 Some(router) => builder.gateway(router.into()).unwrap().build(),

@@ -13,7 +13,9 @@ use std::io;
 use futures_util::TryStreamExt;
 use rtnetlink::IpVersion;
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange};
+use rtnetlink::packet_route::rule::{
+    RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange,
+};
 use rustix::io::Errno;
 
 use super::{Netlink, any_change, errno, failure, is_family_off};
@@ -36,7 +38,10 @@ impl Netlink {
     /// Makes packets without `mark` look for a route in `table` first, also before the tables of other VPNs. Returns
     /// whether a rule was missing.
     pub async fn divert(&self, table: u32, mark: u32) -> io::Result<bool> {
-        self.set_rules(table, |all| vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]).await
+        self.set_rules(table, |all| {
+            vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]
+        })
+        .await
     }
 
     /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one address family. Returns
@@ -48,7 +53,9 @@ impl Netlink {
         wanted: impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
     ) -> io::Result<bool> {
         let v4 = self.set_rules_of(AddressFamily::Inet, table, &wanted).await;
-        let v6 = self.set_rules_of(AddressFamily::Inet6, table, &wanted).await;
+        let v6 = self
+            .set_rules_of(AddressFamily::Inet6, table, &wanted)
+            .await;
         Ok(v4? | v6?)
     }
 
@@ -74,21 +81,40 @@ impl Netlink {
         }
         let is_added = any_change(outcomes)?;
         let is_stale = |rule: &RuleMessage| {
-            table_of(rule) == Some(table) && wanted.iter().all(|new| priority_of(new) != priority_of(rule))
+            table_of(rule) == Some(table)
+                && wanted
+                    .iter()
+                    .all(|new| priority_of(new) != priority_of(rule))
         };
         for rule in all.into_iter().filter(is_stale) {
             match self.handle.rule().del(rule).execute().await {
                 Ok(()) => {}
                 Err(error) if errno(&error) == Some(Errno::NOENT) => {}
-                Err(error) => return Err(failure(&format!("removing a rule for table {table}"), &error)),
+                Err(error) => {
+                    return Err(failure(
+                        &format!("removing a rule for table {table}"),
+                        &error,
+                    ));
+                }
             }
         }
         Ok(is_added && were_missing)
     }
 
     async fn dump_rules(&self, family: AddressFamily) -> io::Result<Vec<RuleMessage>> {
-        let version = if family == AddressFamily::Inet { IpVersion::V4 } else { IpVersion::V6 };
-        let mut all: Vec<RuleMessage> = match self.handle.rule().get(version).execute().try_collect().await {
+        let version = if family == AddressFamily::Inet {
+            IpVersion::V4
+        } else {
+            IpVersion::V6
+        };
+        let mut all: Vec<RuleMessage> = match self
+            .handle
+            .rule()
+            .get(version)
+            .execute()
+            .try_collect()
+            .await
+        {
             Ok(rules) => rules,
             Err(error) if is_family_off(errno(&error)) => vec![],
             Err(error) => return Err(failure("listing the rules", &error)),
@@ -99,7 +125,12 @@ impl Netlink {
     }
 
     /// Returns whether the rule was added. It is not if it exists already, or if it is for IPv6 and the machine has none.
-    async fn add_rule(&self, family: AddressFamily, table: u32, mut rule: RuleMessage) -> io::Result<bool> {
+    async fn add_rule(
+        &self,
+        family: AddressFamily,
+        table: u32,
+        mut rule: RuleMessage,
+    ) -> io::Result<bool> {
         rule.header.family = family;
         rule.attributes.push(RuleAttribute::Table(table));
         let mut request = self.handle.rule().add();
@@ -107,7 +138,9 @@ impl Netlink {
         match request.execute().await {
             Ok(()) => Ok(true),
             Err(error) if errno(&error) == Some(Errno::EXIST) => Ok(false),
-            Err(error) if family == AddressFamily::Inet6 && is_family_off(errno(&error)) => Ok(false),
+            Err(error) if family == AddressFamily::Inet6 && is_family_off(errno(&error)) => {
+                Ok(false)
+            }
             Err(error) => Err(failure(&format!("adding a rule for table {table}"), &error)),
         }
     }
@@ -115,7 +148,10 @@ impl Netlink {
 
 /// The rules of a kill switch. Like its nftables rules, they pass DHCP, and reject DNS even for local networks.
 pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage> {
-    let only = |port| RulePortRange { start: port, end: port };
+    let only = |port| RulePortRange {
+        start: port,
+        end: port,
+    };
     let dhcp = [
         RuleAttribute::SourcePortRange(only(DHCP_CLIENT)),
         RuleAttribute::DestinationPortRange(only(DHCP_SERVER)),
@@ -133,13 +169,19 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
     rules.push(unmarked(KILL_SWITCH, mark));
     // The datagrams of another VPN now go through the mesh, so those of the mesh must not go through that VPN.
     let carriers = [RuleAttribute::FwMark(mark), RuleAttribute::Goto(MAIN)];
-    rules.extend(before_rivals(all, mark).map(|priority| rule(priority, RuleAction::Goto, &carriers)));
+    rules.extend(
+        before_rivals(all, mark).map(|priority| rule(priority, RuleAction::Goto, &carriers)),
+    );
     rules
 }
 
 /// A rule that selects a table for all packets without `mark`.
 fn unmarked(priority: u32, mark: u32) -> RuleMessage {
-    let mut rule = rule(priority, RuleAction::ToTable, &[RuleAttribute::FwMark(mark)]);
+    let mut rule = rule(
+        priority,
+        RuleAction::ToTable,
+        &[RuleAttribute::FwMark(mark)],
+    );
     rule.header.flags = RuleFlags::Invert;
     rule
 }
@@ -155,7 +197,9 @@ fn rule(priority: u32, action: RuleAction, attributes: &[RuleAttribute]) -> Rule
 /// that is added without a priority, as by wg-quick, goes before all existing ones.
 fn before_rivals(all: &[RuleMessage], mark: u32) -> Option<u32> {
     // Our own addresses must stay local, so we never overtake the rule for them.
-    let mut rules = all.iter().skip_while(|rule| table_of(rule) != Some(LOCAL_TABLE));
+    let mut rules = all
+        .iter()
+        .skip_while(|rule| table_of(rule) != Some(LOCAL_TABLE));
     let local = priority_of(rules.next()?);
     let rival = rules.find(|rule| is_rival(rule, mark))?;
     Some(priority_of(rival).saturating_sub(1).max(local).min(MESH))
@@ -173,7 +217,8 @@ fn is_rival(rule: &RuleMessage, mark: u32) -> bool {
                 | RuleAttribute::SuppressIfGroup(_)
         )
     };
-    let is_broad = rule.header.flags.contains(RuleFlags::Invert) || !rule.attributes.iter().any(is_selector);
+    let is_broad =
+        rule.header.flags.contains(RuleFlags::Invert) || !rule.attributes.iter().any(is_selector);
     is_broad
         && rule.header.action == RuleAction::ToTable
         && priority_of(rule) < MAIN
@@ -182,7 +227,9 @@ fn is_rival(rule: &RuleMessage, mark: u32) -> bool {
 
 /// The kernel omits the priority 0.
 fn priority_of(rule: &RuleMessage) -> u32 {
-    attribute!(rule, RuleAttribute::Priority).copied().unwrap_or(0)
+    attribute!(rule, RuleAttribute::Priority)
+        .copied()
+        .unwrap_or(0)
 }
 
 fn table_of(rule: &RuleMessage) -> Option<u32> {
@@ -196,12 +243,23 @@ mod tests {
     const MARK: u32 = 7;
 
     fn lookup(priority: u32, table: u32) -> RuleMessage {
-        rule(priority, RuleAction::ToTable, &[RuleAttribute::Table(table)])
+        rule(
+            priority,
+            RuleAction::ToTable,
+            &[RuleAttribute::Table(table)],
+        )
     }
 
     fn among(local: u32, others: &[RuleMessage]) -> Option<u32> {
-        let mut all =
-            [&[lookup(local, LOCAL_TABLE), unmarked(MESH, MARK), lookup(MAIN, 254)], others].concat();
+        let mut all = [
+            &[
+                lookup(local, LOCAL_TABLE),
+                unmarked(MESH, MARK),
+                lookup(MAIN, 254),
+            ],
+            others,
+        ]
+        .concat();
         all.sort_by_key(priority_of);
         before_rivals(&all, MARK)
     }
@@ -209,11 +267,18 @@ mod tests {
     #[test]
     fn our_rule_overtakes_other_vpns_but_not_narrow_rules_or_local_addresses() {
         assert_eq!(among(0, &[]), None);
-        assert_eq!(among(0, &[lookup(29_998, 254), unmarked(29_999, 51_820)]), Some(29_997));
+        assert_eq!(
+            among(0, &[lookup(29_998, 254), unmarked(29_999, 51_820)]),
+            Some(29_997)
+        );
         assert_eq!(among(0, &[unmarked(32_765, 51_820)]), Some(MESH));
         let narrow = rule(5210, RuleAction::ToTable, &[RuleAttribute::FwMark(0x80000)]);
         assert_eq!(among(0, &[narrow, lookup(5270, 52)]), Some(5269));
-        assert_eq!(among(0, &[unmarked(100, MARK)]), None, "the rule of another mesh must not be overtaken");
+        assert_eq!(
+            among(0, &[unmarked(100, MARK)]),
+            None,
+            "the rule of another mesh must not be overtaken"
+        );
         assert_eq!(among(100, &[lookup(50, 9), lookup(100, 10)]), Some(100));
     }
 }

@@ -12,7 +12,9 @@ use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_core::NLM_F_DUMP;
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::AddressMessage;
-use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType, RouteVia};
+use rtnetlink::packet_route::route::{
+    RouteAttribute, RouteFlags, RouteMessage, RouteType, RouteVia,
+};
 
 use super::{address_of, ip_of, output_of, route_dump};
 
@@ -32,7 +34,10 @@ impl Surroundings {
     /// # Errors
     /// If the process has no free descriptors.
     pub fn open(mesh_index: u32) -> io::Result<Self> {
-        Ok(Self { socket: Mutex::new(route_dump::open()?), mesh_index })
+        Ok(Self {
+            socket: Mutex::new(route_dump::open()?),
+            mesh_index,
+        })
     }
 
     /// Whether packets to an address take a default route or pass a router, outside the mesh. That excludes this
@@ -40,10 +45,14 @@ impl Surroundings {
     pub fn is_routed_away(&self, destination: IpAddr) -> bool {
         let length = IpNet::from(destination).prefix_len();
         let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination, length);
-        let Ok(mut request) = builder.map(RouteMessageBuilder::<IpAddr>::build) else { return false };
+        let Ok(mut request) = builder.map(RouteMessageBuilder::<IpAddr>::build) else {
+            return false;
+        };
         request.header.flags = RouteFlags::FibMatch;
         let replies = self.ask(RouteNetlinkMessage::GetRoute(request), 0);
-        let Ok([RouteNetlinkMessage::NewRoute(route)]) = replies.as_deref() else { return false };
+        let Ok([RouteNetlinkMessage::NewRoute(route)]) = replies.as_deref() else {
+            return false;
+        };
         let routers = routers(route);
         route.header.kind == RouteType::Unicast
             && output_of(route) != Some(self.mesh_index)
@@ -54,26 +63,52 @@ impl Surroundings {
     /// Whether an address is in the prefix of one of this machine's addresses. Such a prefix need not have a route.
     pub fn is_attached(&self, destination: IpAddr) -> bool {
         let contains = |reply: &RouteNetlinkMessage| {
-            let RouteNetlinkMessage::NewAddress(address) = reply else { return false };
+            let RouteNetlinkMessage::NewAddress(address) = reply else {
+                return false;
+            };
             address_of(address).is_some_and(|prefix| prefix.contains(&destination))
         };
-        let replies = self.ask(RouteNetlinkMessage::GetAddress(AddressMessage::default()), NLM_F_DUMP);
-        replies.ok().is_none_or(|replies| replies.iter().any(contains))
+        let replies = self.ask(
+            RouteNetlinkMessage::GetAddress(AddressMessage::default()),
+            NLM_F_DUMP,
+        );
+        replies
+            .ok()
+            .is_none_or(|replies| replies.iter().any(contains))
     }
 
-    fn ask(&self, request: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<RouteNetlinkMessage>> {
-        route_dump::exchange(&self.socket.lock().unwrap_or_else(PoisonError::into_inner), request, flags)
+    fn ask(
+        &self,
+        request: RouteNetlinkMessage,
+        flags: u16,
+    ) -> io::Result<Vec<RouteNetlinkMessage>> {
+        route_dump::exchange(
+            &self.socket.lock().unwrap_or_else(PoisonError::into_inner),
+            request,
+            flags,
+        )
     }
 }
 
 /// The next hops of a route.
 fn routers(route: &RouteMessage) -> Vec<IpAddr> {
-    let hops = attribute!(route, RouteAttribute::MultiPath).into_iter().flatten();
+    let hops = attribute!(route, RouteAttribute::MultiPath)
+        .into_iter()
+        .flatten();
     let router = |attribute: &RouteAttribute| {
         if let RouteAttribute::Gateway(address) = attribute {
             return ip_of(address);
         }
-        if let RouteAttribute::Via(RouteVia::Inet6(ip)) = attribute { Some((*ip).into()) } else { None }
+        if let RouteAttribute::Via(RouteVia::Inet6(ip)) = attribute {
+            Some((*ip).into())
+        } else {
+            None
+        }
     };
-    route.attributes.iter().chain(hops.flat_map(|hop| &hop.attributes)).filter_map(router).collect()
+    route
+        .attributes
+        .iter()
+        .chain(hops.flat_map(|hop| &hop.attributes))
+        .filter_map(router)
+        .collect()
 }

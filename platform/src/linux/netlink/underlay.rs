@@ -8,12 +8,18 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
+use rtnetlink::packet_route::address::{
+    AddressAttribute, AddressFlags, AddressMessage, AddressScope,
+};
 use rtnetlink::packet_route::link::{LinkFlags, LinkMessage};
-use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType};
+use rtnetlink::packet_route::route::{
+    RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType,
+};
 
 use super::reached::is_mesh;
-use super::{Netlink, address_of, destination, has_neighbours, ip_of, is_choosable, name_of, output_of};
+use super::{
+    Netlink, address_of, destination, has_neighbours, ip_of, is_choosable, name_of, output_of,
+};
 use crate::linux::changes::Changes;
 use crate::linux::resolver::System;
 use crate::mark::addresses_to_internet;
@@ -36,17 +42,26 @@ impl Underlay for Netlink {
 
     async fn local_addresses(&self, interface: &str) -> io::Result<Vec<LocalAddress>> {
         let is_wanted = |link: &&LinkMessage| {
-            link.header.flags.contains(LinkFlags::Up) && name_of(link) != Some(interface) && !is_mesh(link)
+            link.header.flags.contains(LinkFlags::Up)
+                && name_of(link) != Some(interface)
+                && !is_mesh(link)
         };
         let links = self.dump_links().await?;
-        let up: BTreeMap<u32, bool> =
-            links.iter().filter(is_wanted).map(|link| (link.header.index, has_neighbours(link))).collect();
+        let up: BTreeMap<u32, bool> = links
+            .iter()
+            .filter(is_wanted)
+            .map(|link| (link.header.index, has_neighbours(link)))
+            .collect();
         let outward = addresses_to_internet();
         let mut addresses = Vec::<LocalAddress>::new();
         let mut firsts = BTreeSet::new();
         for message in self.dump_addresses().await? {
-            let Some(has_neighbours) = up.get(&message.header.index) else { continue };
-            let Some(ip) = dialable_address(&message) else { continue };
+            let Some(has_neighbours) = up.get(&message.header.index) else {
+                continue;
+            };
+            let Some(ip) = dialable_address(&message) else {
+                continue;
+            };
             if addresses.iter().any(|known| known.ip == ip) {
                 continue;
             }
@@ -58,7 +73,12 @@ impl Underlay for Netlink {
     }
 
     async fn lan_interfaces(&self) -> io::Result<Vec<Interface>> {
-        let mut interfaces: Vec<_> = self.dump_links().await?.iter().filter_map(lan_interface).collect();
+        let mut interfaces: Vec<_> = self
+            .dump_links()
+            .await?
+            .iter()
+            .filter_map(lan_interface)
+            .collect();
         interfaces.sort();
         Ok(interfaces)
     }
@@ -67,10 +87,19 @@ impl Underlay for Netlink {
     async fn routes(&self) -> io::Result<Vec<IpNet>> {
         let mut routes = self.dump_routes()?;
         routes.retain(|it| {
-            !matches!(it.header.kind, RouteType::Broadcast | RouteType::Anycast | RouteType::Multicast)
+            !matches!(
+                it.header.kind,
+                RouteType::Broadcast | RouteType::Anycast | RouteType::Multicast
+            )
         });
         let mut prefixes: BTreeSet<IpNet> = routes.iter().filter_map(destination).collect();
-        prefixes.extend(self.dump_addresses().await?.iter().filter_map(address_of).map(|own| own.trunc()));
+        prefixes.extend(
+            self.dump_addresses()
+                .await?
+                .iter()
+                .filter_map(address_of)
+                .map(|own| own.trunc()),
+        );
         Ok(prefixes.into_iter().filter(is_choosable).collect())
     }
 
@@ -86,9 +115,17 @@ impl Underlay for Netlink {
 
     /// Reads the main table.
     async fn default_gateway(&self) -> io::Result<Option<DefaultGateway>> {
-        let metric = |route: &RouteMessage| attribute!(route, RouteAttribute::Priority).copied().unwrap_or(0);
+        let metric = |route: &RouteMessage| {
+            attribute!(route, RouteAttribute::Priority)
+                .copied()
+                .unwrap_or(0)
+        };
         // If two routes have the same metric, the kernel uses the first, and so does `min_by_key`.
-        let best = self.dump_routes()?.into_iter().filter(is_usable_default).min_by_key(metric);
+        let best = self
+            .dump_routes()?
+            .into_iter()
+            .filter(is_usable_default)
+            .min_by_key(metric);
         let Some(route) = best else { return Ok(None) };
         let Some(gateway) = attribute!(route, RouteAttribute::Gateway).and_then(ip_of) else {
             return Ok(None);
@@ -97,7 +134,9 @@ impl Underlay for Netlink {
             Some(preferred) => ip_of(preferred),
             None => source(&self.dump_addresses().await?, output_of(&route), gateway),
         };
-        let (IpAddr::V4(gateway), Some(IpAddr::V4(local))) = (gateway, local) else { return Ok(None) };
+        let (IpAddr::V4(gateway), Some(IpAddr::V4(local))) = (gateway, local) else {
+            return Ok(None);
+        };
         Ok(Some(DefaultGateway { gateway, local }))
     }
 
@@ -115,15 +154,26 @@ fn dialable_address(message: &AddressMessage) -> Option<IpAddr> {
     if address.is_ipv6() {
         unusable |= AddressFlags::Secondary;
     }
-    let is_global = matches!(message.header.scope, AddressScope::Universe | AddressScope::Site);
+    let is_global = matches!(
+        message.header.scope,
+        AddressScope::Universe | AddressScope::Site
+    );
     (is_global && !flags.intersects(unusable) && is_choosable(&address.into())).then_some(address)
 }
 
 fn lan_interface(link: &LinkMessage) -> Option<Interface> {
-    if !link.header.flags.contains(LinkFlags::Up | LinkFlags::Multicast) || !has_neighbours(link) {
+    if !link
+        .header
+        .flags
+        .contains(LinkFlags::Up | LinkFlags::Multicast)
+        || !has_neighbours(link)
+    {
         return None;
     }
-    Some(Interface { index: link.header.index, name: name_of(link)?.to_owned() })
+    Some(Interface {
+        index: link.header.index,
+        name: name_of(link)?.to_owned(),
+    })
 }
 
 fn is_usable_default(route: &RouteMessage) -> bool {
@@ -131,14 +181,25 @@ fn is_usable_default(route: &RouteMessage) -> bool {
         && route.header.destination_prefix_length == 0
         && route.header.kind == RouteType::Unicast
         && route.header.table == RouteHeader::RT_TABLE_MAIN
-        && !route.header.flags.intersects(RouteFlags::Dead | RouteFlags::Linkdown)
+        && !route
+            .header
+            .flags
+            .intersects(RouteFlags::Dead | RouteFlags::Linkdown)
         && output_of(route).is_some()
 }
 
 /// The source address that the kernel uses for IPv4 packets to a gateway: the interface's first address in the gateway's
 /// network, or its first address if none is in that network.
 fn source(addresses: &[AddressMessage], interface: Option<u32>, gateway: IpAddr) -> Option<IpAddr> {
-    let on_interface = addresses.iter().filter(|message| Some(message.header.index) == interface);
-    let own: Vec<IpNet> = on_interface.filter_map(address_of).filter(|own| own.addr().is_ipv4()).collect();
-    own.iter().find(|network| network.contains(&gateway)).or(own.first()).map(IpNet::addr)
+    let on_interface = addresses
+        .iter()
+        .filter(|message| Some(message.header.index) == interface);
+    let own: Vec<IpNet> = on_interface
+        .filter_map(address_of)
+        .filter(|own| own.addr().is_ipv4())
+        .collect();
+    own.iter()
+        .find(|network| network.contains(&gateway))
+        .or(own.first())
+        .map(IpNet::addr)
 }

@@ -19,7 +19,9 @@ impl HostDns {
     pub(super) async fn apply(&mut self, plan: Option<ResolverPlan>, journal: &dyn Journal) {
         match (std::mem::take(self).managed, plan) {
             (Some((resolver, _)), Some(plan)) => self.managed = Some((resolver, plan)),
-            (None, Some(plan)) => self.managed = Some((Resolver::detect(System::default()).await, plan)),
+            (None, Some(plan)) => {
+                self.managed = Some((Resolver::detect(System::default()).await, plan))
+            }
             (Some((mut resolver, _)), None) => {
                 if let Err(error) = resolver.revert(journal).await {
                     tracing::warn!("{error}");
@@ -33,7 +35,9 @@ impl HostDns {
 
     /// Restores the settings if another program has overwritten them. Returns whether it restored them.
     pub(super) async fn hold(&mut self, journal: &dyn Journal) -> bool {
-        let Some((resolver, _)) = &mut self.managed else { return false };
+        let Some((resolver, _)) = &mut self.managed else {
+            return false;
+        };
         // This is no repair: systemd-resolved writes its file after every change of a link, however often that is.
         resolver.order_search_domains(journal).await;
         let is_lost = resolver.is_lost() || resolver.is_link_reset().await;
@@ -58,11 +62,16 @@ impl HostDns {
     pub(super) fn is_failing(&self) -> bool {
         let silent = ResolverKind::Nothing(Obstacle::ResolvedSilent);
         self.problem.is_some()
-            || self.managed.as_ref().is_some_and(|(resolver, _)| *resolver.kind() == silent)
+            || self
+                .managed
+                .as_ref()
+                .is_some_and(|(resolver, _)| *resolver.kind() == silent)
     }
 
     async fn configure(&mut self, journal: &dyn Journal) {
-        let Some((resolver, plan)) = &mut self.managed else { return };
+        let Some((resolver, plan)) = &mut self.managed else {
+            return;
+        };
         self.problem = None;
         if matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             return;
@@ -70,20 +79,30 @@ impl HostDns {
         if plan.servers.is_empty() {
             self.problem = Some(Problem::DnsNotOnPort53);
         } else if let Err(error) = resolver.apply(plan, journal).await {
-            self.problem = Some(Problem::ResolverNotConfigured { reason: error.to_string() });
+            self.problem = Some(Problem::ResolverNotConfigured {
+                reason: error.to_string(),
+            });
         }
     }
 
     pub(super) fn sends_all_queries(&self) -> bool {
-        self.managed.as_ref().is_some_and(|(resolver, _)| resolver.sends_all_queries())
+        self.managed
+            .as_ref()
+            .is_some_and(|(resolver, _)| resolver.sends_all_queries())
     }
 
     /// The plan, if programs may send their queries for our zone to other servers too.
     pub(super) fn contested_plan(&self) -> Option<ResolverPlan> {
-        self.managed.as_ref().filter(|_| self.sends_all_queries()).map(|(_, plan)| plan.clone())
+        self.managed
+            .as_ref()
+            .filter(|_| self.sends_all_queries())
+            .map(|(_, plan)| plan.clone())
     }
 
     pub(super) fn refresh_description(&mut self) {
-        self.description = self.managed.as_ref().map(|(resolver, _)| resolver.describe());
+        self.description = self
+            .managed
+            .as_ref()
+            .map(|(resolver, _)| resolver.describe());
     }
 }

@@ -27,7 +27,9 @@ impl Link {
     /// Labels the interface for the other nodes on this machine.
     pub(super) async fn label(interface: &Interface) -> Result<Self> {
         let netlink = Netlink::open()?;
-        netlink.label(&interface.name, interface.is_public_member).await?;
+        netlink
+            .label(&interface.name, interface.is_public_member)
+            .await?;
         Ok(Self {
             netlink,
             name: interface.name.clone(),
@@ -42,18 +44,27 @@ impl Link {
     /// Sets the MTU and the addresses. Returns whether the addresses have changed. Fails only if the interface cannot be
     /// brought up: later failures must not stop the node.
     pub(super) async fn update(&mut self, interface: &Interface) -> Result<bool> {
-        let Some(addresses) = &interface.addresses else { return Ok(false) };
+        let Some(addresses) = &interface.addresses else {
+            return Ok(false);
+        };
         let is_readdressed = self.addresses != interface.addresses;
         if self.addresses.replace(addresses.clone()).is_none() {
             self.mtu = interface.mtu;
-            self.is_ipv4_only = !self.netlink.configure(&self.name, addresses, self.mtu).await?;
+            self.is_ipv4_only = !self
+                .netlink
+                .configure(&self.name, addresses, self.mtu)
+                .await?;
             return Ok(true);
         }
         if interface.mtu != self.mtu {
             self.set_mtu(interface.mtu).await;
         }
-        if is_readdressed && let Err(error) = self.netlink.replace_addresses(&self.name, addresses).await {
-            let problem = Problem::AddressesNotAssigned { reason: error.to_string() };
+        if is_readdressed
+            && let Err(error) = self.netlink.replace_addresses(&self.name, addresses).await
+        {
+            let problem = Problem::AddressesNotAssigned {
+                reason: error.to_string(),
+            };
             tracing::error!("{problem}");
             self.problem = Some(problem);
         }
@@ -78,7 +89,9 @@ impl Link {
     ) -> Result<()> {
         // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
         // nftables.
-        let noted = self.forwarding.note_table(Some(routing.table_number), journal);
+        let noted = self
+            .forwarding
+            .note_table(Some(routing.table_number), journal);
         self.apply_forwarding(routing, resolver, journal).await;
         let routed = self.hold_routes(routing).await;
         noted.and(routed.map(drop))
@@ -111,10 +124,20 @@ impl Link {
     }
 
     /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the mesh.
-    pub(super) async fn undo_routing(&mut self, routing: &Routing, is_restart: bool, journal: &dyn Journal) {
+    pub(super) async fn undo_routing(
+        &mut self,
+        routing: &Routing,
+        is_restart: bool,
+        journal: &dyn Journal,
+    ) {
         let mut undone = vec![self.forwarding.revert(journal).await];
         if !is_restart {
-            undone.push(self.netlink.undivert(routing.table_number).await.map_err(Into::into));
+            undone.push(
+                self.netlink
+                    .undivert(routing.table_number)
+                    .await
+                    .map_err(Into::into),
+            );
             undone.push(self.forwarding.note_table(None, journal));
         }
         for error in undone.into_iter().filter_map(Result::err) {
@@ -124,7 +147,9 @@ impl Link {
 
     /// Restores the MTU, brings the interface up and restores missing addresses. Returns whether this was necessary.
     pub(super) async fn hold_addresses(&mut self) -> Result<bool> {
-        let Some(addresses) = &self.addresses else { return Ok(false) };
+        let Some(addresses) = &self.addresses else {
+            return Ok(false);
+        };
         // The MTU comes first, because an interface below 1280 bytes gets no IPv6 address.
         let is_resized = self.netlink.mtu(&self.name).await? != self.mtu;
         if is_resized {
@@ -147,7 +172,9 @@ impl Link {
         if self.netlink.is_selected(number).await {
             fill().await?;
         }
-        self.netlink.route_in_main(&self.name, &routing.table.mesh).await?;
+        self.netlink
+            .route_in_main(&self.name, &routing.table.mesh)
+            .await?;
         Err(anyhow!(
             "{error}; members are reachable, but subnets and exits need a kernel with policy routing (`ip rule`)"
         ))

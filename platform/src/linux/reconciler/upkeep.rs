@@ -33,8 +33,14 @@ pub(super) enum Part {
 }
 
 impl Part {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Interface, Self::Routes, Self::Firewall, Self::Refused, Self::Forwarding, Self::Resolver];
+    pub(super) const ALL: [Self; 6] = [
+        Self::Interface,
+        Self::Routes,
+        Self::Firewall,
+        Self::Refused,
+        Self::Forwarding,
+        Self::Resolver,
+    ];
 
     /// The settings to which the part belongs.
     pub(super) fn of_host(self) -> HostPart {
@@ -90,7 +96,10 @@ impl Upkeep {
     /// Starts or ends the periodic checks of a part.
     pub(super) fn set_polled(&mut self, part: Part, is_polled: bool, now: Instant) {
         let schedule = self.0.entry(part).or_default();
-        let first = Poll { at: now + POLL_INTERVAL_MIN, interval: POLL_INTERVAL_MIN };
+        let first = Poll {
+            at: now + POLL_INTERVAL_MIN,
+            interval: POLL_INTERVAL_MIN,
+        };
         schedule.poll = is_polled.then(|| schedule.poll.unwrap_or(first));
     }
 
@@ -122,23 +131,42 @@ impl Upkeep {
         repairs.retain(|at| now < *at + REPAIR_WINDOW);
         repairs.push(now);
         if repairs.len() <= REPAIRS_MAX {
-            tracing::warn!("another program changed {}: restored the original state", part.of_host().name());
+            tracing::warn!(
+                "another program changed {}: restored the original state",
+                part.of_host().name()
+            );
         }
     }
 
     /// One problem for each part that another program keeps changing.
     pub(super) fn problems(&self, now: Instant) -> Vec<Problem> {
         let contested = self.0.iter().filter(|(_, schedule)| {
-            schedule.repairs.iter().filter(|at| now < **at + REPAIR_WINDOW).count() > REPAIRS_MAX
+            schedule
+                .repairs
+                .iter()
+                .filter(|at| now < **at + REPAIR_WINDOW)
+                .count()
+                > REPAIRS_MAX
         });
-        contested.map(|(part, _)| Problem::HostSettingContested { part: part.of_host() }).collect()
+        contested
+            .map(|(part, _)| Problem::HostSettingContested {
+                part: part.of_host(),
+            })
+            .collect()
     }
 }
 
 impl Schedule {
     fn deadline(&self) -> Option<Instant> {
-        let wanted = self.suspected.into_iter().chain(self.poll.map(|poll| poll.at)).min()?;
-        let pause = self.repairs.last().filter(|_| self.repairs.len() > REPAIRS_MAX);
+        let wanted = self
+            .suspected
+            .into_iter()
+            .chain(self.poll.map(|poll| poll.at))
+            .min()?;
+        let pause = self
+            .repairs
+            .last()
+            .filter(|_| self.repairs.len() > REPAIRS_MAX);
         Some(pause.map_or(wanted, |last| wanted.max(*last + REPAIR_PAUSE)))
     }
 }
@@ -156,7 +184,10 @@ mod tests {
             upkeep.record_repair(Part::Routes, now);
             now += REPAIR_WINDOW / 4;
         }
-        assert!(upkeep.problems(now).is_empty(), "occasional repairs are no problem");
+        assert!(
+            upkeep.problems(now).is_empty(),
+            "occasional repairs are no problem"
+        );
         for _ in 0..=REPAIRS_MAX {
             upkeep.record_repair(Part::Resolver, now);
         }

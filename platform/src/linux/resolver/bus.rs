@@ -48,7 +48,10 @@ impl Bus {
     pub(super) async fn connect(host: &System) -> Result<Self> {
         let builder = Builder::address(host.bus.as_str()).method_timeout(BUS_WAIT);
         let no_bus = |error: zbus::Error| {
-            anyhow!("the system bus ({}) does not answer: {error}; start dbus", host.bus)
+            anyhow!(
+                "the system bus ({}) does not answer: {error}; start dbus",
+                host.bus
+            )
         };
         match timeout(BUS_WAIT, builder.build()).await {
             Ok(connection) => connection.map(Self).map_err(no_bus),
@@ -62,9 +65,21 @@ impl Bus {
         method: &'static str,
         body: &(impl Serialize + DynamicType),
     ) -> Result<Message, CallError> {
-        let answer =
-            self.0.call_method(Some(object.service), object.path, Some(object.interface), method, body).await;
-        answer.map_err(|error| CallError { object, method, error })
+        let answer = self
+            .0
+            .call_method(
+                Some(object.service),
+                object.path,
+                Some(object.interface),
+                method,
+                body,
+            )
+            .await;
+        answer.map_err(|error| CallError {
+            object,
+            method,
+            error,
+        })
     }
 
     /// All properties of an interface of the object at `path`.
@@ -75,7 +90,10 @@ impl Bus {
         interface: &str,
     ) -> Result<HashMap<String, OwnedVariant>> {
         let properties = Some("org.freedesktop.DBus.Properties");
-        let answer = self.0.call_method(Some(service), path, properties, "GetAll", &(interface,)).await?;
+        let answer = self
+            .0
+            .call_method(Some(service), path, properties, "GetAll", &(interface,))
+            .await?;
         Ok(answer.body().deserialize()?)
     }
 

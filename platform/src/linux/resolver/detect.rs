@@ -9,10 +9,15 @@ use super::system::System;
 use super::{network_manager, resolved};
 
 /// The addresses of systemd-resolved's stub listener.
-const STUBS: [IpAddr; 2] =
-    [IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)), IpAddr::V4(Ipv4Addr::new(127, 0, 0, 54))];
+const STUBS: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)),
+    IpAddr::V4(Ipv4Addr::new(127, 0, 0, 54)),
+];
 /// Targets of the /etc/resolv.conf link if systemd-resolved should be used. It may not be running.
-const STUB_FILES: [&str; 2] = ["systemd/resolve/stub-resolv.conf", "lib/systemd/resolv.conf"];
+const STUB_FILES: [&str; 2] = [
+    "systemd/resolve/stub-resolv.conf",
+    "lib/systemd/resolv.conf",
+];
 /// The target if programs bypass systemd-resolved.
 const UPLINK_FILE: &str = "systemd/resolve/resolv.conf";
 /// Identifies both implementations of `resolvconf`: Debian's in the target of the link, openresolv in the file.
@@ -21,7 +26,11 @@ const RESOLVCONF: &str = "resolvconf";
 /// Words in the comments of a generated resolv.conf, and the program that writes them. NetworkManager, dhcpcd and
 /// ConnMan are not listed: they write the file only when a connection changes and never revert an edit, so we add our
 /// lines again afterwards. The words of systemd-resolved in a regular file only show that it is a copy.
-const WRITERS: [(&str, &str); 3] = [("resolvconf", "resolvconf"), ("netconfig", "netconfig"), ("wsl", "WSL")];
+const WRITERS: [(&str, &str); 3] = [
+    ("resolvconf", "resolvconf"),
+    ("netconfig", "netconfig"),
+    ("wsl", "WSL"),
+];
 
 /// How a host resolves names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,13 +76,20 @@ pub enum Obstacle {
 /// Detects how `host` resolves names.
 pub(super) async fn detect(host: &System) -> ResolverKind {
     let link = fs::read_link(host.resolv_conf()).ok();
-    let leads_to = |place: &str| link.as_ref().is_some_and(|link| link.to_string_lossy().contains(place));
+    let leads_to = |place: &str| {
+        link.as_ref()
+            .is_some_and(|link| link.to_string_lossy().contains(place))
+    };
     let servers = host.servers();
     let bus = Bus::connect(host).await.ok();
 
     let to_stub = STUB_FILES.into_iter().any(leads_to) || lists_stub(host);
     if to_stub || leads_to(UPLINK_FILE) {
-        let answers = if let Some(bus) = &bus { resolved::answers(bus).await } else { false };
+        let answers = if let Some(bus) = &bus {
+            resolved::answers(bus).await
+        } else {
+            false
+        };
         // A container may have a copy of its host's file, and another server may use the address. If systemd-resolved
         // runs here, it would read our server from the file, and send our queries back to us.
         let is_elsewhere = link.is_none() && !host.root.join("run").join(UPLINK_FILE).exists();
@@ -97,7 +113,10 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
     if host.resolvconf().is_some() && (leads_to(RESOLVCONF) || writer == Some(RESOLVCONF)) {
         return ResolverKind::Resolvconf;
     }
-    match (writer, link.filter(|_| host.plain_file() == host.resolv_conf())) {
+    match (
+        writer,
+        link.filter(|_| host.plain_file() == host.resolv_conf()),
+    ) {
         (Some(by), _) => ResolverKind::Nothing(Obstacle::Managed(by)),
         (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link(target)),
         (None, None) => ResolverKind::File,
@@ -112,11 +131,15 @@ pub(super) fn lists_stub(host: &System) -> bool {
 /// The program that a comment in the file names as its manager.
 fn writer(text: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(text).to_ascii_lowercase();
-    let is_notice =
-        |line: &str| line.contains("generated") || line.contains("managed") || line.contains("dynamic");
+    let is_notice = |line: &str| {
+        line.contains("generated") || line.contains("managed") || line.contains("dynamic")
+    };
     let claims = |line: &&str| line.starts_with(['#', ';']) && is_notice(line);
     let claim = |line: &str| WRITERS.into_iter().find(|(word, _)| line.contains(word));
-    text.lines().filter(claims).find_map(claim).map(|(_, writer)| writer)
+    text.lines()
+        .filter(claims)
+        .find_map(claim)
+        .map(|(_, writer)| writer)
 }
 
 #[cfg(test)]

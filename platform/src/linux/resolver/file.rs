@@ -45,7 +45,15 @@ pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> 
         let before = without_ours(host, found, &plan.interface);
         let after = with_ours(host, &before, plan)?;
         let interface = plan.interface.clone();
-        JOURNAL.write(state, &Undo::Lines(Lines { interface, server, before, after: after.clone() }))?;
+        JOURNAL.write(
+            state,
+            &Undo::Lines(Lines {
+                interface,
+                server,
+                before,
+                after: after.clone(),
+            }),
+        )?;
         Ok(after)
     })
 }
@@ -53,7 +61,8 @@ pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> 
 pub(super) fn undo(host: &System, lines: &Lines) -> Result<()> {
     edit(&host.plain_file(), |found| {
         // If the file is written in place, we may have been killed in the middle.
-        if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end() {
+        if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end()
+        {
             return Ok(lines.before.clone());
         }
         let mut rest = without_ours(host, found, &lines.interface);
@@ -77,7 +86,9 @@ pub(super) fn add_marked(host: &System, plan: &ResolverPlan) -> Result<()> {
 
 /// Removes all lines that are marked with an interface, without a journal.
 pub(super) fn remove_marked(host: &System, interface: &str) -> Result<()> {
-    edit(&host.resolv_conf_target(), |found| Ok(without_ours(host, found, interface)))
+    edit(&host.resolv_conf_target(), |found| {
+        Ok(without_ours(host, found, interface))
+    })
 }
 
 /// Whether the file lists our server, and our search domain after the host's current ones.
@@ -85,7 +96,10 @@ pub(super) fn is_in_effect(host: &System, plan: &ResolverPlan) -> bool {
     let found = host.resolv_conf_text().unwrap_or_default();
     let list = search::domains(&found).unwrap_or_default();
     // Not the host's current name: a service keeps the one from its start, and would disagree with the helper forever.
-    let implied = list.first().map(String::as_str).filter(|first| zone_of_search_domain(first).is_none());
+    let implied = list
+        .first()
+        .map(String::as_str)
+        .filter(|first| zone_of_search_domain(first).is_none());
     let is_last = |domain: &Zone| {
         let repaired = search::add(&found, &plan.interface, domain.as_str(), implied);
         search::domains(&repaired).as_ref() == Some(&list)
@@ -101,29 +115,47 @@ pub(super) fn has_room(host: &System, plan: &ResolverPlan) -> bool {
 }
 
 fn usable_server(plan: &ResolverPlan) -> Result<IpAddr> {
-    server(plan)
-        .context("our DNS server has no address that /etc/resolv.conf can use: it needs one on this machine")
+    server(plan).context(
+        "our DNS server has no address that /etc/resolv.conf can use: it needs one on this machine",
+    )
 }
 
 fn with_ours(host: &System, found: &[u8], plan: &ResolverPlan) -> Result<Vec<u8>> {
     let edited = text::insert(found, &plan.interface, usable_server(plan)?)
         .map_err(|refusal| anyhow!("{} {refusal}", host.resolv_conf().display()))?;
-    let Some(domain) = &plan.search else { return Ok(edited) };
-    Ok(search::add(&edited, &plan.interface, domain.as_str(), host.implied_domain().as_deref()))
+    let Some(domain) = &plan.search else {
+        return Ok(edited);
+    };
+    Ok(search::add(
+        &edited,
+        &plan.interface,
+        domain.as_str(),
+        host.implied_domain().as_deref(),
+    ))
 }
 
 fn without_ours(host: &System, found: &[u8], interface: &str) -> Vec<u8> {
-    search::remove(&text::remove(found, interface), interface, host.implied_domain().as_deref())
+    search::remove(
+        &text::remove(found, interface),
+        interface,
+        host.implied_domain().as_deref(),
+    )
 }
 
 /// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.
 pub(super) fn edit(path: &Path, mut change: impl FnMut(&[u8]) -> Result<Vec<u8>>) -> Result<()> {
     let os = |error| file_error(path, &error);
-    let unfit =
-        |why| anyhow!("{} {why}: check which program writes it, then restart hopmesh", path.display());
+    let unfit = |why| {
+        anyhow!(
+            "{} {why}: check which program writes it, then restart hopmesh",
+            path.display()
+        )
+    };
     durable::remove_leftovers(path);
     for _ in 0..EDITS_MAX {
-        let Some(found) = read(path).map_err(os)? else { return Ok(()) };
+        let Some(found) = read(path).map_err(os)? else {
+            return Ok(());
+        };
         if found.text.len() > FILE_SIZE_MAX {
             return Err(unfit("is too large"));
         }
@@ -144,7 +176,9 @@ fn read(path: &Path) -> io::Result<Option<Found>> {
         Err(error) => return Err(error),
     };
     let mut text = Vec::new();
-    File::open(path)?.take(FILE_SIZE_MAX as u64 + 1).read_to_end(&mut text)?;
+    File::open(path)?
+        .take(FILE_SIZE_MAX as u64 + 1)
+        .read_to_end(&mut text)?;
     Ok(Some(Found { text, metadata }))
 }
 
@@ -152,14 +186,19 @@ fn read(path: &Path) -> io::Result<Option<Found>> {
 /// rename, because it is a mount point as in containers, or its directory is read-only or full, it is written in place.
 fn replace(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     match rename_over(path, found, text) {
-        Err(error) if is_fixed_in_place(&error) => overwrite(path, text, found.text.len()).map(|()| true),
+        Err(error) if is_fixed_in_place(&error) => {
+            overwrite(path, text, found.text.len()).map(|()| true)
+        }
         outcome => outcome,
     }
 }
 
 fn is_fixed_in_place(error: &io::Error) -> bool {
     let errno = Errno::from_io_error(error);
-    matches!(errno, Some(Errno::BUSY | Errno::XDEV | Errno::ROFS | Errno::NOSPC | Errno::DQUOT))
+    matches!(
+        errno,
+        Some(Errno::BUSY | Errno::XDEV | Errno::ROFS | Errno::NOSPC | Errno::DQUOT)
+    )
 }
 
 /// Overwrites a file of `old_length` bytes. It never gives up its blocks, because a full disk would not return them.

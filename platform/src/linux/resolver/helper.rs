@@ -59,7 +59,13 @@ pub(super) async fn ask(host: &System, request: Request, state: &dyn Journal) ->
     if effective_uid() == 0 {
         let open = |path: &Path| state.open_another(path);
         // Boxed, because the future contains itself: `carry_out` can call this function.
-        return Box::pin(carry_out(host.clone(), &host.root.join(STATE), &open, request)).await;
+        return Box::pin(carry_out(
+            host.clone(),
+            &host.root.join(STATE),
+            &open,
+            request,
+        ))
+        .await;
     }
     let request = serde_json::to_vec(&request).expect("writing to memory does not fail");
     let answer = timeout(HELPER_WAIT, exchange(&host.root.join(SOCKET), &request)).await;
@@ -81,7 +87,10 @@ async fn exchange(path: &Path, request: &[u8]) -> io::Result<String> {
     stream.write_all(request).await?;
     stream.shutdown().await?;
     let mut answer = String::new();
-    stream.take(HELPER_MESSAGE_LENGTH_MAX).read_to_string(&mut answer).await?;
+    stream
+        .take(HELPER_MESSAGE_LENGTH_MAX)
+        .read_to_string(&mut answer)
+        .await?;
     Ok(answer)
 }
 
@@ -105,14 +114,21 @@ pub async fn serve(
     output.write_all(answer.as_bytes())
 }
 
-async fn carry_out(host: System, states: &Path, open: OpenJournal<'_>, request: Request) -> Result<()> {
+async fn carry_out(
+    host: System,
+    states: &Path,
+    open: OpenJournal<'_>,
+    request: Request,
+) -> Result<()> {
     let (interface, plan) = match &request {
         Request::Apply(plan) => (&plan.interface, Some(plan)),
         Request::Restore { interface } => (interface, None),
         Request::OrderSearchDomains => return resolved::put_ours_first(&host),
     };
     if !tun::is_name(interface) {
-        return Err(rejection(&format!("{interface:?} is not a valid interface name")));
+        return Err(rejection(&format!(
+            "{interface:?} is not a valid interface name"
+        )));
     }
     let os = |error| file_error(states, &error);
     // Held until the end. If two networks edited a file at the same time, one could restore lines that the other has
@@ -149,7 +165,10 @@ fn rejection(reason: &str) -> Error {
 }
 
 fn lock_exclusively(states: &Path) -> io::Result<File> {
-    DirBuilder::new().recursive(true).mode(0o700).create(states)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(states)?;
     let directory = File::open(states)?;
     directory.lock()?;
     Ok(directory)
@@ -184,11 +203,17 @@ mod tests {
     }
 
     fn restore(interface: &str) -> Vec<u8> {
-        serde_json::to_vec(&Request::Restore { interface: interface.into() }).unwrap()
+        serde_json::to_vec(&Request::Restore {
+            interface: interface.into(),
+        })
+        .unwrap()
     }
 
     async fn served(root: &Path, request: &[u8]) -> io::Result<String> {
-        let host = System { root: root.into(), bus: "unix:path=/nonexistent".into() };
+        let host = System {
+            root: root.into(),
+            bus: "unix:path=/nonexistent".into(),
+        };
         let mut answer = vec![];
         serve(
             host,
@@ -211,8 +236,14 @@ mod tests {
 
         assert_eq!(served(root.path(), &apply).await.unwrap(), DONE);
         let text = std::fs::read_to_string(&resolv_conf).unwrap();
-        assert!(text.contains("\nnameserver 127.0.0.77\nnameserver 192.0.2.1\n"), "{text}");
-        assert_eq!(served(root.path(), &restore("hm-home")).await.unwrap(), DONE);
+        assert!(
+            text.contains("\nnameserver 127.0.0.77\nnameserver 192.0.2.1\n"),
+            "{text}"
+        );
+        assert_eq!(
+            served(root.path(), &restore("hm-home")).await.unwrap(),
+            DONE
+        );
         assert_eq!(std::fs::read_to_string(&resolv_conf).unwrap(), BEFORE);
         assert_eq!(
             read_dir(root.path().join("state")).unwrap().count(),
@@ -222,7 +253,10 @@ mod tests {
 
         std::fs::write(&resolv_conf, "").unwrap();
         let sentence = served(root.path(), &apply).await.unwrap();
-        assert!(sentence.contains("lists no server except ours"), "{sentence}");
+        assert!(
+            sentence.contains("lists no server except ours"),
+            "{sentence}"
+        );
     }
 
     #[tokio::test]
@@ -231,12 +265,21 @@ mod tests {
         let resolv_conf = root.path().join("etc/resolv.conf");
         std::fs::create_dir(root.path().join("etc")).unwrap();
         std::fs::write(&resolv_conf, BEFORE).unwrap();
-        let host = System { root: root.path().into(), bus: "unix:path=/nonexistent".into() };
+        let host = System {
+            root: root.path().into(),
+            bus: "unix:path=/nonexistent".into(),
+        };
         let state = PlainJournal::open(&root.path().join("of-root")).unwrap();
         file::apply(&host, &plan("hm-home"), &state).unwrap();
         for (interface, is_left) in [("hm-other", true), ("hm-home", false)] {
-            assert_eq!(served(root.path(), &restore(interface)).await.unwrap(), DONE);
-            assert_eq!(std::fs::read_to_string(&resolv_conf).unwrap() != BEFORE, is_left);
+            assert_eq!(
+                served(root.path(), &restore(interface)).await.unwrap(),
+                DONE
+            );
+            assert_eq!(
+                std::fs::read_to_string(&resolv_conf).unwrap() != BEFORE,
+                is_left
+            );
         }
     }
 
@@ -244,11 +287,20 @@ mod tests {
     async fn invalid_requests_are_rejected_and_change_nothing() {
         let root = tempfile::tempdir().unwrap();
         let mut requests = vec![vec![], b"{".to_vec(), b"null".to_vec()];
-        for interface in ["", ".", "..", "../etc", "hm home", "hm\nhome", "hm-0123456789abc"] {
+        for interface in [
+            "",
+            ".",
+            "..",
+            "../etc",
+            "hm home",
+            "hm\nhome",
+            "hm-0123456789abc",
+        ] {
             requests.push(serde_json::to_vec(&Request::Apply(plan(interface))).unwrap());
             requests.push(restore(interface));
         }
-        let zone = String::from_utf8(serde_json::to_vec(&Request::Apply(plan("hm0"))).unwrap()).unwrap();
+        let zone =
+            String::from_utf8(serde_json::to_vec(&Request::Apply(plan("hm0"))).unwrap()).unwrap();
         requests.push(zone.replace("home.internal", "a/b").into());
         for request in requests {
             let answer = served(root.path(), &request).await.unwrap();
@@ -260,8 +312,9 @@ mod tests {
     #[tokio::test]
     async fn the_number_of_networks_is_limited() {
         let root = tempfile::tempdir().unwrap();
-        (0..HELPER_INTERFACES_MAX)
-            .for_each(|n| std::fs::create_dir_all(root.path().join(format!("state/hm{n}"))).unwrap());
+        (0..HELPER_INTERFACES_MAX).for_each(|n| {
+            std::fs::create_dir_all(root.path().join(format!("state/hm{n}"))).unwrap()
+        });
         let apply = serde_json::to_vec(&Request::Apply(plan("hm-more"))).unwrap();
         let answer = served(root.path(), &apply).await.unwrap();
         assert!(answer.contains("cannot serve more networks"), "{answer}");

@@ -88,7 +88,10 @@ mod address {
     }
 
     pub(super) fn decode<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<IpAddr, decode::Error> {
-        decoder.str()?.parse().map_err(|_| decode::Error::message("no IP address"))
+        decoder
+            .str()?
+            .parse()
+            .map_err(|_| decode::Error::message("no IP address"))
     }
 }
 
@@ -112,9 +115,15 @@ mod tests {
         };
         for undo in [
             Undo::Lines(lines),
-            Undo::Dnsmasq { interface: "hm0".into() },
-            Undo::Record { name: "vpn.hm0".into() },
-            Undo::ByHelper { interface: "hm0".into() },
+            Undo::Dnsmasq {
+                interface: "hm0".into(),
+            },
+            Undo::Record {
+                name: "vpn.hm0".into(),
+            },
+            Undo::ByHelper {
+                interface: "hm0".into(),
+            },
         ] {
             JOURNAL.write(&state, &undo).unwrap();
             assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), Some(undo));
@@ -129,11 +138,21 @@ mod tests {
         let path = parent.path().join("state");
         let state = PlainJournal::open(&path).unwrap();
         for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
-            JOURNAL.write(&state, &Undo::Record { name: "vpn.hm0".into() }).unwrap();
+            JOURNAL
+                .write(
+                    &state,
+                    &Undo::Record {
+                        name: "vpn.hm0".into(),
+                    },
+                )
+                .unwrap();
             std::fs::write(path.join("resolver.state"), damage).unwrap();
             let error = JOURNAL.read::<Undo>(&state).unwrap_err();
             assert!(error.to_string().contains("is damaged"), "{error}");
-            assert!(error.to_string().contains("resolver.state.corrupt-"), "{error}");
+            assert!(
+                error.to_string().contains("resolver.state.corrupt-"),
+                "{error}"
+            );
             assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), None);
         }
     }

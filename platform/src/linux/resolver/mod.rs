@@ -41,8 +41,11 @@ use crate::host::{Journal, ResolverPlan, Zone};
 
 /// The folders in which a change of our settings shows, besides that of resolv.conf. systemd-resolved writes its files
 /// again when it starts, and whenever the servers or domains of a link change. Its folder may appear later.
-pub(super) const FOLDERS: [&str; 3] =
-    ["/run/systemd", "/run/systemd/resolve", "/etc/NetworkManager/dnsmasq.d"];
+pub(super) const FOLDERS: [&str; 3] = [
+    "/run/systemd",
+    "/run/systemd/resolve",
+    "/etc/NetworkManager/dnsmasq.d",
+];
 
 /// The host's resolver, and the plan that was applied to it.
 #[derive(Debug)]
@@ -58,7 +61,12 @@ impl Resolver {
     /// Detects how `host` resolves names. Changes nothing.
     pub async fn detect(host: System) -> Self {
         let kind = detect::detect(&host).await;
-        Self { host, kind, applied: None, had_search_domain: false }
+        Self {
+            host,
+            kind,
+            applied: None,
+            had_search_domain: false,
+        }
     }
 
     /// How the host resolves names.
@@ -74,7 +82,9 @@ impl Resolver {
     /// A sentence with a solution. The host is then as it was before.
     pub async fn apply(&mut self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
         self.applied = None;
-        if self.kind != ResolverKind::NetworkManager || !network_manager::is_installed(&self.host, plan) {
+        if self.kind != ResolverKind::NetworkManager
+            || !network_manager::is_installed(&self.host, plan)
+        {
             restore(&self.host, state).await?;
         }
         if let Err(error) = self.change(plan, state).await {
@@ -93,7 +103,10 @@ impl Resolver {
     /// Makes programs ask us before a local server that may be silent, if the host uses systemd-resolved. Call this
     /// after every change of resolv.conf.
     pub async fn order_search_domains(&self, state: &dyn Journal) {
-        let has_short_names = self.applied.as_ref().is_some_and(|plan| plan.search.is_some());
+        let has_short_names = self
+            .applied
+            .as_ref()
+            .is_some_and(|plan| plan.search.is_some());
         if !has_short_names || !resolved::is_misordered(&self.host) {
             return;
         }
@@ -102,7 +115,9 @@ impl Resolver {
             false => resolved::put_ours_first(&self.host),
         };
         if let Err(error) = outcome {
-            tracing::warn!("short names will not resolve while the local DNS server is silent: {error}");
+            tracing::warn!(
+                "short names will not resolve while the local DNS server is silent: {error}"
+            );
         }
     }
 
@@ -121,12 +136,14 @@ impl Resolver {
     /// that case, [`Resolver::apply`] adds our server again.
     #[must_use]
     pub fn is_in_effect(&self) -> bool {
-        let Some(plan) = &self.applied else { return false };
+        let Some(plan) = &self.applied else {
+            return false;
+        };
         match self.kind {
             ResolverKind::Resolved | ResolverKind::NetworkManager => true,
-            ResolverKind::Resolvconf => {
-                plan.mesh_server().is_some_and(|ours| self.host.servers().contains(&ours))
-            }
+            ResolverKind::Resolvconf => plan
+                .mesh_server()
+                .is_some_and(|ours| self.host.servers().contains(&ours)),
             ResolverKind::File => file::is_in_effect(&self.host, plan),
             ResolverKind::Nothing(_) => false,
         }
@@ -135,14 +152,19 @@ impl Resolver {
     /// Whether the applied settings have been overwritten since.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        let Some(plan) = &self.applied else { return false };
+        let Some(plan) = &self.applied else {
+            return false;
+        };
         match self.kind {
             ResolverKind::NetworkManager => {
-                let lacks_lines = network_manager::needs_lines(plan) && !file::is_in_effect(&self.host, plan);
+                let lacks_lines =
+                    network_manager::needs_lines(plan) && !file::is_in_effect(&self.host, plan);
                 !network_manager::is_installed(&self.host, plan)
                     || (lacks_lines && file::has_room(&self.host, plan))
             }
-            ResolverKind::Resolvconf if self.had_search_domain && !self.has_search_domain(plan) => true,
+            ResolverKind::Resolvconf if self.had_search_domain && !self.has_search_domain(plan) => {
+                true
+            }
             ResolverKind::Resolvconf
             | ResolverKind::Resolved
             | ResolverKind::File
@@ -152,8 +174,12 @@ impl Resolver {
 
     /// Whether systemd-resolved has lost settings of our link, or does not respond.
     pub async fn is_link_reset(&self) -> bool {
-        let (ResolverKind::Resolved, Some(plan)) = (&self.kind, &self.applied) else { return false };
-        let Ok(bus) = Bus::connect(&self.host).await else { return true };
+        let (ResolverKind::Resolved, Some(plan)) = (&self.kind, &self.applied) else {
+            return false;
+        };
+        let Ok(bus) = Bus::connect(&self.host).await else {
+            return true;
+        };
         !resolved::has_settings(&bus, plan).await.unwrap_or(false)
     }
 
@@ -164,7 +190,9 @@ impl Resolver {
     }
 
     fn has_search_domain(&self, plan: &ResolverPlan) -> bool {
-        plan.search.as_ref().is_none_or(|domain| self.host.search_list().contains(&domain.to_string()))
+        plan.search
+            .as_ref()
+            .is_none_or(|domain| self.host.search_list().contains(&domain.to_string()))
     }
 
     /// Whether the host sends us its queries for all names, because resolv.conf lists our server first.
@@ -172,7 +200,10 @@ impl Resolver {
     pub fn sends_all_queries(&self) -> bool {
         match self.kind {
             ResolverKind::Resolvconf | ResolverKind::File => true,
-            ResolverKind::NetworkManager => self.applied.as_ref().is_some_and(network_manager::needs_lines),
+            ResolverKind::NetworkManager => self
+                .applied
+                .as_ref()
+                .is_some_and(network_manager::needs_lines),
             ResolverKind::Resolved | ResolverKind::Nothing(_) => false,
         }
     }
@@ -195,7 +226,9 @@ impl Resolver {
                     "this machine does not resolve names of the mesh: /etc/resolv.conf was overwritten ({by})"
                 )
             }
-            Some(plan) if plan.is_everything => format!("all names are resolved through the mesh (by {by})"),
+            Some(plan) if plan.is_everything => {
+                format!("all names are resolved through the mesh (by {by})")
+            }
             Some(plan) => {
                 let zone = plan.zones.first().map_or("no zone", Zone::as_str);
                 // systemd-resolved may be used without resolv.conf.
@@ -241,15 +274,26 @@ impl Resolver {
 /// # Errors
 /// Changes that were not undone stay in the journal.
 pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
-    let Some(undo) = JOURNAL.read::<Undo>(state)? else { return Ok(false) };
+    let Some(undo) = JOURNAL.read::<Undo>(state)? else {
+        return Ok(false);
+    };
     match undo {
         // The journal may be from a run as root, whose changes only the helper can undo.
         undo if helper::is_used(host) => {
-            helper::ask(host, Request::Restore { interface: undo.interface().to_owned() }, state).await?;
+            helper::ask(
+                host,
+                Request::Restore {
+                    interface: undo.interface().to_owned(),
+                },
+                state,
+            )
+            .await?;
         }
         Undo::Lines(lines) => file::undo(host, &lines)?,
         Undo::Dnsmasq { interface } => network_manager::undo(host, &interface).await?,
-        Undo::ByHelper { interface } => helper::ask(host, Request::Restore { interface }, state).await?,
+        Undo::ByHelper { interface } => {
+            helper::ask(host, Request::Restore { interface }, state).await?
+        }
         Undo::Record { name } => resolvconf::undo(host, &name).await?,
     }
     JOURNAL.clear(state)?;
@@ -275,6 +319,9 @@ impl ResolverPlan {
 
     /// The first address that is not a loopback address.
     fn mesh_server(&self) -> Option<IpAddr> {
-        self.servers.iter().copied().find(|server| !server.is_loopback())
+        self.servers
+            .iter()
+            .copied()
+            .find(|server| !server.is_loopback())
     }
 }

@@ -40,13 +40,23 @@ pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {
     if !bus.has_owner(MANAGER.service).await {
         return false;
     }
-    let Ok(answer) = bus.call(&DNS_PROPERTIES, "Get", &(DNS_MANAGER, "Mode")).await else { return false };
+    let Ok(answer) = bus
+        .call(&DNS_PROPERTIES, "Get", &(DNS_MANAGER, "Mode"))
+        .await
+    else {
+        return false;
+    };
     let mode = answer.body().deserialize::<OwnedVariant>();
     mode.is_ok_and(|mode| String::try_from(mode).is_ok_and(|mode| mode == "dnsmasq"))
 }
 
 pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
-    JOURNAL.write(state, &Undo::Dnsmasq { interface: plan.interface.clone() })?;
+    JOURNAL.write(
+        state,
+        &Undo::Dnsmasq {
+            interface: plan.interface.clone(),
+        },
+    )?;
     // A reload makes NetworkManager write resolv.conf. If two networks reloaded it to repair their lines, each would
     // remove those of the other forever.
     if !is_installed(host, plan) {
@@ -85,12 +95,21 @@ pub(super) async fn undo(host: &System, interface: &str) -> Result<()> {
         return Err(file_error(&path, &error));
     }
     // If the bus or NetworkManager is not running, no dnsmasq has read the file.
-    let Ok(bus) = Bus::connect(host).await else { return Ok(()) };
-    if bus.has_owner(MANAGER.service).await { reload(&bus).await } else { Ok(()) }
+    let Ok(bus) = Bus::connect(host).await else {
+        return Ok(());
+    };
+    if bus.has_owner(MANAGER.service).await {
+        reload(&bus).await
+    } else {
+        Ok(())
+    }
 }
 
 async fn reload(bus: &Bus) -> Result<()> {
-    Ok(bus.call(&MANAGER, "Reload", &(RELOAD_DNS_FULL,)).await.map(drop)?)
+    Ok(bus
+        .call(&MANAGER, "Reload", &(RELOAD_DNS_FULL,))
+        .await
+        .map(drop)?)
 }
 
 fn settings(plan: &ResolverPlan) -> String {
@@ -98,7 +117,11 @@ fn settings(plan: &ResolverPlan) -> String {
     let mut text =
         format!("# Names of the mesh on {interface}, written by hopmesh; removed when it stops.\n");
     for zone in &plan.zones {
-        text.extend(plan.servers.iter().map(|server| format!("server=/{zone}/{server}\n")));
+        text.extend(
+            plan.servers
+                .iter()
+                .map(|server| format!("server=/{zone}/{server}\n")),
+        );
         // dnsmasq may be set up to reject private addresses in responses (DNS rebinding protection). Allow them for our
         // zones.
         text += &format!("rebind-domain-ok=/{zone}/\n");
@@ -106,14 +129,19 @@ fn settings(plan: &ResolverPlan) -> String {
     // Added to the servers of other links, which are unreachable while an exit is in use. dnsmasq prefers servers that
     // respond.
     text.extend(
-        plan.servers.iter().filter(|_| plan.is_everything).map(|server| format!("server={server}\n")),
+        plan.servers
+            .iter()
+            .filter(|_| plan.is_everything)
+            .map(|server| format!("server={server}\n")),
     );
     text
 }
 
 /// Our settings file for an interface.
 pub(super) fn path(host: &System, interface: &str) -> PathBuf {
-    host.root.join(format!("etc/NetworkManager/dnsmasq.d/hopmesh-{interface}.conf"))
+    host.root.join(format!(
+        "etc/NetworkManager/dnsmasq.d/hopmesh-{interface}.conf"
+    ))
 }
 
 #[cfg(test)]
@@ -127,12 +155,21 @@ mod tests {
             interface: "hm0".into(),
             index: 7,
             servers: vec!["127.0.0.77".parse().unwrap(), "fd77::1".parse().unwrap()],
-            zones: vec![Zone::new("home.internal").unwrap(), Zone::new("77.10.in-addr.arpa").unwrap()],
+            zones: vec![
+                Zone::new("home.internal").unwrap(),
+                Zone::new("77.10.in-addr.arpa").unwrap(),
+            ],
             is_everything: false,
             search: None,
         };
-        let all = settings(&ResolverPlan { is_everything: true, ..plan.clone() });
-        assert!(all.ends_with("/\nserver=127.0.0.77\nserver=fd77::1\n"), "{all}");
+        let all = settings(&ResolverPlan {
+            is_everything: true,
+            ..plan.clone()
+        });
+        assert!(
+            all.ends_with("/\nserver=127.0.0.77\nserver=fd77::1\n"),
+            "{all}"
+        );
         let settings = settings(&plan);
         let lines: Vec<&str> = settings.lines().skip(1).collect();
         assert_eq!(

@@ -27,13 +27,19 @@ const SEARCH_RECORD: &str = "zz.";
 const METRIC_MAX: &str = "9999999";
 
 pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
-    let server = plan
-        .mesh_server()
-        .context("our DNS server has no address that resolvconf can use: it needs one in the mesh")?;
-    let Some(program) = host.resolvconf() else { return Ok(()) };
+    let server = plan.mesh_server().context(
+        "our DNS server has no address that resolvconf can use: it needs one in the mesh",
+    )?;
+    let Some(program) = host.resolvconf() else {
+        return Ok(());
+    };
     let name = record(&plan.interface);
     JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
-    run(Command::new(&program).args(["-a", &name]), &format!("nameserver {server}\n")).await?;
+    run(
+        Command::new(&program).args(["-a", &name]),
+        &format!("nameserver {server}\n"),
+    )
+    .await?;
     let servers = host.socket_addresses();
     let path = host.resolv_conf().display().to_string();
     ensure!(
@@ -43,7 +49,8 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
     if let Some(domain) = &plan.search {
         let mut add = Command::new(&program);
-        add.args(["-a", &search_record(&plan.interface)]).env("IF_METRIC", METRIC_MAX);
+        add.args(["-a", &search_record(&plan.interface)])
+            .env("IF_METRIC", METRIC_MAX);
         run(&mut add, &search_line(host, domain)).await?;
     }
     Ok(())
@@ -53,7 +60,8 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
 fn search_line(host: &System, domain: &Zone) -> String {
     let list = host.search_list();
     let is_searched = |implied: &String| {
-        list.iter().all(|listed| listed == implied || zone_of_search_domain(listed).is_some())
+        list.iter()
+            .all(|listed| listed == implied || zone_of_search_domain(listed).is_some())
     };
     match host.implied_domain().filter(is_searched) {
         Some(implied) => format!("search {implied} {domain}\n"),
@@ -67,7 +75,9 @@ fn search_record(interface: &str) -> String {
 
 pub(super) async fn undo(host: &System, name: &str) -> Result<()> {
     // If the program was uninstalled, its records are gone too.
-    let Some(program) = host.resolvconf() else { return Ok(()) };
+    let Some(program) = host.resolvconf() else {
+        return Ok(());
+    };
     // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the name.
     for record in [&search_record(interface(name)), name] {
         run(Command::new(&program).args(["-d", record, "-f"]), "").await?;
@@ -93,5 +103,8 @@ async fn run(command: &mut Command, input: &str) -> Result<()> {
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("it did not exit within {} s", PROGRAM_WAIT.as_secs()),
     };
-    bail!("{0} failed: {reason}; `{0} -l` shows its records", command.as_std().get_program().display())
+    bail!(
+        "{0} failed: {reason}; `{0} -l` shows its records",
+        command.as_std().get_program().display()
+    )
 }

@@ -30,7 +30,10 @@ const MANAGER: Object = Object {
 /// The interface of a link's object.
 const LINK: &str = "org.freedesktop.resolve1.Link";
 /// The interface that every D-Bus service implements.
-const PEER: Object = Object { interface: "org.freedesktop.DBus.Peer", ..MANAGER };
+const PEER: Object = Object {
+    interface: "org.freedesktop.DBus.Peer",
+    ..MANAGER
+};
 /// The resolv.conf that systemd-resolved generates, relative to the host's root.
 const STUB_FILE: &str = "run/systemd/resolve/stub-resolv.conf";
 /// The error if the link has already disappeared.
@@ -41,7 +44,12 @@ const AF_INET6: i32 = 10;
 
 /// Features to turn off on our link, whatever the host's global settings are: our zones are not signed, our server has
 /// no TLS, and LLMNR and multicast DNS queries must not reach the mesh.
-const SWITCHED_OFF: [&str; 4] = ["SetLinkDNSSEC", "SetLinkDNSOverTLS", "SetLinkLLMNR", "SetLinkMulticastDNS"];
+const SWITCHED_OFF: [&str; 4] = [
+    "SetLinkDNSSEC",
+    "SetLinkDNSOverTLS",
+    "SetLinkLLMNR",
+    "SetLinkMulticastDNS",
+];
 
 /// Whether systemd-resolved is running, or is started by the call.
 pub(super) async fn answers(bus: &Bus) -> bool {
@@ -52,7 +60,8 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     let index = index(plan);
     // Set the zones before the servers: systemd-resolved would send every query to a link that has servers but no
     // zones.
-    bus.call(&MANAGER, "SetLinkDomains", &(index, domains(plan))).await?;
+    bus.call(&MANAGER, "SetLinkDomains", &(index, domains(plan)))
+        .await?;
     set_if_known(bus, "SetLinkDefaultRoute", &(index, plan.is_everything)).await?;
     for method in SWITCHED_OFF {
         set_if_known(bus, method, &(index, "no")).await?;
@@ -67,16 +76,27 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
 
 /// Whether the link still has everything that [`apply`] has set. Servers and domains that the owner has added may stay.
 pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool> {
-    let path: OwnedObjectPath = bus.call(&MANAGER, "GetLink", &(index(plan),)).await?.body().deserialize()?;
+    let path: OwnedObjectPath = bus
+        .call(&MANAGER, "GetLink", &(index(plan),))
+        .await?
+        .body()
+        .deserialize()?;
     let mut link = bus.properties(MANAGER.service, &path, LINK).await?;
     let servers: Vec<(i32, Vec<u8>)> = link.remove("DNS").context("no servers")?.try_into()?;
     let listed: Vec<(String, bool)> = link.remove("Domains").context("no domains")?.try_into()?;
     let is_listed = |(domain, _): &(&str, bool)| listed.iter().any(|(other, _)| other == domain);
     // Old versions lack these properties.
-    let is_default: Option<bool> = link.remove("DefaultRoute").and_then(|value| value.try_into().ok());
-    let modes = SWITCHED_OFF.iter().filter_map(|method| link.remove(method.trim_start_matches("SetLink")));
+    let is_default: Option<bool> = link
+        .remove("DefaultRoute")
+        .and_then(|value| value.try_into().ok());
+    let modes = SWITCHED_OFF
+        .iter()
+        .filter_map(|method| link.remove(method.trim_start_matches("SetLink")));
     let modes: Vec<String> = modes.filter_map(|mode| mode.try_into().ok()).collect();
-    Ok(plan.servers.iter().all(|server| servers.contains(&bytes(server)))
+    Ok(plan
+        .servers
+        .iter()
+        .all(|server| servers.contains(&bytes(server)))
         && domains(plan).iter().all(is_listed)
         && is_default.is_none_or(|is_default| is_default == plan.is_everything)
         && modes.iter().all(|mode| mode == "no"))
@@ -92,28 +112,44 @@ fn domains(plan: &ResolverPlan) -> Vec<(&str, bool)> {
 }
 
 pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
-    let Err(failed) = bus.call(&MANAGER, "RevertLink", &(index(plan),)).await else { return Ok(()) };
-    let is_gone =
-        matches!(&failed.error, zbus::Error::MethodError(name, ..) if name.as_str() == NO_SUCH_LINK);
+    let Err(failed) = bus.call(&MANAGER, "RevertLink", &(index(plan),)).await else {
+        return Ok(());
+    };
+    let is_gone = matches!(&failed.error, zbus::Error::MethodError(name, ..) if name.as_str() == NO_SUCH_LINK);
     if is_gone { Ok(()) } else { Err(failed.into()) }
 }
 
 /// Whether programs search one of the host's own domains before ours, and [`put_ours_first`] would change that.
 pub(super) fn is_misordered(host: &System) -> bool {
     host.resolv_conf_target().ends_with(STUB_FILE)
-        && host.resolv_conf_text().is_some_and(|text| search::with_ours_first(&text) != text)
+        && host
+            .resolv_conf_text()
+            .is_some_and(|text| search::with_ours_first(&text) != text)
 }
 
 /// Needs no journal, because only the order changes, and systemd-resolved writes the file again after any change.
 pub(super) fn put_ours_first(host: &System) -> Result<()> {
-    file::edit(&host.root.join(STUB_FILE), |found| Ok(search::with_ours_first(found)))
+    file::edit(&host.root.join(STUB_FILE), |found| {
+        Ok(search::with_ours_first(found))
+    })
 }
 
 /// Calls a method that old versions do not have.
-async fn set_if_known(bus: &Bus, method: &'static str, body: &(impl Serialize + DynamicType)) -> Result<()> {
-    let Err(failed) = bus.call(&MANAGER, method, body).await else { return Ok(()) };
-    let is_unknown = matches!(&failed.error, zbus::Error::FDO(it) if matches!(**it, UnknownMethod(_)));
-    if is_unknown { Ok(()) } else { Err(failed.into()) }
+async fn set_if_known(
+    bus: &Bus,
+    method: &'static str,
+    body: &(impl Serialize + DynamicType),
+) -> Result<()> {
+    let Err(failed) = bus.call(&MANAGER, method, body).await else {
+        return Ok(());
+    };
+    let is_unknown =
+        matches!(&failed.error, zbus::Error::FDO(it) if matches!(**it, UnknownMethod(_)));
+    if is_unknown {
+        Ok(())
+    } else {
+        Err(failed.into())
+    }
 }
 
 fn index(plan: &ResolverPlan) -> i32 {

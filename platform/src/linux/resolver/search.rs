@@ -25,8 +25,14 @@ struct Addition {
 /// list.
 pub(super) fn add(text: &[u8], interface: &str, domain: &str, implied: Option<&str>) -> Vec<u8> {
     let (rest, mut additions) = split(text);
-    let addition = Addition { interface: interface.to_owned(), domain: domain.to_owned() };
-    match additions.iter_mut().find(|known| known.interface == interface) {
+    let addition = Addition {
+        interface: interface.to_owned(),
+        domain: domain.to_owned(),
+    };
+    match additions
+        .iter_mut()
+        .find(|known| known.interface == interface)
+    {
         Some(known) => *known = addition,
         None => additions.push(addition),
     }
@@ -36,7 +42,11 @@ pub(super) fn add(text: &[u8], interface: &str, domain: &str, implied: Option<&s
 /// Removes the domain that [`add`] added for `interface`.
 pub(super) fn remove(text: &[u8], interface: &str, implied: Option<&str>) -> Vec<u8> {
     let (rest, mut additions) = split(text);
-    if additions.extract_if(.., |addition| addition.interface == interface).count() == 0 {
+    if additions
+        .extract_if(.., |addition| addition.interface == interface)
+        .count()
+        == 0
+    {
         return text.to_vec();
     }
     join(&rest, &additions, implied)
@@ -44,7 +54,9 @@ pub(super) fn remove(text: &[u8], interface: &str, implied: Option<&str>) -> Vec
 
 /// The domain that [`add`] added for `interface`.
 pub(super) fn added(text: &[u8], interface: &str) -> Option<String> {
-    let addition = lines(text).filter_map(parse_marker).find(|addition| addition.interface == interface)?;
+    let addition = lines(text)
+        .filter_map(parse_marker)
+        .find(|addition| addition.interface == interface)?;
     Some(addition.domain)
 }
 
@@ -106,7 +118,8 @@ fn join(rest: &[u8], additions: &[Addition], implied: Option<&str>) -> Vec<u8> {
     if additions.is_empty() {
         return rest.to_vec();
     }
-    let mut list = domains(rest).unwrap_or_else(|| implied.map(str::to_owned).into_iter().collect());
+    let mut list =
+        domains(rest).unwrap_or_else(|| implied.map(str::to_owned).into_iter().collect());
     let mut ours = String::new();
     for Addition { interface, domain } in additions {
         ours += &format!("{MARK}{interface} adds {domain}{REASON}\n");
@@ -115,31 +128,51 @@ fn join(rest: &[u8], additions: &[Addition], implied: Option<&str>) -> Vec<u8> {
     }
     ours += &format!("search {}", list.join(" "));
     let lines: Vec<&[u8]> = lines(rest).collect();
-    let position = lines.iter().rposition(|line| parse_list(line).is_some()).map_or(0, |last| last + 1);
+    let position = lines
+        .iter()
+        .rposition(|line| parse_list(line).is_some())
+        .map_or(0, |last| last + 1);
     let (above, below) = lines.split_at(position);
     let lacks_line_break = above.last().is_some_and(|line| !line.ends_with(b"\n"));
-    let ours = if lacks_line_break { format!("\n{ours}") } else { format!("{ours}\n") };
+    let ours = if lacks_line_break {
+        format!("\n{ours}")
+    } else {
+        format!("{ours}\n")
+    };
     [above.concat(), ours.into_bytes(), below.concat()].concat()
 }
 
 fn parse_marker(line: &[u8]) -> Option<Addition> {
     let line = str::from_utf8(line).ok()?.trim_end();
-    let (interface, domain) = line.strip_prefix(MARK)?.strip_suffix(REASON)?.split_once(" adds ")?;
-    Some(Addition { interface: interface.to_owned(), domain: domain.to_owned() })
+    let (interface, domain) = line
+        .strip_prefix(MARK)?
+        .strip_suffix(REASON)?
+        .split_once(" adds ")?;
+    Some(Addition {
+        interface: interface.to_owned(),
+        domain: domain.to_owned(),
+    })
 }
 
 /// Matches like the C library: the keyword starts the line, and is followed by a blank and at least one word.
 fn parse_list(line: &[u8]) -> Option<Vec<String>> {
     let line = String::from_utf8_lossy(line).to_ascii_lowercase();
-    let (keyword, words) = line.split_once([' ', '\t']).filter(|(_, words)| !words.trim().is_empty())?;
+    let (keyword, words) = line
+        .split_once([' ', '\t'])
+        .filter(|(_, words)| !words.trim().is_empty())?;
     let count = match keyword {
         "search" => usize::MAX,
         "domain" => 1,
         _ => return None,
     };
-    let words = words.split_ascii_whitespace().take(count).take_while(|word| !word.starts_with(['#', ';']));
+    let words = words
+        .split_ascii_whitespace()
+        .take(count)
+        .take_while(|word| !word.starts_with(['#', ';']));
     // `search .` is the usual way to write an empty list.
-    let domains = words.map(|word| word.trim_end_matches('.')).filter(|domain| !domain.is_empty());
+    let domains = words
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|domain| !domain.is_empty());
     Some(domains.map(str::to_owned).collect())
 }
 
@@ -156,14 +189,20 @@ mod tests {
     #[test]
     fn our_domain_follows_those_that_programs_searched_before() {
         for (text, expected) in [
-            ("search lan a.example\nnameserver 192.0.2.1\n", "lan a.example ours"),
+            (
+                "search lan a.example\nnameserver 192.0.2.1\n",
+                "lan a.example ours",
+            ),
             ("nameserver 192.0.2.1\ndomain lan ignored", "lan ours"),
             ("search old\ndomain lan\n", "lan ours"),
             ("domain old\r\nsearch\tLan. # mine\r\nsearch \n", "lan ours"),
             ("search ours lan\n", "lan ours"),
             ("search .\n", "ours"),
             ("nameserver 192.0.2.1", "host.example ours"),
-            ("#search lan\n search lan\nsearching lan\n", "host.example ours"),
+            (
+                "#search lan\n search lan\nsearching lan\n",
+                "host.example ours",
+            ),
         ] {
             let edited = add(text.as_bytes(), "hm0", "ours", HOST);
             assert_eq!(list(&edited), expected, "{text:?}");
@@ -178,7 +217,11 @@ mod tests {
         let text = b"search lan\nnameserver 192.0.2.1\n";
         let both = add(&add(text, "hm0", "first", None), "hm1", "second", None);
         assert_eq!(list(&both), "lan first second");
-        assert_eq!(add(&both, "hm0", "first", None), both, "the order must not change");
+        assert_eq!(
+            add(&both, "hm0", "first", None),
+            both,
+            "the order must not change"
+        );
         let without = remove(&both, "hm0", None);
         assert_eq!(list(&without), "lan second");
         assert_eq!(remove(&without, "hm1", None), text);
@@ -187,15 +230,24 @@ mod tests {
     #[test]
     fn our_line_follows_changes_of_the_owners_list() {
         let edited = String::from_utf8(add(b"search lan\n", "hm0", "ours", None)).unwrap();
-        for changed in [edited.replacen("lan", "new", 1), format!("{edited}search new\n")] {
-            assert_eq!(list(&add(changed.as_bytes(), "hm0", "ours", None)), "new ours");
+        for changed in [
+            edited.replacen("lan", "new", 1),
+            format!("{edited}search new\n"),
+        ] {
+            assert_eq!(
+                list(&add(changed.as_bytes(), "hm0", "ours", None)),
+                "new ours"
+            );
         }
     }
 
     #[test]
     fn our_domains_move_to_the_front_and_all_others_keep_their_order() {
         let ordered = with_ours_first(b"# stub\nsearch lan short-names.b corp short-names.a\n");
-        assert_eq!(ordered, b"# stub\nsearch short-names.b short-names.a lan corp\n");
+        assert_eq!(
+            ordered,
+            b"# stub\nsearch short-names.b short-names.a lan corp\n"
+        );
         for text in [&ordered[..], b"search .\n", b"search  Lan corp"] {
             assert_eq!(with_ours_first(text), text);
         }
@@ -203,7 +255,13 @@ mod tests {
 
     #[test]
     fn a_domain_is_removed_without_its_marker() {
-        assert_eq!(remove_domain(b"search lan ours\n# ours\n", "ours"), b"search lan\n# ours\n");
-        assert_eq!(remove_domain(b"search ours\nsearch  Lan\n", "ours"), b"search  Lan\n");
+        assert_eq!(
+            remove_domain(b"search lan ours\n# ours\n", "ours"),
+            b"search lan\n# ours\n"
+        );
+        assert_eq!(
+            remove_domain(b"search ours\nsearch  Lan\n", "ours"),
+            b"search  Lan\n"
+        );
     }
 }

@@ -21,7 +21,9 @@ const REASON: &str = ": the next server resolves names of the mesh and forwards 
 /// Why our server cannot be the first. The message follows the path of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InsertError {
-    #[error("lists no server except ours, which only knows names of the mesh: add your network's DNS server")]
+    #[error(
+        "lists no server except ours, which only knows names of the mesh: add your network's DNS server"
+    )]
     NoOtherServer,
     #[error(
         "has `options rotate`, so other servers would receive queries for names of the mesh: remove this option, or install systemd-resolved"
@@ -78,7 +80,10 @@ pub(super) fn remove(text: &[u8], interface: &str) -> Vec<u8> {
 
 /// Removes all lines with `server`, for a file that a program has rewritten with our server but without the marker.
 pub(super) fn remove_server(text: &[u8], server: IpAddr) -> Vec<u8> {
-    lines(text).filter(|line| address(line) != Some(server)).collect::<Vec<_>>().concat()
+    lines(text)
+        .filter(|line| address(line) != Some(server))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 /// Whether `text` lists `server`.
@@ -99,8 +104,13 @@ pub(super) fn servers(text: &[u8]) -> impl Iterator<Item = IpAddr> {
 /// The domains in the `search` and `domain` lines of `text`, in lower case and without a final dot.
 pub(super) fn search_domains(text: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(text).to_ascii_lowercase();
-    let lists = text.lines().filter_map(|line| line.strip_prefix("search").or(line.strip_prefix("domain")));
-    lists.flat_map(str::split_whitespace).map(|domain| domain.trim_end_matches('.').to_owned()).collect()
+    let lists = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("search").or(line.strip_prefix("domain")));
+    lists
+        .flat_map(str::split_whitespace)
+        .map(|domain| domain.trim_end_matches('.').to_owned())
+        .collect()
 }
 
 fn mark(interface: &str) -> String {
@@ -120,7 +130,9 @@ fn is_server(line: &[u8]) -> bool {
 
 fn rotates(line: &[u8]) -> bool {
     let options = line.strip_prefix(b"options").unwrap_or_default();
-    options.split(u8::is_ascii_whitespace).any(|option| option == b"rotate")
+    options
+        .split(u8::is_ascii_whitespace)
+        .any(|option| option == b"rotate")
 }
 
 fn address(line: &[u8]) -> Option<IpAddr> {
@@ -160,7 +172,10 @@ mod tests {
         let text = "search lan\nnameserver 192.0.2.1\noptions edns0 trust-ad\n";
         let edited = put(text, "hm0");
         assert!(edited.ends_with(text), "{edited}");
-        assert_eq!(servers(edited.as_bytes()).collect::<Vec<_>>(), [SERVER, "192.0.2.1".parse().unwrap()]);
+        assert_eq!(
+            servers(edited.as_bytes()).collect::<Vec<_>>(),
+            [SERVER, "192.0.2.1".parse().unwrap()]
+        );
         assert_eq!(edited.lines().count(), 5);
     }
 
@@ -174,7 +189,11 @@ mod tests {
         ] {
             let edited = put(text, "hm0");
             assert_ne!(edited, text);
-            assert_eq!(remove(edited.as_bytes(), "hm0"), text.as_bytes(), "{text:?}");
+            assert_eq!(
+                remove(edited.as_bytes(), "hm0"),
+                text.as_bytes(),
+                "{text:?}"
+            );
             assert_eq!(remove(edited.as_bytes(), "hm1"), edited.as_bytes());
         }
         let latin = b"# caf\xe9\nnameserver 192.0.2.1\n";
@@ -188,24 +207,44 @@ mod tests {
         let without = remove(both.as_bytes(), "hm0");
         assert_eq!(without, put(text, "hm1").as_bytes());
         assert_eq!(remove(&without, "hm1"), text.as_bytes());
-        assert_eq!(insert(both.as_bytes(), "hm2", SERVER), Err(InsertError::TooManyNetworks));
+        assert_eq!(
+            insert(both.as_bytes(), "hm2", SERVER),
+            Err(InsertError::TooManyNetworks)
+        );
     }
 
     #[test]
     fn our_server_is_never_the_only_one() {
-        for text in ["", "search lan\n", "# nameserver 192.0.2.1\n", "nameserver\n"] {
-            assert_eq!(insert(text.as_bytes(), "hm0", SERVER), Err(InsertError::NoOtherServer), "{text:?}");
+        for text in [
+            "",
+            "search lan\n",
+            "# nameserver 192.0.2.1\n",
+            "nameserver\n",
+        ] {
+            assert_eq!(
+                insert(text.as_bytes(), "hm0", SERVER),
+                Err(InsertError::NoOtherServer),
+                "{text:?}"
+            );
         }
-        let ours_alone =
-            remove_server(put("nameserver 192.0.2.1\n", "hm0").as_bytes(), "192.0.2.1".parse().unwrap());
-        assert_eq!(insert(&ours_alone, "hm1", SERVER), Err(InsertError::NoOtherServer));
+        let ours_alone = remove_server(
+            put("nameserver 192.0.2.1\n", "hm0").as_bytes(),
+            "192.0.2.1".parse().unwrap(),
+        );
+        assert_eq!(
+            insert(&ours_alone, "hm1", SERVER),
+            Err(InsertError::NoOtherServer)
+        );
     }
 
     #[test]
     fn a_link_local_server_keeps_its_interface() {
         let text =
             b"nameserver fe80::1%lo\nnameserver fe80::2%7\nnameserver fe80::3%gone\nnameserver 192.0.2.1\n";
-        let found: Vec<String> = socket_addresses(text).iter().map(SocketAddr::to_string).collect();
+        let found: Vec<String> = socket_addresses(text)
+            .iter()
+            .map(SocketAddr::to_string)
+            .collect();
         assert_eq!(found, ["[fe80::1%1]:53", "[fe80::2%7]:53", "192.0.2.1:53"]);
     }
 
@@ -218,8 +257,12 @@ mod tests {
 
     #[test]
     fn removing_a_mark_removes_only_a_following_nameserver_line() {
-        let edited = put("nameserver 192.0.2.1\n", "hm0").replace("nameserver 127.0.0.77\n", "search lan\n");
-        assert_eq!(remove(edited.as_bytes(), "hm0"), b"search lan\nnameserver 192.0.2.1\n");
+        let edited =
+            put("nameserver 192.0.2.1\n", "hm0").replace("nameserver 127.0.0.77\n", "search lan\n");
+        assert_eq!(
+            remove(edited.as_bytes(), "hm0"),
+            b"search lan\nnameserver 192.0.2.1\n"
+        );
     }
 
     #[test]
@@ -227,6 +270,9 @@ mod tests {
         let text = b"nameserver 192.0.2.1\nnameserver   127.0.0.77  # x\n";
         assert!(has_server(text, SERVER));
         assert_eq!(remove_server(text, SERVER), b"nameserver 192.0.2.1\n");
-        assert!(!has_server(b"#nameserver 127.0.0.77\n nameserver 127.0.0.77\n", SERVER));
+        assert!(!has_server(
+            b"#nameserver 127.0.0.77\n nameserver 127.0.0.77\n",
+            SERVER
+        ));
     }
 }

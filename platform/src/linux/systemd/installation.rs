@@ -15,7 +15,8 @@ use crate::process::daemon_beside;
 
 /// Ends the first line of each installed file.
 /// Installed files contain this text, so it keeps the former spelling of the commands.
-const MARK: &str = "Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.";
+const MARK: &str =
+    "Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.";
 /// Unit directories of packages. We never change files there.
 const PACKAGED: [&str; 2] = [UNIT_FOLDERS[2], UNIT_FOLDERS[3]];
 /// The programs in the packaged units, as the first word of a setting. [`install`] replaces their paths.
@@ -40,19 +41,34 @@ const POLKIT: &str = "etc/polkit-1/rules.d/50-hopmesh.rules";
 /// The files to install: the path below the root, and the content. `platform/systemd` is a link to the repository's
 /// folder, because `cargo package` takes only files inside the crate.
 const FILES: [(&str, &str); 7] = [
-    ("etc/systemd/system/hopmesh@.service", include_str!("../../../systemd/hopmesh@.service")),
+    (
+        "etc/systemd/system/hopmesh@.service",
+        include_str!("../../../systemd/hopmesh@.service"),
+    ),
     (
         "etc/systemd/system/hopmesh-killswitch@.service",
         include_str!("../../../systemd/hopmesh-killswitch@.service"),
     ),
-    ("etc/systemd/system/hopmesh-resolver.socket", include_str!("../../../systemd/hopmesh-resolver.socket")),
+    (
+        "etc/systemd/system/hopmesh-resolver.socket",
+        include_str!("../../../systemd/hopmesh-resolver.socket"),
+    ),
     (
         "etc/systemd/system/hopmesh-resolver@.service",
         include_str!("../../../systemd/hopmesh-resolver@.service"),
     ),
-    (SYSUSERS, include_str!("../../../systemd/sysusers.d/hopmesh.conf")),
-    (TMPFILES, include_str!("../../../systemd/tmpfiles.d/hopmesh.conf")),
-    (POLKIT, include_str!("../../../systemd/polkit/50-hopmesh.rules")),
+    (
+        SYSUSERS,
+        include_str!("../../../systemd/sysusers.d/hopmesh.conf"),
+    ),
+    (
+        TMPFILES,
+        include_str!("../../../systemd/tmpfiles.d/hopmesh.conf"),
+    ),
+    (
+        POLKIT,
+        include_str!("../../../systemd/polkit/50-hopmesh.rules"),
+    ),
 ];
 
 /// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier installation.
@@ -65,15 +81,24 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     for (path, packaged) in FILES {
         let comment = if path == POLKIT { "//" } else { "#" };
         let text = packaged.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
-        let text = text.replace(PACKAGED_DAEMON, &format!("={} ", quoted(&daemon_beside(binary))));
+        let text = text.replace(
+            PACKAGED_DAEMON,
+            &format!("={} ", quoted(&daemon_beside(binary))),
+        );
         let path = root.join(path);
         durable::install(&path, &format!("{comment} {MARK}\n{text}"))
             .map_err(|error| unusable(&path, &error))?;
     }
     let systemd = Systemd::at(root);
     // Pass the path, so that the settings of other packages are not applied.
-    systemd.run("systemd-sysusers", &[&root.join(SYSUSERS).to_string_lossy()])?;
-    systemd.run("systemd-tmpfiles", &["--create", &root.join(TMPFILES).to_string_lossy()])?;
+    systemd.run(
+        "systemd-sysusers",
+        &[&root.join(SYSUSERS).to_string_lossy()],
+    )?;
+    systemd.run(
+        "systemd-tmpfiles",
+        &["--create", &root.join(TMPFILES).to_string_lossy()],
+    )?;
     if systemd.has_booted() {
         systemd.run("systemctl", &["daemon-reload"])?;
     }
@@ -125,7 +150,10 @@ pub(crate) fn check_binary(binary: &Path) -> Result<()> {
     for place in binary.ancestors() {
         let metadata = fs::metadata(place).map_err(|error| unusable(place, &error))?;
         if metadata.uid() != 0 || metadata.mode() & WRITABLE_BY_OTHERS != 0 {
-            return refused(place, "can be changed by users other than root, who could replace the program");
+            return refused(
+                place,
+                "can be changed by users other than root, who could replace the program",
+            );
         }
         if metadata.mode() & EXECUTABLE_BY_OTHERS == 0 {
             return refused(place, "is not accessible to the service's user");
@@ -136,16 +164,27 @@ pub(crate) fn check_binary(binary: &Path) -> Result<()> {
 
 /// The files that we have installed. Fails if a package has installed the service, or if one of the files is not ours.
 fn installed_files(root: &Path) -> Result<Vec<PathBuf>> {
-    if let Some(unit) = PACKAGED.iter().map(|folder| root.join(folder).join(UNIT)).find(|path| path.exists())
+    if let Some(unit) = PACKAGED
+        .iter()
+        .map(|folder| root.join(folder).join(UNIT))
+        .find(|path| path.exists())
     {
-        bail!("{} exists: a package installed the service, so use the package manager", unit.display());
+        bail!(
+            "{} exists: a package installed the service, so use the package manager",
+            unit.display()
+        );
     }
     let mut ours = vec![];
     for path in FILES.map(|(path, _)| root.join(path)) {
         match fs::read_to_string(&path) {
-            Ok(text) if text.lines().next().is_some_and(|line| line.ends_with(MARK)) => ours.push(path),
+            Ok(text) if text.lines().next().is_some_and(|line| line.ends_with(MARK)) => {
+                ours.push(path)
+            }
             Ok(_) => {
-                bail!("{} exists, but was not created by `hopmesh install`: move it away", path.display())
+                bail!(
+                    "{} exists, but was not created by `hopmesh install`: move it away",
+                    path.display()
+                )
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(unusable(&path, &error)),
@@ -157,10 +196,21 @@ fn installed_files(root: &Path) -> Result<Vec<PathBuf>> {
 /// Quotes a path for the command line in a unit (systemd.service(5)).
 fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
-    let text = text.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
-    if text.contains([' ', '\'', '"', '\\']) { format!("\"{text}\"") } else { text }
+    let text = text
+        .replace('\\', r"\\")
+        .replace('"', "\\\"")
+        .replace('%', "%%")
+        .replace('$', "$$");
+    if text.contains([' ', '\'', '"', '\\']) {
+        format!("\"{text}\"")
+    } else {
+        text
+    }
 }
 
 fn unusable(path: &Path, error: &io::Error) -> Error {
-    anyhow!("cannot use {}: {error}; run the command with sudo", path.display())
+    anyhow!(
+        "cannot use {}: {error}; run the command with sudo",
+        path.display()
+    )
 }

@@ -12,7 +12,9 @@ const JOURNAL: &str = "JOURNAL_STREAM";
 /// outputs inherit it.
 #[must_use]
 pub fn is_stderr() -> bool {
-    let Ok(file) = fstat(io::stderr()) else { return false };
+    let Ok(file) = fstat(io::stderr()) else {
+        return false;
+    };
     names(env::var(JOURNAL).ok().as_deref(), file.st_dev, file.st_ino)
 }
 
@@ -30,11 +32,16 @@ pub fn prefix(level: Level) -> &'static str {
 /// The prefix of an error on standard error. Empty unless that is the journal.
 #[must_use]
 pub fn error_prefix() -> &'static str {
-    if is_stderr() { prefix(Level::ERROR) } else { "" }
+    if is_stderr() {
+        prefix(Level::ERROR)
+    } else {
+        ""
+    }
 }
 
 fn names(journal: Option<&str>, device: u64, inode: u64) -> bool {
-    let Some((named_device, named_inode)) = journal.and_then(|journal| journal.split_once(':')) else {
+    let Some((named_device, named_inode)) = journal.and_then(|journal| journal.split_once(':'))
+    else {
         return false;
     };
     (named_device.parse(), named_inode.parse()) == (Ok(device), Ok(inode))
@@ -47,7 +54,14 @@ mod tests {
     #[test]
     fn the_journal_is_recognised_by_device_and_inode() {
         assert!(names(Some("9:1234"), 9, 1234));
-        for other in [None, Some(""), Some("9"), Some("9:1235"), Some("8:1234"), Some("9:1234:5")] {
+        for other in [
+            None,
+            Some(""),
+            Some("9"),
+            Some("9:1235"),
+            Some("8:1234"),
+            Some("9:1234:5"),
+        ] {
             assert!(!names(other, 9, 1234), "{other:?}");
         }
     }

@@ -22,8 +22,12 @@ pub(super) use installation::{check_binary, install};
 /// The template of the node units.
 const UNIT: &str = "hopmesh@.service";
 /// Unit directories, in order of precedence.
-const UNIT_FOLDERS: [&str; 4] =
-    ["etc/systemd/system", "usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"];
+const UNIT_FOLDERS: [&str; 4] = [
+    "etc/systemd/system",
+    "usr/local/lib/systemd/system",
+    "usr/lib/systemd/system",
+    "lib/systemd/system",
+];
 /// Contains links to the units that start at boot.
 const WANTED_AT_BOOT: &str = "etc/systemd/system/multi-user.target.wants";
 /// This directory exists if systemd booted the machine (sd_booted(3)).
@@ -43,7 +47,9 @@ impl Systemd {
     /// systemd on the machine whose root directory is `root`. It need not be running.
     #[must_use]
     pub(super) fn at(root: &Path) -> Self {
-        Self { root: root.to_owned() }
+        Self {
+            root: root.to_owned(),
+        }
     }
 
     /// Whether systemd booted this machine.
@@ -55,7 +61,9 @@ impl Systemd {
     /// Whether the unit template is installed, by a package or by [`install`].
     #[must_use]
     pub(super) fn has_unit(&self) -> bool {
-        UNIT_FOLDERS.iter().any(|folder| self.root.join(folder).join(UNIT).is_file())
+        UNIT_FOLDERS
+            .iter()
+            .any(|folder| self.root.join(folder).join(UNIT).is_file())
     }
 
     /// Whether the unit of `network` starts at boot.
@@ -67,7 +75,8 @@ impl Systemd {
     /// Whether the unit of `network` is running.
     #[must_use]
     pub(super) fn is_active(&self, network: &str) -> bool {
-        self.run("systemctl", &["is-active", "--quiet", &unit(network)]).is_ok()
+        self.run("systemctl", &["is-active", "--quiet", &unit(network)])
+            .is_ok()
     }
 
     /// Enables the unit of `network` at boot, starts it, and waits until it is running.
@@ -78,9 +87,13 @@ impl Systemd {
         let unit = unit(network);
         let was_enabled = self.is_enabled(network);
         self.run("systemctl", &["enable", "--quiet", &unit])?;
-        let Err(error) = self.run("systemctl", &["start", &unit]) else { return Ok(()) };
+        let Err(error) = self.run("systemctl", &["start", &unit]) else {
+            return Ok(());
+        };
         // Otherwise systemd would restart the failing unit again and again.
-        if !was_enabled && let Err(second) = self.run("systemctl", &["disable", "--quiet", "--now", &unit]) {
+        if !was_enabled
+            && let Err(second) = self.run("systemctl", &["disable", "--quiet", "--now", &unit])
+        {
             tracing::warn!("{second}");
         }
         if error.is::<io::Error>() {
@@ -101,10 +114,15 @@ impl Systemd {
     fn enabled(&self) -> Vec<String> {
         let (before, behind) = UNIT.split_once('.').expect("the unit's name has a suffix");
         let network = |name: String| {
-            let rest = name.strip_prefix(before)?.strip_suffix(behind)?.strip_suffix('.')?;
+            let rest = name
+                .strip_prefix(before)?
+                .strip_suffix(behind)?
+                .strip_suffix('.')?;
             (!rest.is_empty()).then(|| rest.to_owned())
         };
-        let Ok(entries) = fs::read_dir(self.root.join(WANTED_AT_BOOT)) else { return vec![] };
+        let Ok(entries) = fs::read_dir(self.root.join(WANTED_AT_BOOT)) else {
+            return vec![];
+        };
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut networks: Vec<String> = names.filter_map(network).collect();
         networks.sort();
@@ -116,13 +134,21 @@ impl Systemd {
     fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
         let places = PROGRAM_FOLDERS.map(|folder| self.root.join(folder).join(program));
         let output = match places.into_iter().find(|place| place.is_file()) {
-            Some(place) => Command::new(place).args(arguments).stdin(Stdio::null()).output(),
+            Some(place) => Command::new(place)
+                .args(arguments)
+                .stdin(Stdio::null())
+                .output(),
             None if self.root != Path::new("/") => return Ok(()),
             None => Err(io::ErrorKind::NotFound.into()),
         };
-        let output = output.map_err(|error| io::Error::other(format!("{program} cannot be run: {error}")))?;
+        let output = output
+            .map_err(|error| io::Error::other(format!("{program} cannot be run: {error}")))?;
         let stderr = first_error_line(&output.stderr, ERROR_TEXT_LENGTH_MAX);
-        ensure!(output.status.success(), "`{program} {}` failed: {stderr}", arguments.join(" "));
+        ensure!(
+            output.status.success(),
+            "`{program} {}` failed: {stderr}",
+            arguments.join(" ")
+        );
         Ok(())
     }
 }

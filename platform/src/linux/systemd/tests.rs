@@ -33,7 +33,14 @@ impl Machine {
     fn program(&self, name: &str, script: &str) {
         let path = self.root().join("usr/bin").join(name);
         let log = self.root().join("log");
-        fs::write(&path, format!("#!/bin/sh\necho {name} \"$*\" >> {}\n{script}\n", log.display())).unwrap();
+        fs::write(
+            &path,
+            format!(
+                "#!/bin/sh\necho {name} \"$*\" >> {}\n{script}\n",
+                log.display()
+            ),
+        )
+        .unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
     }
 
@@ -79,7 +86,10 @@ fn a_unit_is_enabled_and_then_started() {
     systemd.start("my-net").unwrap();
     assert_eq!(
         machine.calls(),
-        ["systemctl enable --quiet hopmesh@my-net.service", "systemctl start hopmesh@my-net.service"]
+        [
+            "systemctl enable --quiet hopmesh@my-net.service",
+            "systemctl start hopmesh@my-net.service"
+        ]
     );
     assert!(systemd.is_active("my-net"));
     assert!(!Systemd::at(&machine.root().join("etc")).has_booted());
@@ -88,14 +98,32 @@ fn a_unit_is_enabled_and_then_started() {
 #[test]
 fn a_unit_that_does_not_come_up_is_not_left_enabled() {
     let machine = Machine::new();
-    machine.program("systemctl", "[ \"$1\" != start ] || { echo Job failed. >&2; exit 1; }");
+    machine.program(
+        "systemctl",
+        "[ \"$1\" != start ] || { echo Job failed. >&2; exit 1; }",
+    );
     let systemd = Systemd::at(machine.root());
     let error = systemd.start("home").unwrap_err();
-    assert!(error.to_string().starts_with("hopmesh@home.service did not start"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("hopmesh@home.service did not start"),
+        "{error}"
+    );
     assert!(error.to_string().contains("journalctl"), "{error}");
-    assert_eq!(machine.calls().last().unwrap(), "systemctl disable --quiet --now hopmesh@home.service");
+    assert_eq!(
+        machine.calls().last().unwrap(),
+        "systemctl disable --quiet --now hopmesh@home.service"
+    );
 
-    symlink("x", machine.root().join(super::WANTED_AT_BOOT).join(unit("home"))).unwrap();
+    symlink(
+        "x",
+        machine
+            .root()
+            .join(super::WANTED_AT_BOOT)
+            .join(unit("home")),
+    )
+    .unwrap();
     systemd.start("home").unwrap_err();
     assert_eq!(
         machine.calls().last().unwrap(),
@@ -118,7 +146,10 @@ fn uninstalling_removes_only_the_installed_files() {
     assert!(unit_text.contains("ExecReload=/usr/local/bin/hopmesh --network %i reload\n"));
     assert!(!unit_text.contains("/usr/bin/hopmesh"), "{unit_text}");
     for path in &installed {
-        assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o644);
+        assert_eq!(
+            fs::metadata(path).unwrap().permissions().mode() & 0o777,
+            0o644
+        );
     }
     assert_eq!(
         machine.calls(),
@@ -135,7 +166,11 @@ fn uninstalling_removes_only_the_installed_files() {
     );
 
     let wanted = machine.root().join(super::WANTED_AT_BOOT);
-    for name in ["hopmesh@lab.service", "hopmesh@my-net.service", "other.service"] {
+    for name in [
+        "hopmesh@lab.service",
+        "hopmesh@my-net.service",
+        "other.service",
+    ] {
         symlink("x", wanted.join(name)).unwrap();
     }
     fs::remove_file(machine.root().join("log")).unwrap();
@@ -150,11 +185,18 @@ fn uninstalling_removes_only_the_installed_files() {
             "systemctl daemon-reload"
         ]
     );
-    for name in ["hopmesh@lab.service", "hopmesh@my-net.service", "other.service"] {
+    for name in [
+        "hopmesh@lab.service",
+        "hopmesh@my-net.service",
+        "other.service",
+    ] {
         fs::remove_file(wanted.join(name)).unwrap();
     }
     assert_eq!(machine.etc(), before);
-    assert_eq!(uninstall(machine.root()).unwrap_err().to_string(), "the service is not installed");
+    assert_eq!(
+        uninstall(machine.root()).unwrap_err().to_string(),
+        "the service is not installed"
+    );
 }
 
 #[test]
@@ -195,13 +237,24 @@ fn a_binary_that_others_can_replace_is_not_installed_as_a_service() {
         fs::set_permissions(place, Permissions::from_mode(0o755)).unwrap();
     }
     let error = check_binary(&path).unwrap_err();
-    assert!(error.to_string().contains("can be changed by users other than root"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("can be changed by users other than root"),
+        "{error}"
+    );
     fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-    for binary in [path.as_path(), Path::new("/home/ada/hopmesh"), Path::new("/root/target/release/hopmesh")]
-    {
+    for binary in [
+        path.as_path(),
+        Path::new("/home/ada/hopmesh"),
+        Path::new("/root/target/release/hopmesh"),
+    ] {
         let error = check_binary(binary).unwrap_err();
         assert!(error.to_string().contains("copy both programs"), "{error}");
-        assert!(error.to_string().contains("/usr/local/bin/hopmesh install"), "{error}");
+        assert!(
+            error.to_string().contains("/usr/local/bin/hopmesh install"),
+            "{error}"
+        );
     }
 }
 
@@ -210,7 +263,10 @@ fn an_odd_path_is_quoted_in_the_unit() {
     let machine = Machine::new();
     let installed = install(machine.root(), Path::new("/opt/my 100%/hopmesh")).unwrap();
     let text = fs::read_to_string(&installed[0]).unwrap();
-    assert!(text.contains("ExecStart=\"/opt/my 100%%/hopmeshd\" --network %i up"), "{text}");
+    assert!(
+        text.contains("ExecStart=\"/opt/my 100%%/hopmeshd\" --network %i up"),
+        "{text}"
+    );
 }
 
 /// Requires a rating of at most 2.0 from `systemd-analyze security`.
@@ -220,9 +276,15 @@ fn the_unit_is_hardened() {
     let machine = Machine::new();
     let installed = install(machine.root(), Path::new("/bin/true")).unwrap();
     let mut judge = Command::new("systemd-analyze");
-    judge.args(["security", "--offline=true", "--no-pager", "--threshold=20"]).arg(&installed[0]);
+    judge
+        .args(["security", "--offline=true", "--no-pager", "--threshold=20"])
+        .arg(&installed[0]);
     let judged = judge.output().expect("systemd-analyze must be installed");
     let stderr = String::from_utf8_lossy(&judged.stdout);
-    assert!(judged.status.success(), "{stderr}{}", String::from_utf8_lossy(&judged.stderr));
+    assert!(
+        judged.status.success(),
+        "{stderr}{}",
+        String::from_utf8_lossy(&judged.stderr)
+    );
     assert!(stderr.contains("Overall exposure level"), "{stderr}");
 }

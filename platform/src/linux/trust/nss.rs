@@ -47,10 +47,21 @@ pub(super) fn install(network: &str, pem: &str, browsers_read_system: bool) -> V
         return vec![];
     }
     if !is_installed("certutil") {
-        return if user.needs_certutil(browsers_read_system) { vec![failure(NO_TOOL)] } else { vec![] };
+        return if user.needs_certutil(browsers_read_system) {
+            vec![failure(NO_TOOL)]
+        } else {
+            vec![]
+        };
     }
-    let created = [user.create_chromium_database(), user.create_firefox_profile()];
-    let mut changes: Vec<Change> = created.into_iter().filter_map(Result::err).map(failure).collect();
+    let created = [
+        user.create_chromium_database(),
+        user.create_firefox_profile(),
+    ];
+    let mut changes: Vec<Change> = created
+        .into_iter()
+        .filter_map(Result::err)
+        .map(failure)
+        .collect();
     for database in user.databases() {
         changes.push(Change::new(&database, user.add(&database, network, pem)));
     }
@@ -65,7 +76,11 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
     };
     let has_tool = is_installed("certutil");
     let mut changes = vec![];
-    for database in user.databases().into_iter().filter(|database| mentions(database, network)) {
+    for database in user
+        .databases()
+        .into_iter()
+        .filter(|database| mentions(database, network))
+    {
         if !has_tool {
             changes.push(Change::new(&database, Err(NO_TOOL.to_owned())));
         } else if user.contains(&database, network) {
@@ -78,7 +93,10 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
 
 /// An error that concerns no particular database.
 fn failure(error: impl Into<String>) -> Change {
-    Change { store: "the browsers' stores".to_owned(), error: Some(error.into()) }
+    Change {
+        store: "the browsers' stores".to_owned(),
+        error: Some(error.into()),
+    }
 }
 
 /// The name of a network's CA in a database.
@@ -106,7 +124,9 @@ struct User {
 impl User {
     fn invoking() -> Result<Self, &'static str> {
         let number = |name| env::var(name).ok()?.parse::<u32>().ok();
-        let ids = number("SUDO_UID").zip(number("SUDO_GID")).filter(|_| process::effective_uid() == 0);
+        let ids = number("SUDO_UID")
+            .zip(number("SUDO_GID"))
+            .filter(|_| process::effective_uid() == 0);
         let home = match ids {
             // getent also knows the users of directory servers.
             Some((uid, _)) => subprocess::run("getent", &["passwd", &uid.to_string()])
@@ -122,21 +142,33 @@ impl User {
     fn needs_certutil(&self, browsers_read_system: bool) -> bool {
         let databases = self.databases();
         if browsers_read_system {
-            return databases.iter().any(|database| database.starts_with(self.home.join("snap")));
+            return databases
+                .iter()
+                .any(|database| database.starts_with(self.home.join("snap")));
         }
         !databases.is_empty() || BROWSERS.into_iter().any(is_installed)
     }
 
     fn databases(&self) -> Vec<PathBuf> {
-        let chromium = [CHROMIUM, CHROMIUM_XDG].into_iter().chain(CONFINED_CHROMIUM);
-        let chromium = chromium.map(|folder| self.home.join(folder)).filter(|folder| has_database(folder));
+        let chromium = [CHROMIUM, CHROMIUM_XDG]
+            .into_iter()
+            .chain(CONFINED_CHROMIUM);
+        let chromium = chromium
+            .map(|folder| self.home.join(folder))
+            .filter(|folder| has_database(folder));
         chromium.chain(self.firefox_databases()).collect()
     }
 
     fn firefox_databases(&self) -> Vec<PathBuf> {
-        let profiles =
-            FIREFOX.iter().flat_map(|folder| fs::read_dir(self.home.join(folder))).flatten().flatten();
-        profiles.map(|profile| profile.path()).filter(|folder| has_database(folder)).collect()
+        let profiles = FIREFOX
+            .iter()
+            .flat_map(|folder| fs::read_dir(self.home.join(folder)))
+            .flatten()
+            .flatten();
+        profiles
+            .map(|profile| profile.path())
+            .filter(|folder| has_database(folder))
+            .collect()
     }
 
     /// Lets Firefox create its first profile, because it uses no profile of ours by default. Taking a screenshot is
@@ -146,8 +178,17 @@ impl User {
             return Ok(());
         }
         let mut firefox = Command::new("firefox");
-        firefox.args(["--headless", "--offline", "--screenshot", "/dev/null", "about:blank"]);
-        firefox.env_clear().env("HOME", &self.home).current_dir(&self.home);
+        firefox.args([
+            "--headless",
+            "--offline",
+            "--screenshot",
+            "/dev/null",
+            "about:blank",
+        ]);
+        firefox
+            .env_clear()
+            .env("HOME", &self.home)
+            .current_dir(&self.home);
         let outcome = self.run(&mut firefox, "").map(drop);
         outcome.map_err(|error| format!("{error}: start Firefox once, and run this again"))
     }
@@ -157,9 +198,15 @@ impl User {
         if has_database(&database) || has_database(&self.home.join(CHROMIUM_XDG)) {
             return Ok(());
         }
-        self.run(Command::new("mkdir").args(["-p", "-m", "700"]).arg(&database), "")?;
+        self.run(
+            Command::new("mkdir")
+                .args(["-p", "-m", "700"])
+                .arg(&database),
+            "",
+        )?;
         self.run(Command::new("touch").arg(database.join(MARKER)), "")?;
-        self.certutil(&database, &["-N", "--empty-password"], "").map(drop)
+        self.certutil(&database, &["-N", "--empty-password"], "")
+            .map(drop)
     }
 
     /// Removes the database that we have created, unless the user has added something.
@@ -169,14 +216,25 @@ impl User {
             return;
         }
         // The list has a heading of two lines. Listing keys fails if there are none.
-        let is_empty = |list: String| list.lines().filter(|line| !line.trim().is_empty()).count() <= 2;
+        let is_empty =
+            |list: String| list.lines().filter(|line| !line.trim().is_empty()).count() <= 2;
         if self.certutil(&database, &["-L"], "").is_ok_and(is_empty)
             && self.certutil(&database, &["-K"], "").is_err()
         {
-            let _harmless =
-                self.run(Command::new("rm").arg("-f").args(FILES).arg(MARKER).current_dir(&database), "");
-            let _not_empty =
-                self.run(Command::new("rmdir").args(["-p", CHROMIUM]).current_dir(&self.home), "");
+            let _harmless = self.run(
+                Command::new("rm")
+                    .arg("-f")
+                    .args(FILES)
+                    .arg(MARKER)
+                    .current_dir(&database),
+                "",
+            );
+            let _not_empty = self.run(
+                Command::new("rmdir")
+                    .args(["-p", CHROMIUM])
+                    .current_dir(&self.home),
+                "",
+            );
         }
     }
 
@@ -185,7 +243,11 @@ impl User {
             self.delete(database, network)?;
         }
         // `C,,` trusts it for servers, and not for mail or code.
-        let added = self.certutil(database, &["-A", "-a", "-t", "C,,", "-n", &nickname(network)], pem);
+        let added = self.certutil(
+            database,
+            &["-A", "-a", "-t", "C,,", "-n", &nickname(network)],
+            pem,
+        );
         added.map(drop).map_err(|error| {
             // After a wrong password, the CA is in the database without trust, and the browser cannot import it.
             let _may_be_absent = self.delete(database, network);
@@ -194,16 +256,21 @@ impl User {
     }
 
     fn contains(&self, database: &Path, network: &str) -> bool {
-        self.certutil(database, &["-L", "-n", &nickname(network)], "").is_ok()
+        self.certutil(database, &["-L", "-n", &nickname(network)], "")
+            .is_ok()
     }
 
     fn delete(&self, database: &Path, network: &str) -> Result<(), String> {
-        self.certutil(database, &["-D", "-n", &nickname(network)], "").map(drop)
+        self.certutil(database, &["-D", "-n", &nickname(network)], "")
+            .map(drop)
     }
 
     fn certutil(&self, database: &Path, arguments: &[&str], input: &str) -> Result<String, String> {
         let mut command = Command::new("certutil");
-        command.args(arguments).arg("-d").arg(format!("sql:{}", database.display()));
+        command
+            .args(arguments)
+            .arg("-d")
+            .arg(format!("sql:{}", database.display()));
         if !io::stdin().is_terminal() {
             // With an empty file for the password, a protected database fails instead of prompting.
             command.args(["-f", "/dev/null"]);
@@ -227,7 +294,10 @@ mod tests {
     fn certutil_is_needed_only_for_browsers_that_ignore_the_systems_store() {
         for (folder, is_needed) in [(CHROMIUM, false), (CONFINED_CHROMIUM[0], true)] {
             let home = tempfile::tempdir().unwrap();
-            let user = User { home: home.path().to_owned(), ids: None };
+            let user = User {
+                home: home.path().to_owned(),
+                ids: None,
+            };
             fs::create_dir_all(user.home.join(folder)).unwrap();
             fs::write(user.home.join(folder).join(FILES[0]), "").unwrap();
             assert!(user.needs_certutil(false));

@@ -21,8 +21,12 @@ fn machine() -> (TempDir, Launchd) {
     // A program cannot be run while the child of another test has inherited it open for writing.
     let install = r#"mkdir "$0/bin"; cat >"$0/bin/launchctl"; chmod +x "$0/bin/launchctl""#;
     let timeout = Duration::from_secs(30);
-    subprocess::run_command(Command::new("sh").args(["-ec", install]).arg(root.path()), LAUNCHCTL, timeout)
-        .unwrap();
+    subprocess::run_command(
+        Command::new("sh").args(["-ec", install]).arg(root.path()),
+        LAUNCHCTL,
+        timeout,
+    )
+    .unwrap();
     fs::write(root.path().join("hopmeshd"), "program").unwrap();
     let launchd = Launchd::at(root.path(), timeout);
     launchd.copy_daemon(&root.path().join("hopmeshd")).unwrap();
@@ -32,14 +36,25 @@ fn machine() -> (TempDir, Launchd) {
 #[test]
 #[ignore = "needs Python: `cargo xtask test` runs it"]
 fn python_reads_the_property_list() {
-    let convert = "import json, plistlib, sys; print(json.dumps(plistlib.loads(sys.stdin.buffer.read())))";
+    let convert =
+        "import json, plistlib, sys; print(json.dumps(plistlib.loads(sys.stdin.buffer.read())))";
     let mut python = Command::new("python3");
-    let text = subprocess::run_command(python.args(["-c", convert]), &job("lab"), Duration::from_secs(30));
+    let text = subprocess::run_command(
+        python.args(["-c", convert]),
+        &job("lab"),
+        Duration::from_secs(30),
+    );
     let job: Value = serde_json::from_str(&text.unwrap()).unwrap();
     assert_eq!(job["Label"], "hopmesh.lab");
-    assert_eq!(job["ProgramArguments"], json!([format!("/{DAEMON}"), "--network=lab", "service", "up"]));
+    assert_eq!(
+        job["ProgramArguments"],
+        json!([format!("/{DAEMON}"), "--network=lab", "service", "up"])
+    );
     assert_eq!(job["KeepAlive"], json!({ "SuccessfulExit": false }));
-    assert_eq!(job["EnvironmentVariables"][LOG_VARIABLE], job["StandardErrorPath"]);
+    assert_eq!(
+        job["EnvironmentVariables"][LOG_VARIABLE],
+        job["StandardErrorPath"]
+    );
 }
 
 #[test]
@@ -51,7 +66,10 @@ fn the_daemon_is_removed_with_the_last_job() {
     }
     assert_eq!(launchd.remove("home").unwrap(), [launchd.plist("home")]);
     assert!(!launchd.is_enabled("home") && !launchd.is_active("home"));
-    assert_eq!(launchd.remove_all().unwrap().last(), Some(&root.path().join(DAEMON)));
+    assert_eq!(
+        launchd.remove_all().unwrap().last(),
+        Some(&root.path().join(DAEMON))
+    );
     assert!(launchd.remove_all().unwrap().is_empty());
 }
 

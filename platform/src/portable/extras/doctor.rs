@@ -17,8 +17,11 @@ const FAR_AWAY: [u8; 4] = [203, 0, 113, 1];
 
 /// The headings and commands of a bug report.
 #[cfg(target_os = "macos")]
-const REPORTS: [(&str, &[&str]); 3] =
-    [("addresses", &["ifconfig"]), ("routes", &["netstat", "-rn"]), ("resolver", &["scutil", "--dns"])];
+const REPORTS: [(&str, &[&str]); 3] = [
+    ("addresses", &["ifconfig"]),
+    ("routes", &["netstat", "-rn"]),
+    ("resolver", &["scutil", "--dns"]),
+];
 #[cfg(windows)]
 const REPORTS: [(&str, &[&str]); 3] = [
     ("addresses", &["ipconfig", "/all"]),
@@ -62,7 +65,11 @@ pub mod advice {
     /// The command that lists the processes that use a TCP or UDP port.
     #[must_use]
     pub fn list_port_users(port: u16) -> String {
-        if IS_WINDOWS { format!("netstat -ano | findstr :{port}") } else { format!("lsof -nP -i :{port}") }
+        if IS_WINDOWS {
+            format!("netstat -ano | findstr :{port}")
+        } else {
+            format!("lsof -nP -i :{port}")
+        }
     }
 }
 
@@ -102,7 +109,9 @@ pub fn check_routes(ours: &[IpNet], interface: &str) -> Outcome {
         ))
     };
     let found = ours.iter().filter_map(check).collect();
-    Outcome::worst(found, || Outcome::ok("no other interface gets the packets for the network's ranges"))
+    Outcome::worst(found, || {
+        Outcome::ok("no other interface gets the packets for the network's ranges")
+    })
 }
 
 /// The interface of the default route, if there is one.
@@ -113,11 +122,18 @@ pub fn default_interface() -> Option<String> {
 
 /// The interface with the source address that the system chooses for `destination`.
 fn interface_to(destination: IpAddr) -> Option<String> {
-    let socket = UdpSocket::bind(if destination.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    let socket = UdpSocket::bind(if destination.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    })
+    .ok()?;
     socket.connect((destination, DISCARD_PORT)).ok()?;
     let source = socket.local_addr().ok()?.ip();
     let mut addresses = if_addrs::get_if_addrs().ok()?.into_iter();
-    addresses.find(|address| address.ip() == source).map(|address| address.name)
+    addresses
+        .find(|address| address.ip() == source)
+        .map(|address| address.name)
 }
 
 /// Always `None`: programs on this system always ask DNS servers.
@@ -150,7 +166,13 @@ pub fn describe_system(network: &str) -> Vec<(&'static str, String)> {
         service::show_log(network)
     );
     let reports = REPORTS.map(|(heading, command)| {
-        (heading, subprocess::run(command[0], &command[1..]).unwrap_or_else(|why| format!("{why}\n")))
+        (
+            heading,
+            subprocess::run(command[0], &command[1..]).unwrap_or_else(|why| format!("{why}\n")),
+        )
     });
-    [("system", system), ("unit", service)].into_iter().chain(reports).collect()
+    [("system", system), ("unit", service)]
+        .into_iter()
+        .chain(reports)
+        .collect()
 }

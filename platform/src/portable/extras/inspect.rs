@@ -10,7 +10,10 @@ pub use crate::system::inspect::{free_space, interface_mtu, listener};
 /// Always [`io::ErrorKind::Unsupported`].
 pub fn udp_sockets(port: u16) -> io::Result<Vec<u64>> {
     let command = super::doctor::advice::list_port_users(port);
-    Err(io::Error::new(io::ErrorKind::Unsupported, format!("on this system, run `{command}`")))
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        format!("on this system, run `{command}`"),
+    ))
 }
 
 /// Always empty.

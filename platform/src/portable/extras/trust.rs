@@ -25,23 +25,34 @@ pub fn install(network: &str, pem: &str) -> Vec<Change> {
 #[must_use]
 pub fn remove(network: &str) -> Vec<Change> {
     let copy = copy_of(network);
-    copy.exists().then(|| change(|| delete(&copy))).into_iter().collect()
+    copy.exists()
+        .then(|| change(|| delete(&copy)))
+        .into_iter()
+        .collect()
 }
 
 /// The networks whose CAs are in the system's store.
 #[must_use]
 pub fn installed() -> Vec<String> {
     let files = fs::read_dir(folder()).into_iter().flatten().flatten();
-    files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned())).collect()
+    files
+        .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned()))
+        .collect()
 }
 
 fn change(work: impl FnOnce() -> Result<(), String>) -> Change {
     let error = match process::effective_uid() {
         0 => secure_folder().and_then(|()| work()).err(),
         _ if cfg!(windows) => Some("run this command as an administrator".to_owned()),
-        _ => Some(format!("run this command {}", crate::advice::WITH_PRIVILEGES)),
+        _ => Some(format!(
+            "run this command {}",
+            crate::advice::WITH_PRIVILEGES
+        )),
     };
-    Change { store: format!("the store {}", roots::STORE), error }
+    Change {
+        store: format!("the store {}", roots::STORE),
+        error,
+    }
 }
 
 fn add(copy: &Path, pem: &str) -> Result<(), String> {
@@ -63,7 +74,8 @@ fn add(copy: &Path, pem: &str) -> Result<(), String> {
 fn delete(copy: &Path) -> Result<(), String> {
     let shown = copy.display();
     let pem = fs::read_to_string(copy).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    let der = decode(&pem).ok_or_else(|| format!("{shown} is damaged: remove it and its CA by hand"))?;
+    let der =
+        decode(&pem).ok_or_else(|| format!("{shown} is damaged: remove it and its CA by hand"))?;
     let deleted = roots::remove(copy, &der);
     deleted.map_err(|why| format!("{why}; if the CA is gone already, remove {shown}"))?;
     fs::remove_file(copy).map_err(|error| format!("cannot remove {shown}: {error}"))

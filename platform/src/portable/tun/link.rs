@@ -27,7 +27,11 @@ pub(in crate::portable) struct Link {
 
 impl Link {
     pub(super) fn register(device: SyncDevice) -> io::Result<Arc<Self>> {
-        let link = Arc::new(Self { name: device.name()?, index: device.if_index()?, device });
+        let link = Arc::new(Self {
+            name: device.name()?,
+            index: device.if_index()?,
+            device,
+        });
         let mut links = LINKS.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|other| other.strong_count() > 0);
         links.push(Arc::downgrade(&link));
@@ -37,7 +41,10 @@ impl Link {
     /// The interface of this process with this name.
     pub(in crate::portable) fn find(name: &str) -> Option<Arc<Self>> {
         let links = LINKS.lock().unwrap_or_else(PoisonError::into_inner);
-        links.iter().filter_map(Weak::upgrade).find(|link| link.name == name)
+        links
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|link| link.name == name)
     }
 
     /// Brings the interface up, with this MTU in bytes.
@@ -53,10 +60,15 @@ impl Link {
 
     /// Gives the interface these addresses instead of those that are `present`, and waits until servers can bind them.
     /// Returns false if the system has refused the IPv6 address.
-    pub(in crate::portable) async fn assign(&self, wanted: &[IpNet], present: &[IpNet]) -> io::Result<bool> {
+    pub(in crate::portable) async fn assign(
+        &self,
+        wanted: &[IpNet],
+        present: &[IpNet],
+    ) -> io::Result<bool> {
         let has_ipv6 = self.replace_addresses(wanted, present).await?;
-        let is_usable =
-            |own: &IpNet| (own.addr().is_ipv6() && !has_ipv6) || UdpSocket::bind((own.addr(), 0)).is_ok();
+        let is_usable = |own: &IpNet| {
+            (own.addr().is_ipv6() && !has_ipv6) || UdpSocket::bind((own.addr(), 0)).is_ok()
+        };
         for _ in 0..BIND_ATTEMPTS {
             if wanted.iter().all(is_usable) {
                 break;
@@ -77,9 +89,15 @@ impl Link {
                 // utun is point-to-point, and needs an address for its other end.
                 IpNet::V4(new) => {
                     let other_end = cfg!(target_os = "macos").then_some(new.addr());
-                    self.device.set_network_address(new.addr(), new.prefix_len(), other_end)?;
+                    self.device
+                        .set_network_address(new.addr(), new.prefix_len(), other_end)?;
                 }
-                IpNet::V6(new) => has_ipv6 = self.device.add_address_v6(new.addr(), new.prefix_len()).is_ok(),
+                IpNet::V6(new) => {
+                    has_ipv6 = self
+                        .device
+                        .add_address_v6(new.addr(), new.prefix_len())
+                        .is_ok()
+                }
             }
         }
         Ok(has_ipv6)
@@ -88,7 +106,9 @@ impl Link {
     /// On Linux, tun-rs would need a second netlink library for this.
     #[cfg(target_os = "linux")]
     async fn replace_addresses(&self, wanted: &[IpNet], _present: &[IpNet]) -> io::Result<bool> {
-        crate::netlink::Netlink::open()?.replace_addresses(&self.name, wanted).await
+        crate::netlink::Netlink::open()?
+            .replace_addresses(&self.name, wanted)
+            .await
     }
 }
 

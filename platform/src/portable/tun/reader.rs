@@ -34,22 +34,27 @@ impl Reader {
         let wake = Arc::new(Wake::new()?);
         let (to_thread, returned) = sync_channel(1);
         let (to_worker, from_thread) = sync_channel(1);
-        let thread = std::thread::Builder::new().name("wintun".to_owned()).spawn({
-            let link = link.clone();
-            let wake = wake.clone();
-            move || {
-                let returned = returned.iter().map_while(|buffer| buffer);
-                for mut buffer in std::iter::once(vec![0; PACKET_LENGTH_MAX]).chain(returned) {
-                    let outcome = link.device.recv(&mut buffer);
-                    let _worker_may_be_gone = to_worker.send((buffer, outcome));
-                    wake.wake();
+        let thread = std::thread::Builder::new()
+            .name("wintun".to_owned())
+            .spawn({
+                let link = link.clone();
+                let wake = wake.clone();
+                move || {
+                    let returned = returned.iter().map_while(|buffer| buffer);
+                    for mut buffer in std::iter::once(vec![0; PACKET_LENGTH_MAX]).chain(returned) {
+                        let outcome = link.device.recv(&mut buffer);
+                        let _worker_may_be_gone = to_worker.send((buffer, outcome));
+                        wake.wake();
+                    }
                 }
-            }
-        })?;
+            })?;
         Ok(Self {
             link,
             wake,
-            turn: Mutex::new(Turn { from_thread, held: None }),
+            turn: Mutex::new(Turn {
+                from_thread,
+                held: None,
+            }),
             to_thread,
             thread: Some(thread),
         })
@@ -64,7 +69,10 @@ impl Reader {
         let mut turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         if turn.held.is_some() {
             let outcome = self.link.device.try_recv(buffer);
-            if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            if outcome
+                .as_ref()
+                .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+            {
                 self.wake.clear();
                 let _thread_may_be_gone = self.to_thread.send(turn.held.take());
             }
@@ -72,11 +80,17 @@ impl Reader {
         }
         // The thread's wake may arrive after the end of its burst.
         self.wake.clear();
-        let (first, outcome) = turn.from_thread.try_recv().map_err(|_| ErrorKind::WouldBlock)?;
+        let (first, outcome) = turn
+            .from_thread
+            .try_recv()
+            .map_err(|_| ErrorKind::WouldBlock)?;
         self.wake.wake();
         let first = turn.held.insert(first);
         let length = outcome?;
-        buffer.get_mut(..length).ok_or(ErrorKind::InvalidInput)?.copy_from_slice(&first[..length]);
+        buffer
+            .get_mut(..length)
+            .ok_or(ErrorKind::InvalidInput)?
+            .copy_from_slice(&first[..length]);
         Ok(length)
     }
 }

@@ -14,12 +14,14 @@ use std::{env, io, thread};
 use anyhow::{Error, Result, anyhow, bail, ensure};
 use windows_registry::LOCAL_MACHINE;
 use windows_service::service::{
-    Service, ServiceAccess, ServiceAction, ServiceActionType, ServiceDependency, ServiceErrorControl,
-    ServiceFailureActions, ServiceFailureResetPeriod, ServiceInfo, ServiceStartType, ServiceState,
-    ServiceType,
+    Service, ServiceAccess, ServiceAction, ServiceActionType, ServiceDependency,
+    ServiceErrorControl, ServiceFailureActions, ServiceFailureResetPeriod, ServiceInfo,
+    ServiceStartType, ServiceState, ServiceType,
 };
 use windows_service::service_manager::{ServiceManager, ServiceManagerAccess};
-use windows_sys::Win32::System::Services::{ChangeServiceConfigW, SERVICE_DISABLED, SERVICE_NO_CHANGE};
+use windows_sys::Win32::System::Services::{
+    ChangeServiceConfigW, SERVICE_DISABLED, SERVICE_NO_CHANGE,
+};
 
 use super::accounts::OWN;
 use super::call::check;
@@ -52,7 +54,8 @@ pub fn is_available() -> bool {
 /// Whether the node of `network` starts at boot.
 #[must_use]
 pub fn is_enabled(network: &str) -> bool {
-    let config = open(network, ServiceAccess::QUERY_CONFIG).and_then(|service| service.query_config());
+    let config =
+        open(network, ServiceAccess::QUERY_CONFIG).and_then(|service| service.query_config());
     config.is_ok_and(|config| config.start_type == ServiceStartType::AutoStart)
 }
 
@@ -64,7 +67,11 @@ pub fn is_active(network: &str) -> bool {
 
 /// See [`crate::service::check_start`]. Other users are refused later, with better advice.
 pub(crate) fn check_start() -> Result<()> {
-    if OWN.is_administrator { check_programs(&env::current_exe()?) } else { Ok(()) }
+    if OWN.is_administrator {
+        check_programs(&env::current_exe()?)
+    } else {
+        Ok(())
+    }
 }
 
 /// See [`crate::service::firewall_warning`].
@@ -91,7 +98,11 @@ pub fn start(network: &str) -> Result<()> {
         }
         wait_until(|| is_stopped(&service) || inspect::listener(&socket).is_some());
         let name = name(network);
-        ensure!(inspect::listener(&socket).is_some(), "{name} did not start: see `{}`", show_log(network));
+        ensure!(
+            inspect::listener(&socket).is_some(),
+            "{name} did not start: see `{}`",
+            show_log(network)
+        );
         Ok(())
     };
     let outcome = run();
@@ -127,7 +138,10 @@ pub fn disable(network: &str) -> Result<()> {
 /// # Errors
 /// A sentence with a solution.
 pub fn install(_root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
-    ensure!(OWN.is_administrator, "only an administrator can install the service");
+    ensure!(
+        OWN.is_administrator,
+        "only an administrator can install the service"
+    );
     check_programs(binary)?;
     Ok(folders::secure()?.into())
 }
@@ -138,14 +152,21 @@ pub fn install(_root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
 /// A sentence with a solution. Services that were not reached are kept.
 pub fn uninstall(_root: &Path) -> Result<Vec<PathBuf>> {
     let services = LOCAL_MACHINE.open(SERVICES)?;
-    let networks: Vec<String> =
-        services.keys()?.filter_map(|key| Some(key.strip_prefix(PREFIX)?.to_owned())).collect();
+    let networks: Vec<String> = services
+        .keys()?
+        .filter_map(|key| Some(key.strip_prefix(PREFIX)?.to_owned()))
+        .collect();
     ensure!(!networks.is_empty(), "the service is not installed");
     for network in &networks {
         disable(network)?;
-        open(network, ServiceAccess::DELETE).and_then(|service| service.delete()).map_err(refused)?;
+        open(network, ServiceAccess::DELETE)
+            .and_then(|service| service.delete())
+            .map_err(refused)?;
     }
-    Ok(networks.iter().map(|network| name(network).into()).collect())
+    Ok(networks
+        .iter()
+        .map(|network| name(network).into())
+        .collect())
 }
 
 /// The name of the service of a network.
@@ -221,7 +242,9 @@ fn description(network: &str) -> Result<ServiceInfo> {
         error_control: ServiceErrorControl::Normal,
         executable_path: daemon_beside(&command),
         launch_arguments: process::arguments(network).map(Into::into).into(),
-        dependencies: DEPENDENCIES.map(|name| ServiceDependency::Service(name.into())).into(),
+        dependencies: DEPENDENCIES
+            .map(|name| ServiceDependency::Service(name.into()))
+            .into(),
         account_name: None,
         account_password: None,
     })
@@ -254,7 +277,9 @@ fn open(network: &str, access: ServiceAccess) -> windows_service::Result<Service
 }
 
 fn is_stopped(service: &Service) -> bool {
-    !service.query_status().is_ok_and(|status| status.current_state != ServiceState::Stopped)
+    !service
+        .query_status()
+        .is_ok_and(|status| status.current_state != ServiceState::Stopped)
 }
 
 /// Returns false after [`CHANGE_TIMEOUT`].
@@ -270,6 +295,13 @@ fn wait_until(is_done: impl Fn() -> bool) -> bool {
 }
 
 fn refused(error: windows_service::Error) -> Error {
-    let advice = if OWN.is_administrator { "" } else { "; run the command as an administrator" };
-    anyhow!("the service manager refuses: {}{advice}", Error::from(error).root_cause())
+    let advice = if OWN.is_administrator {
+        ""
+    } else {
+        "; run the command as an administrator"
+    };
+    anyhow!(
+        "the service manager refuses: {}{advice}",
+        Error::from(error).root_cause()
+    )
 }

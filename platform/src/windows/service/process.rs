@@ -1,6 +1,9 @@
 //! The daemon's side of the service: it reports to the service manager, and writes its output to a log file.
 
-#![expect(unsafe_code, reason = "the standard library cannot redirect its own output")]
+#![expect(
+    unsafe_code,
+    reason = "the standard library cannot redirect its own output"
+)]
 
 use std::fs::File;
 use std::os::windows::io::IntoRawHandle;
@@ -12,7 +15,9 @@ use std::{env, io, thread};
 use windows_service::service::{
     ServiceControl, ServiceControlAccept, ServiceExitCode, ServiceState, ServiceStatus, ServiceType,
 };
-use windows_service::service_control_handler::{self, ServiceControlHandlerResult, ServiceStatusHandle};
+use windows_service::service_control_handler::{
+    self, ServiceControlHandlerResult, ServiceStatusHandle,
+};
 use windows_service::service_dispatcher;
 use windows_sys::Win32::System::Console::{STD_ERROR_HANDLE, SetStdHandle};
 
@@ -36,10 +41,16 @@ type Main = fn() -> u8;
 /// Runs the daemon's main function, and returns its exit status. Reports to the service manager if that has started this
 /// process.
 pub(crate) fn host(main: Main) -> u8 {
-    let given: Vec<String> = env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
-    let network =
-        given.get(1).filter(|network| given == arguments(network) && network.parse::<wire::Name>().is_ok());
-    let Some(network) = network else { return run(main) };
+    let given: Vec<String> = env::args_os()
+        .skip(1)
+        .map(|it| it.to_string_lossy().into_owned())
+        .collect();
+    let network = given
+        .get(1)
+        .filter(|network| given == arguments(network) && network.parse::<wire::Name>().is_ok());
+    let Some(network) = network else {
+        return run(main);
+    };
     SERVICE.get_or_init(|| (network.clone(), main));
     match service_dispatcher::start(name(network), serve) {
         Ok(()) => 0,
@@ -66,7 +77,11 @@ fn run(main: Main) -> u8 {
     }
     // Without a log, the node still has to run.
     let _disk_may_be_full = open_log();
-    match thread::Builder::new().name("main".to_owned()).stack_size(STACK_SIZE).spawn(main) {
+    match thread::Builder::new()
+        .name("main".to_owned())
+        .stack_size(STACK_SIZE)
+        .spawn(main)
+    {
         Ok(thread) => thread.join().unwrap_or(FAILED),
         Err(error) => fail(error),
     }
@@ -74,7 +89,9 @@ fn run(main: Main) -> u8 {
 
 /// Runs on a thread of the service manager's library. It makes all reports, because none may follow the last one.
 extern "system" fn serve(_count: u32, _arguments: *mut *mut u16) {
-    let Some((network, main)) = SERVICE.get() else { return };
+    let Some((network, main)) = SERVICE.get() else {
+        return;
+    };
     let (on_end, stopping) = mpsc::channel();
     let on_stop = on_end.clone();
     let handler = move |control| handle_control(control, &on_stop);
@@ -98,7 +115,10 @@ extern "system" fn serve(_count: u32, _arguments: *mut *mut u16) {
     report(manager, ServiceState::Stopped);
 }
 
-fn handle_control(control: ServiceControl, on_stop: &mpsc::Sender<()>) -> ServiceControlHandlerResult {
+fn handle_control(
+    control: ServiceControl,
+    on_stop: &mpsc::Sender<()>,
+) -> ServiceControlHandlerResult {
     if matches!(control, ServiceControl::Stop | ServiceControl::Shutdown) {
         MUST_STOP.send_replace(true);
         let _has_ended = on_stop.send(());
@@ -110,7 +130,10 @@ fn handle_control(control: ServiceControl, on_stop: &mpsc::Sender<()>) -> Servic
 
 fn report(manager: ServiceStatusHandle, current_state: ServiceState) {
     let (controls_accepted, wait_hint) = match current_state == ServiceState::Running {
-        true => (ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN, Duration::ZERO),
+        true => (
+            ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN,
+            Duration::ZERO,
+        ),
         false => (ServiceControlAccept::empty(), CHANGE_TIMEOUT),
     };
     let _manager_is_gone = manager.set_service_status(ServiceStatus {
@@ -125,7 +148,9 @@ fn report(manager: ServiceStatusHandle, current_state: ServiceState) {
 }
 
 fn open_log() -> io::Result<()> {
-    let Some(path) = log_file() else { return Ok(()) };
+    let Some(path) = log_file() else {
+        return Ok(());
+    };
     let file = File::options().append(true).create(true).open(path)?;
     // SAFETY: the handle stays open until the process ends.
     check(unsafe { SetStdHandle(STD_ERROR_HANDLE, file.into_raw_handle()) })

@@ -10,7 +10,10 @@ use wire::{Kind, NodeId};
 const NEWEST: wire::Revision = wire::Revision::CURRENT;
 const SECOND: Duration = Duration::from_secs(1);
 
-#[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "virtual time counts from any instant"
+)]
 fn start() -> Instant {
     Instant::now()
 }
@@ -40,24 +43,45 @@ fn leases_expire_and_do_not_return() {
     let now = start();
     let record = lease(1, "web", 5, 60, b"x");
     let mut registry = Registry::default();
-    assert_eq!(registry.insert(record.clone(), 20 * SECOND, now), Merge::New);
+    assert_eq!(
+        registry.insert(record.clone(), 20 * SECOND, now),
+        Merge::New
+    );
     assert_eq!(registry.age(&record, now + 5 * SECOND), Some(25 * SECOND));
     assert_eq!(registry.deadline(), Some(now + 40 * SECOND));
     assert_eq!(registry.end_leases(now + 39 * SECOND), []);
     let end = now + 40 * SECOND;
     assert_eq!(registry.end_leases(end), [record.key()]);
-    assert_eq!((registry.len(), registry.digest(), registry.get(&record.key())), (0, 0, None));
-    assert_eq!(registry.insert(record.clone(), Duration::ZERO, end), Merge::Old);
+    assert_eq!(
+        (
+            registry.len(),
+            registry.digest(),
+            registry.get(&record.key())
+        ),
+        (0, 0, None)
+    );
+    assert_eq!(
+        registry.insert(record.clone(), Duration::ZERO, end),
+        Merge::Old
+    );
     assert!(registry.is_old(&record.key(), 5, record.bytes()));
     let hash = record.key_hash();
     let other = lease(1, "web", 6, 60, b"x");
-    let entry = |sequence| [wire::control::HaveEntry { key: hash, sequence }];
+    let entry = |sequence| {
+        [wire::control::HaveEntry {
+            key: hash,
+            sequence,
+        }]
+    };
     assert_eq!(
         registry.compare(0, u64::MAX, &entry(5), NEWEST).wanted,
         [],
         "an expired lease must not be requested from a peer"
     );
-    assert_eq!(registry.compare(0, u64::MAX, &entry(6), NEWEST).wanted, [hash]);
+    assert_eq!(
+        registry.compare(0, u64::MAX, &entry(6), NEWEST).wanted,
+        [hash]
+    );
     assert_eq!(registry.next_sequence(&record.key()), 6);
     assert_eq!(
         registry.insert(other, Duration::ZERO, end),
@@ -75,8 +99,15 @@ fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
     let end = now + 60 * SECOND;
     let _ = registry.end_leases(end);
     let _ = registry.end_leases(end + SEQUENCE_LIFE - SECOND);
-    assert_eq!(registry.insert(record.clone(), Duration::ZERO, end), Merge::Old);
-    assert_eq!(registry.end_leases(end + SEQUENCE_LIFE), [], "a lease must not be reported as expired twice");
+    assert_eq!(
+        registry.insert(record.clone(), Duration::ZERO, end),
+        Merge::Old
+    );
+    assert_eq!(
+        registry.end_leases(end + SEQUENCE_LIFE),
+        [],
+        "a lease must not be reported as expired twice"
+    );
     assert_eq!(registry.deadline(), None);
     assert_eq!(registry.next_sequence(&record.key()), 1);
 }
@@ -86,11 +117,24 @@ fn a_peer_cannot_end_a_lease_by_reporting_it_as_expired() {
     let now = start();
     let record = lease(1, "web", 5, 60, b"x");
     let mut registry = Registry::default();
-    assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);
+    assert_eq!(
+        registry.insert(record.clone(), 60 * SECOND, now),
+        Merge::Over
+    );
     assert_eq!(registry.insert(record.clone(), SECOND, now), Merge::New);
-    assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);
-    assert_eq!(registry.insert(record.clone(), Duration::ZERO, now), Merge::Same);
-    assert_eq!(registry.age(&record, now), Some(SECOND), "receiving a lease again must not extend it");
+    assert_eq!(
+        registry.insert(record.clone(), 60 * SECOND, now),
+        Merge::Over
+    );
+    assert_eq!(
+        registry.insert(record.clone(), Duration::ZERO, now),
+        Merge::Same
+    );
+    assert_eq!(
+        registry.age(&record, now),
+        Some(SECOND),
+        "receiving a lease again must not extend it"
+    );
 }
 
 #[test]
@@ -108,14 +152,20 @@ fn sequences_are_remembered_over_a_restart() {
         again.remember(sequence, now);
     }
     assert_eq!((again.len(), again.digest()), (0, 0));
-    assert_eq!(again.insert(lease(1, "held", 4, 600, b"x"), Duration::ZERO, now), Merge::Old);
+    assert_eq!(
+        again.insert(lease(1, "held", 4, 600, b"x"), Duration::ZERO, now),
+        Merge::Old
+    );
     assert_eq!(
         again.insert(held, Duration::ZERO, now),
         Merge::Replaced,
         "a lease that was valid before the restart must be accepted"
     );
     assert_eq!(again.insert(ended, Duration::ZERO, now), Merge::Old);
-    assert_eq!(again.insert(lease(1, "ended", 8, 60, b"x"), Duration::ZERO, now), Merge::Replaced);
+    assert_eq!(
+        again.insert(lease(1, "ended", 8, 60, b"x"), Duration::ZERO, now),
+        Merge::Replaced
+    );
 }
 
 /// Two nodes expire a lease at slightly different times, depending on its delay. In between, they differ, but must not
@@ -130,14 +180,23 @@ fn different_expiry_times_cause_no_record_transfer() {
     let _ = late.insert(record.clone(), Duration::ZERO, now);
     assert_eq!(early.digest(), late.digest());
     let between = now + 59 * SECOND;
-    assert_eq!((early.end_leases(between).len(), late.end_leases(between).len()), (1, 0));
+    assert_eq!(
+        (
+            early.end_leases(between).len(),
+            late.end_leases(between).len()
+        ),
+        (1, 0)
+    );
     assert_ne!(early.digest(), late.digest());
     let wire::control::Message::Have { from, to, entries } =
         late.summary(wire::Shard::WHOLE, NEWEST).remove(0)
     else {
         panic!("a small registry must send one full summary")
     };
-    assert_eq!(early.compare(from, to, &entries, NEWEST), crate::Difference::default());
+    assert_eq!(
+        early.compare(from, to, &entries, NEWEST),
+        crate::Difference::default()
+    );
     let _ = late.end_leases(now + 60 * SECOND);
     assert_eq!(early.digest(), late.digest());
 }
@@ -178,8 +237,9 @@ fn leases_converge_in_any_order_of_arrival() {
 fn a_flooding_member_exhausts_only_its_own_quota() {
     let now = start();
     let mut registry = Registry::default();
-    let theirs: Vec<Record> =
-        (2..=9).flat_map(|owner| (0..8).map(move |n| lease(owner, &n.to_string(), 1, 60, b"x"))).collect();
+    let theirs: Vec<Record> = (2..=9)
+        .flat_map(|owner| (0..8).map(move |n| lease(owner, &n.to_string(), 1, 60, b"x")))
+        .collect();
     theirs.iter().for_each(|record| {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
     });
@@ -195,14 +255,25 @@ fn a_flooding_member_exhausts_only_its_own_quota() {
     }
     assert!(refused > 5 * OWNER_SERVICES_MAX);
     assert!(
-        theirs.iter().all(|record| registry.get(&record.key()) == Some(record)),
+        theirs
+            .iter()
+            .all(|record| registry.get(&record.key()) == Some(record)),
         "the records of other owners must remain"
     );
     let owner = |n: u8| NodeId(SigningKey::from_bytes(&[n; 32]).verifying_key().to_bytes());
-    assert!(!registry.has_room(Kind::Service, owner(1)) && registry.has_room(Kind::Service, owner(2)));
+    assert!(
+        !registry.has_room(Kind::Service, owner(1)) && registry.has_room(Kind::Service, owner(2))
+    );
     // In the end, neither accepted nor rejected records leave anything behind.
     let _ = registry.end_leases(now + 3 * SEQUENCE_LIFE);
-    assert_eq!((registry.len(), registry.entries.len(), registry.deadlines.len()), (0, 0, 0));
+    assert_eq!(
+        (
+            registry.len(),
+            registry.entries.len(),
+            registry.deadlines.len()
+        ),
+        (0, 0, 0)
+    );
 }
 
 #[test]
@@ -221,7 +292,11 @@ fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
     let late = now + day - SECOND;
     let _ = registry.end_leases(late);
     assert_eq!(registry.insert(long, late - now, late), Merge::Old);
-    assert_eq!(registry.end_leases(end + day), [], "a lease must not be reported as expired twice");
+    assert_eq!(
+        registry.end_leases(end + day),
+        [],
+        "a lease must not be reported as expired twice"
+    );
     assert_eq!((registry.entries.len(), registry.deadline()), (0, None));
 }
 
@@ -232,17 +307,26 @@ fn a_deleted_application_record_stays_deleted_for_400_days() {
     let put = of_kind(Kind::AppRecord, 1, "hub/x", 1, 0, b"x");
     let deleted = of_kind(Kind::AppRecord, 1, "hub/x", 2, APP_RECORD_MEMORY_S, b"");
     let mut registry = Registry::default();
-    assert_eq!(registry.insert(put.clone(), Duration::ZERO, now), Merge::New);
+    assert_eq!(
+        registry.insert(put.clone(), Duration::ZERO, now),
+        Merge::New
+    );
     assert_eq!(
         (registry.deadline(), registry.age(&put, now)),
         (None, None),
         "a permanent record must not expire"
     );
-    assert_eq!(registry.insert(deleted, Duration::ZERO, now), Merge::Replaced);
+    assert_eq!(
+        registry.insert(deleted, Duration::ZERO, now),
+        Merge::Replaced
+    );
     let late = now + memory - SECOND;
     let _ = registry.end_leases(late);
     assert_eq!(registry.insert(put, Duration::ZERO, late), Merge::Old);
-    let _ = (registry.end_leases(now + memory), registry.end_leases(now + memory + SEQUENCE_LIFE));
+    let _ = (
+        registry.end_leases(now + memory),
+        registry.end_leases(now + memory + SEQUENCE_LIFE),
+    );
     assert_eq!(registry.entries.len(), 0);
 }
 

@@ -27,19 +27,29 @@ fn record(kind: Kind, number: usize) -> Record {
 }
 
 fn with_large_quota() -> Registry {
-    Registry { quota: |_| Quota { per_owner: 1000, total: 1000 }, ..Registry::default() }
+    Registry {
+        quota: |_| Quota {
+            per_owner: 1000,
+            total: 1000,
+        },
+        ..Registry::default()
+    }
 }
 
 /// `each` records of every kind that a revision knows.
 fn filled(each: usize, revision: Revision) -> Registry {
     let mut registry = with_large_quota();
     for kind in KINDS.into_iter().filter(|kind| kind.revision() <= revision) {
-        (0..each).for_each(|number| assert_eq!(insert(&mut registry, record(kind, number)), Merge::New));
+        (0..each)
+            .for_each(|number| assert_eq!(insert(&mut registry, record(kind, number)), Merge::New));
     }
     registry
 }
 
-#[expect(clippy::disallowed_methods, reason = "records without an end know no time")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "records without an end know no time"
+)]
 fn insert(registry: &mut Registry, record: Record) -> Merge {
     registry.insert(record, Duration::ZERO, Instant::now())
 }
@@ -53,7 +63,10 @@ fn compare(a: &mut Registry, b: &mut Registry, revision: Revision) -> usize {
     let mut sender = a;
     while !messages.is_empty() {
         sent += messages.len();
-        messages = messages.iter().flat_map(|message| consume(receiver, message, revision)).collect();
+        messages = messages
+            .iter()
+            .flat_map(|message| consume(receiver, message, revision))
+            .collect();
         std::mem::swap(&mut receiver, &mut sender);
     }
     sent
@@ -61,22 +74,42 @@ fn compare(a: &mut Registry, b: &mut Registry, revision: Revision) -> usize {
 
 fn consume(registry: &mut Registry, message: &Message, revision: Revision) -> Vec<Message> {
     let to_message = |record: &Record| {
-        assert!(record.body().kind.revision() <= revision, "{:?}", record.body().kind);
-        Message::Record { bytes: record.bytes().to_vec().into(), age_s: None }
+        assert!(
+            record.body().kind.revision() <= revision,
+            "{:?}",
+            record.body().kind
+        );
+        Message::Record {
+            bytes: record.bytes().to_vec().into(),
+            age_s: None,
+        }
     };
     if let Message::Digests { bits, ranges } = message {
         return registry.compare_digests(*bits, ranges, revision);
     }
     if let Message::Want { keys } = message {
-        return registry.by_hashes(keys).into_iter().map(to_message).collect();
+        return registry
+            .by_hashes(keys)
+            .into_iter()
+            .map(to_message)
+            .collect();
     }
     if let Message::Have { from, to, entries } = message {
         let difference = registry.compare(*from, *to, entries, revision);
-        let want = Message::Want { keys: difference.wanted.clone() };
+        let want = Message::Want {
+            keys: difference.wanted.clone(),
+        };
         let want = (!difference.wanted.is_empty()).then_some(want);
-        return difference.newer.iter().map(to_message).chain(want).collect();
+        return difference
+            .newer
+            .iter()
+            .map(to_message)
+            .chain(want)
+            .collect();
     }
-    let Message::Record { bytes, .. } = message else { panic!("{message:?}") };
+    let Message::Record { bytes, .. } = message else {
+        panic!("{message:?}")
+    };
     insert(registry, Record::verify(bytes).unwrap());
     vec![]
 }
@@ -86,7 +119,11 @@ fn a_digest_equals_that_of_a_node_with_that_revision() {
     for each in [3, 200] {
         let new = filled(each, Revision::SECOND);
         let old = filled(each, Revision::FIRST);
-        for shard in [Shard::WHOLE, Shard::NOTHING, Shard::around(wire::ShardKey::of_name("x"), 2)] {
+        for shard in [
+            Shard::WHOLE,
+            Shard::NOTHING,
+            Shard::around(wire::ShardKey::of_name("x"), 2),
+        ] {
             let of = |registry: &Registry, revision| registry.digest_in(shard, revision);
             assert_eq!(of(&new, Revision::FIRST), of(&old, Revision::FIRST));
             assert_ne!(of(&new, Revision::SECOND), of(&old, Revision::SECOND));
@@ -95,7 +132,10 @@ fn a_digest_equals_that_of_a_node_with_that_revision() {
                 of(&new, Revision::SECOND),
                 "a later revision must get the digest of all our records"
             );
-            assert_eq!(new.summary(shard, Revision::FIRST), old.summary(shard, Revision::FIRST));
+            assert_eq!(
+                new.summary(shard, Revision::FIRST),
+                old.summary(shard, Revision::FIRST)
+            );
         }
         assert_eq!(new.digest(), new.digest_in(Shard::WHOLE, Revision::CURRENT));
     }
@@ -110,7 +150,9 @@ fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
             let mut empty = with_large_quota();
             for round in 0.. {
                 assert!(round < 50, "the exchange must terminate");
-                if compare(&mut new, &mut empty, revision) == new.summary(Shard::WHOLE, revision).len() {
+                if compare(&mut new, &mut empty, revision)
+                    == new.summary(Shard::WHOLE, revision).len()
+                {
                     break;
                 }
             }

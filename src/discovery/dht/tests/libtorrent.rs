@@ -22,14 +22,25 @@ struct Libtorrent {
 
 impl Libtorrent {
     fn start() -> Self {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/discovery/dht/tests/other_node.py");
+        let script = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/src/discovery/dht/tests/other_node.py"
+        );
         // Use Debian's Python, which has the package. PATH may contain another one.
         let mut python = Command::new("/usr/bin/python3");
-        python.arg(script).stdin(Stdio::piped()).stdout(Stdio::piped());
+        python
+            .arg(script)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut process = python.spawn().expect("python3 is installed");
         let commands = process.stdin.take();
         let answers = BufReader::new(process.stdout.take().unwrap());
-        let mut node = Self { process, commands, answers, address: String::new() };
+        let mut node = Self {
+            process,
+            commands,
+            answers,
+            address: String::new(),
+        };
         let port = node.answer("listening ");
         node.address = format!("127.0.0.1:{port}");
         node
@@ -56,8 +67,8 @@ impl Libtorrent {
         self.command(&format!("get {}", hex(public_key)));
         let answer = self.answer("value ");
         let (sequence, value) = answer.split_once(' ').unwrap();
-        let bytes =
-            (0..value.len() / 2).map(|at| u8::from_str_radix(&value[2 * at..2 * at + 2], 16).unwrap());
+        let bytes = (0..value.len() / 2)
+            .map(|at| u8::from_str_radix(&value[2 * at..2 * at + 2], 16).unwrap());
         (sequence.parse().unwrap(), bytes.collect())
     }
 }
@@ -98,7 +109,10 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
     // The other nodes do not lead to libtorrent, so a client misses it if they answer much sooner.
     let mut attempts = 1..10;
     while put(&mut client(&entries), *slot().seed(), &value, 1_800_000_000).await <= OTHER_NODES {
-        assert!(attempts.next().is_some(), "the nodes of both implementations must accept the value");
+        assert!(
+            attempts.next().is_some(),
+            "the nodes of both implementations must accept the value"
+        );
     }
     assert_eq!(second.get(&slot().public_key()), (1_800_000_000, value));
 }
@@ -124,13 +138,24 @@ async fn libtorrent_keeps_what_we_store_and_announce() {
     let mut a = client(&entry);
     let mut b = client(&entry);
     let seed = *slot().seed();
-    assert_eq!(put(&mut a, seed, b"one", 1).await, 1, "the only node must store the value");
+    assert_eq!(
+        put(&mut a, seed, b"one", 1).await,
+        1,
+        "the only node must store the value"
+    );
     assert_eq!(put(&mut b, seed, b"two", 2).await, 1);
     assert_eq!(get(&mut a, seed).await, [b"two"]);
-    assert_eq!(put(&mut a, seed, b"one", 1).await, 0, "the node must refuse a value that is not newer");
+    assert_eq!(
+        put(&mut a, seed, b"one", 1).await,
+        0,
+        "the node must refuse a value that is not newer"
+    );
 
     let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
-    assert!(a.command(overlay::DhtRequest::Announce { info_hash, port: 41_820 }));
+    assert!(a.command(overlay::DhtRequest::Announce {
+        info_hash,
+        port: 41_820
+    }));
     let announced = |event: &Event| match event {
         Event::Announced(announced) => Some(*announced),
         _ => None,

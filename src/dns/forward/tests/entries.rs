@@ -12,7 +12,11 @@ const HOST: &str = "127.0.0.1:0";
 fn records(lines: &[(&str, &str)]) -> Rules {
     let mut rules = Rules::default();
     for (name, value) in lines {
-        assert!(rules.add_record(&name.parse().unwrap(), &value.parse().unwrap(), "home.internal"));
+        assert!(rules.add_record(
+            &name.parse().unwrap(),
+            &value.parse().unwrap(),
+            "home.internal"
+        ));
     }
     rules
 }
@@ -32,7 +36,13 @@ fn name_server() -> UdpSocket {
 pub(super) fn outcome(client: &UdpSocket) -> (u8, Vec<String>) {
     let response = hear(client).0;
     let answers = Message::from_vec(&response).unwrap().answers;
-    (code(&response), answers.iter().map(|record| record.data.to_string()).collect())
+    (
+        code(&response),
+        answers
+            .iter()
+            .map(|record| record.data.to_string())
+            .collect(),
+    )
 }
 
 /// Answers the next query, which must be for `name`, with an address.
@@ -42,7 +52,11 @@ pub(super) fn answer_next(upstream: &UdpSocket, name: &str) {
     let mut message = Message::from_vec(&heard).unwrap();
     let asked = message.queries[0].name.clone();
     assert_eq!(asked.to_ascii().trim_end_matches('.'), name);
-    message.answers.push(Record::from_rdata(asked, 60, RData::A("192.0.2.7".parse().unwrap())));
+    message.answers.push(Record::from_rdata(
+        asked,
+        60,
+        RData::A("192.0.2.7".parse().unwrap()),
+    ));
     let mut response = message.to_vec().unwrap();
     response[2] |= 0x80;
     upstream.send_to(&response, from).unwrap();
@@ -71,13 +85,21 @@ fn records_fill_only_the_names_that_the_zone_leaves_free() {
     let host = client(HOST, server);
     for (name, code, answers) in [
         ("Scanner.home.internal", 0, &["192.0.2.1"][..]),
-        ("scanner.short-names.home.internal", 0, &["scanner.home.internal.", "192.0.2.1"]),
+        (
+            "scanner.short-names.home.internal",
+            0,
+            &["scanner.home.internal.", "192.0.2.1"],
+        ),
         ("nas.home.internal", 0, &["10.77.0.3"]),
         ("www.web.home.internal", 0, &["10.77.0.1", "10.77.0.2"]),
         ("a.b.home.internal", 0, &[]),
         ("b.home.internal", 0, &[]),
         ("x.scanner.home.internal", NXDOMAIN, &[]),
-        ("git.example.com", 0, &["files.home.internal.", "nas.home.internal.", "10.77.0.3"]),
+        (
+            "git.example.com",
+            0,
+            &["files.home.internal.", "nas.home.internal.", "10.77.0.3"],
+        ),
         ("one.home.internal", SERVFAIL, &[]),
         ("example.com", REFUSED, &[]),
     ] {
@@ -107,7 +129,10 @@ fn only_guests_lack_the_wildcard_below_a_top_level_domain() {
 fn names_near_a_record_and_targets_of_aliases_go_to_the_usual_upstream() {
     let usual = upstream();
     let (_dns, server, forwarding) = server(&[&usual], PATIENCE);
-    forwarding.set_rules(records(&[("example.com.", "TXT text"), ("docs", "CNAME example.org.")]));
+    forwarding.set_rules(records(&[
+        ("example.com.", "TXT text"),
+        ("docs", "CNAME example.org."),
+    ]));
     let host = client(HOST, server);
     assert_sent_to(&usual, &host, "example.com");
     assert_sent_to(&usual, &host, "www.example.com");

@@ -29,19 +29,36 @@ fn damage(random: &mut SplitMix64, bytes: &mut Vec<u8>) {
 fn random_bytes_get_a_valid_answer_or_none() {
     let authority = authority();
     let mut random = SplitMix64::new(0x5eed);
-    let names = ["laptop", "web", "_http._tcp", "wordy", "v1-4.web", "_services._dns-sd._udp"];
-    let kinds =
-        [RecordType::A, RecordType::SRV, RecordType::PTR, RecordType::TXT, RecordType::ANY, RecordType::SOA];
+    let names = [
+        "laptop",
+        "web",
+        "_http._tcp",
+        "wordy",
+        "v1-4.web",
+        "_services._dns-sd._udp",
+    ];
+    let kinds = [
+        RecordType::A,
+        RecordType::SRV,
+        RecordType::PTR,
+        RecordType::TXT,
+        RecordType::ANY,
+        RecordType::SOA,
+    ];
     let mut answers = Vec::new();
     let mut accepted = 0;
     let mut refused = 0;
     for round in 0..ROUNDS {
         let name = format!("{}.home.internal", names[random.below(names.len())]);
         let payload_max = [None, Some(600), Some(4096)][random.below(3)];
-        let mut bytes = question(&name, kinds[random.below(kinds.len())], payload_max).to_vec().unwrap();
+        let mut bytes = question(&name, kinds[random.below(kinds.len())], payload_max)
+            .to_vec()
+            .unwrap();
         damage(&mut random, &mut bytes);
         for (transport, limit) in [(Transport::Udp, 1232), (Transport::Tcp, 65_535)] {
-            let Some(outcome) = respond(&bytes, transport, &authority, &mut answers) else { continue };
+            let Some(outcome) = respond(&bytes, transport, &authority, &mut answers) else {
+                continue;
+            };
             assert!(answers.len() <= limit, "round {round}: {bytes:?}");
             assert_eq!(answers[..2], bytes[..2], "round {round}: {bytes:?}");
             let message = Message::from_vec(&answers)
@@ -57,5 +74,8 @@ fn random_bytes_get_a_valid_answer_or_none() {
         }
     }
     // Both outcomes occur.
-    assert!(accepted > ROUNDS / 20 && refused > ROUNDS / 20, "{accepted} {refused}");
+    assert!(
+        accepted > ROUNDS / 20 && refused > ROUNDS / 20,
+        "{accepted} {refused}"
+    );
 }

@@ -21,7 +21,10 @@ pub(super) fn interface() -> Interface {
     let mut seed = [0; 8];
     platform::entropy::fill(&mut seed);
     config.random_seed = u64::from_ne_bytes(seed);
-    let mut link = Link { input: None, output: Output::new(&mut []) };
+    let mut link = Link {
+        input: None,
+        output: Output::new(&mut []),
+    };
     let mut interface = Interface::new(config, &mut link, Instant::ZERO);
     interface.set_any_ip(true);
     interface
@@ -29,14 +32,19 @@ pub(super) fn interface() -> Interface {
 
 /// Whether a segment asks for a new connection.
 pub(in crate::stack::tcp) fn is_opening(packet: &[u8]) -> bool {
-    let segment =
-        Packet::parse(packet).map(|parsed| TcpPacket::new_checked(&packet[parsed.payload_offset..]));
+    let segment = Packet::parse(packet)
+        .map(|parsed| TcpPacket::new_checked(&packet[parsed.payload_offset..]));
     matches!(segment, Ok(Ok(tcp)) if tcp.syn() && !tcp.ack() && !tcp.rst())
 }
 
 /// The reset for a segment that belongs to no connection, if it needs one.
 pub(in crate::stack::tcp) fn refuse(packet: &[u8]) -> Option<Vec<u8>> {
-    with_checksum(receive(&mut interface(), &mut SocketSet::new(vec![]), packet, Instant::ZERO)?)
+    with_checksum(receive(
+        &mut interface(),
+        &mut SocketSet::new(vec![]),
+        packet,
+        Instant::ZERO,
+    )?)
 }
 
 /// Passes a segment to smoltcp, and returns its immediate answer without a checksum.
@@ -47,7 +55,10 @@ pub(super) fn receive(
     time: Instant,
 ) -> Option<Vec<u8>> {
     let mut buffer = [0; ANSWER_LENGTH_MAX];
-    let mut link = Link { input: Some(packet), output: Output::new(&mut buffer) };
+    let mut link = Link {
+        input: Some(packet),
+        output: Output::new(&mut buffer),
+    };
     interface.poll_ingress_single(time, &mut link, sockets);
     let length = link.output.length?;
     Some(buffer[..length].to_vec())
@@ -60,7 +71,10 @@ pub(super) fn transmit(
     buffer: &mut [u8],
     time: Instant,
 ) -> Option<usize> {
-    let mut link = Link { input: None, output: Output::new(buffer) };
+    let mut link = Link {
+        input: None,
+        output: Output::new(buffer),
+    };
     interface.poll_egress(time, &mut link, sockets);
     link.output.length
 }
@@ -81,7 +95,10 @@ struct Output<'a> {
 
 impl<'a> Output<'a> {
     fn new(buffer: &'a mut [u8]) -> Self {
-        Self { buffer, length: None }
+        Self {
+            buffer,
+            length: None,
+        }
     }
 }
 

@@ -44,19 +44,40 @@ impl Segments {
     }
 
     /// Reads a segment of the peer, and narrows its window to the sender's. smoltcp holds `queued` bytes for the peer.
-    pub(super) fn incoming(&mut self, packet: &mut [u8], queued: usize, is_established: bool, now: Instant) {
-        let Ok(Packet { payload_offset, .. }) = Packet::parse(packet) else { return };
-        let Ok(mut tcp) = TcpPacket::new_checked(&mut packet[payload_offset..]) else { return };
-        let Ok(options) = tcp.options_summary() else { return };
+    pub(super) fn incoming(
+        &mut self,
+        packet: &mut [u8],
+        queued: usize,
+        is_established: bool,
+        now: Instant,
+    ) {
+        let Ok(Packet { payload_offset, .. }) = Packet::parse(packet) else {
+            return;
+        };
+        let Ok(mut tcp) = TcpPacket::new_checked(&mut packet[payload_offset..]) else {
+            return;
+        };
+        let Ok(options) = tcp.options_summary() else {
+            return;
+        };
         if tcp.syn() && !is_established {
-            let room = self.mtu.saturating_sub((payload_offset + TCP_LENGTH) as u16);
-            self.peer_mss = options.max_segment_size.unwrap_or(0).min(room).max(MSS_DEFAULT);
+            let room = self
+                .mtu
+                .saturating_sub((payload_offset + TCP_LENGTH) as u16);
+            self.peer_mss = options
+                .max_segment_size
+                .unwrap_or(0)
+                .min(room)
+                .max(MSS_DEFAULT);
             self.peer_window_scale = options.window_scale.unwrap_or(0).min(WINDOW_SCALE_MAX);
             self.sender = Sender::new(self.peer_mss.into());
         }
-        let Some(first) = self.first.filter(|_| tcp.ack() && !tcp.rst()) else { return };
+        let Some(first) = self.first.filter(|_| tcp.ack() && !tcp.rst()) else {
+            return;
+        };
         // The addition is for the FIN.
-        let Some(length) = distance(first, tcp.ack_number()).filter(|length| *length <= queued + 1) else {
+        let Some(length) = distance(first, tcp.ack_number()).filter(|length| *length <= queued + 1)
+        else {
             return;
         };
         let first = *self.first.insert(tcp.ack_number());
@@ -65,7 +86,11 @@ impl Segments {
         let ranges = ranges.filter_map(|(start, end)| Some(position(start)?..position(end)?));
         self.sender.handle_acknowledgement(length, ranges, now);
         self.is_peer_full = tcp.window_len() == 0;
-        let unit = if tcp.syn() { 1 } else { 1 << self.peer_window_scale };
+        let unit = if tcp.syn() {
+            1
+        } else {
+            1 << self.peer_window_scale
+        };
         let window = u16::try_from(self.sender.window().div_ceil(unit)).unwrap_or(u16::MAX);
         tcp.set_window_len(tcp.window_len().min(window));
     }
@@ -159,9 +184,19 @@ impl Segments {
         let headers = transport.headers as u16;
         let size = self.peer_mss.min(self.mtu - headers);
         // Even a single segment is described as a superpacket, so that the fast path may split it for a narrow path.
-        let segments = offload::Segments { kind: transport.segment_kind(&parsed), size, headers };
+        let segments = offload::Segments {
+            kind: transport.segment_kind(&parsed),
+            size,
+            headers,
+        };
         let segments = (length > transport.headers).then_some(segments);
-        Some((Offload { checksum: Some(transport.partial_checksum()), segments }, length))
+        Some((
+            Offload {
+                checksum: Some(transport.partial_checksum()),
+                segments,
+            },
+            length,
+        ))
     }
 }
 

@@ -12,8 +12,8 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use crate::stack::limits::{
-    BUFFER_LENGTH_MAX, RETRANSMISSION_MARGIN, RETRANSMISSION_TIMEOUT_FIRST, RETRANSMISSION_TIMEOUT_MAX,
-    SACK_RANGES_MAX,
+    BUFFER_LENGTH_MAX, RETRANSMISSION_MARGIN, RETRANSMISSION_TIMEOUT_FIRST,
+    RETRANSMISSION_TIMEOUT_MAX, SACK_RANGES_MAX,
 };
 
 /// Segments of the first window (RFC 6928).
@@ -75,7 +75,9 @@ impl Sender {
 
     /// The position up to which new data may be sent.
     pub(super) fn window(&self) -> usize {
-        self.congestion_window.saturating_sub(self.missing(0..self.sent())) + self.sent()
+        self.congestion_window
+            .saturating_sub(self.missing(0..self.sent()))
+            + self.sent()
     }
 
     /// Notes new data.
@@ -83,7 +85,9 @@ impl Sender {
         if !data.is_empty() {
             self.flight.extend(data);
             self.timer.timed.get_or_insert((self.flight.len(), now));
-            self.timer.deadline.get_or_insert(now + self.timer.timeout());
+            self.timer
+                .deadline
+                .get_or_insert(now + self.timer.timeout());
         }
     }
 
@@ -97,7 +101,9 @@ impl Sender {
     ) {
         self.advance(length.min(self.sent()), now);
         ranges.for_each(|range| self.add_arrived(range));
-        let Some(last) = self.arrived.last() else { return };
+        let Some(last) = self.arrived.last() else {
+            return;
+        };
         let arrived: usize = self.arrived.iter().map(Range::len).sum();
         if self.recovery > 0 || arrived >= REORDERING_SEGMENTS * self.mss {
             self.lost = self.lost.max(last.end);
@@ -112,11 +118,16 @@ impl Sender {
         self.grow_window(length);
         self.flight.drain(..length);
         let shift = |position: usize| position.saturating_sub(length);
-        self.arrived.iter_mut().for_each(|range| *range = shift(range.start)..shift(range.end));
+        self.arrived
+            .iter_mut()
+            .for_each(|range| *range = shift(range.start)..shift(range.end));
         self.arrived.retain(|range| !range.is_empty());
-        [self.lost, self.resent, self.recovery] = [self.lost, self.resent, self.recovery].map(shift);
+        [self.lost, self.resent, self.recovery] =
+            [self.lost, self.resent, self.recovery].map(shift);
         match self.timer.timed.take() {
-            Some((end, sent)) if end <= length => self.timer.measure(now.saturating_duration_since(sent)),
+            Some((end, sent)) if end <= length => {
+                self.timer.measure(now.saturating_duration_since(sent))
+            }
             timed => self.timer.timed = timed.map(|(end, sent)| (shift(end), sent)),
         }
         self.timer.deadline = (!self.flight.is_empty()).then(|| now + self.timer.timeout());
@@ -134,7 +145,10 @@ impl Sender {
             }
             is_apart
         });
-        self.arrived.insert(self.arrived.partition_point(|old| old.start < new.start), new);
+        self.arrived.insert(
+            self.arrived.partition_point(|old| old.start < new.start),
+            new,
+        );
     }
 
     fn grow_window(&mut self, acknowledged: usize) {
@@ -143,7 +157,8 @@ impl Sender {
             return;
         }
         if self.congestion_window < self.slow_start_threshold {
-            self.congestion_window = (self.congestion_window + acknowledged).min(self.slow_start_threshold);
+            self.congestion_window =
+                (self.congestion_window + acknowledged).min(self.slow_start_threshold);
         } else if self.recovery == 0 {
             self.credit += acknowledged;
             if self.credit >= self.congestion_window {
@@ -160,7 +175,11 @@ impl Sender {
             return;
         }
         // The first slow start has doubled the window since the loss.
-        let tenths = if self.slow_start_threshold == usize::MAX { 5 } else { 7 };
+        let tenths = if self.slow_start_threshold == usize::MAX {
+            5
+        } else {
+            7
+        };
         self.slow_start_threshold = (self.congestion_window * tenths / 10).max(2 * self.mss);
         self.congestion_window = self.slow_start_threshold;
         self.credit = 0;
@@ -168,14 +187,24 @@ impl Sender {
     }
 
     /// Writes the next lost segment into `buffer`, if the window has room for it. Returns its positions.
-    pub(super) fn poll_retransmission(&mut self, buffer: &mut [u8], now: Instant) -> Option<Range<usize>> {
+    pub(super) fn poll_retransmission(
+        &mut self,
+        buffer: &mut [u8],
+        now: Instant,
+    ) -> Option<Range<usize>> {
         if self.timer.deadline.is_some_and(|deadline| deadline <= now) {
             self.handle_timeout(now);
         }
-        let covering = self.arrived.iter().find(|range| range.contains(&self.resent));
+        let covering = self
+            .arrived
+            .iter()
+            .find(|range| range.contains(&self.resent));
         let start = covering.map_or(self.resent, |range| range.end);
         let next = self.arrived.iter().find(|range| range.start > start);
-        let end = next.map_or(self.lost, |range| range.start).min(self.lost).min(start + self.mss);
+        let end = next
+            .map_or(self.lost, |range| range.start)
+            .min(self.lost)
+            .min(start + self.mss);
         let in_network = self.missing(0..self.resent) + self.missing(self.lost..self.sent());
         // Everything else waits for the first gap, so that goes at once.
         if start >= end || (start > 0 && in_network >= self.congestion_window) {
@@ -187,7 +216,10 @@ impl Sender {
         self.resent = end;
         // An acknowledgement would not tell which copy it answers (Karn's algorithm).
         self.timer.timed = None;
-        buffer.iter_mut().zip(self.flight.range(start..end)).for_each(|(into, byte)| *into = *byte);
+        buffer
+            .iter_mut()
+            .zip(self.flight.range(start..end))
+            .for_each(|(into, byte)| *into = *byte);
         Some(start..end)
     }
 
@@ -215,7 +247,8 @@ impl Sender {
 
     /// The bytes in a range that have not arrived.
     fn missing(&self, within: Range<usize>) -> usize {
-        let overlap = |range: &Range<usize>| (range.start.max(within.start)..range.end.min(within.end)).len();
+        let overlap =
+            |range: &Range<usize>| (range.start.max(within.start)..range.end.min(within.end)).len();
         within.len() - self.arrived.iter().map(overlap).sum::<usize>()
     }
 }
@@ -223,16 +256,21 @@ impl Sender {
 impl Timer {
     fn measure(&mut self, sample: Duration) {
         let (smoothed, variation) = self.round_trip.unwrap_or((sample, sample / 2));
-        self.round_trip =
-            Some(((smoothed * 7 + sample) / 8, (variation * 3 + smoothed.abs_diff(sample)) / 4));
+        self.round_trip = Some((
+            (smoothed * 7 + sample) / 8,
+            (variation * 3 + smoothed.abs_diff(sample)) / 4,
+        ));
         self.backoff = 0;
     }
 
     fn timeout(&self) -> Duration {
-        let measured =
-            self.round_trip.map(|(smoothed, variation)| smoothed + RETRANSMISSION_MARGIN.max(variation * 4));
+        let measured = self
+            .round_trip
+            .map(|(smoothed, variation)| smoothed + RETRANSMISSION_MARGIN.max(variation * 4));
         let timeout = measured.unwrap_or(RETRANSMISSION_TIMEOUT_FIRST);
-        timeout.saturating_mul(2_u32.saturating_pow(self.backoff)).min(RETRANSMISSION_TIMEOUT_MAX)
+        timeout
+            .saturating_mul(2_u32.saturating_pow(self.backoff))
+            .min(RETRANSMISSION_TIMEOUT_MAX)
     }
 }
 
@@ -254,7 +292,12 @@ mod tests {
     /// The numbers of the segments that are sent again.
     fn resent(sender: &mut Sender, now: Instant) -> Vec<u8> {
         let mut buffer = [0; MSS];
-        from_fn(|| sender.poll_retransmission(&mut buffer, now).map(|_| buffer[MSS - 1])).collect()
+        from_fn(|| {
+            sender
+                .poll_retransmission(&mut buffer, now)
+                .map(|_| buffer[MSS - 1])
+        })
+        .collect()
     }
 
     #[test]
@@ -262,7 +305,10 @@ mod tests {
         let now = platform::clock::now();
         let mut sender = sending(now);
         sender.handle_acknowledgement(0, [100..200, 300..400].into_iter(), now);
-        assert!(resent(&mut sender, now).is_empty(), "that may be reordering");
+        assert!(
+            resent(&mut sender, now).is_empty(),
+            "that may be reordering"
+        );
         sender.handle_acknowledgement(0, [600..800, 700..5000].into_iter(), now);
         assert_eq!(resent(&mut sender, now), [0, 2, 4, 5]);
         sender.handle_acknowledgement(200, empty(), now);

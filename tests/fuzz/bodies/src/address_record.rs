@@ -3,7 +3,8 @@
 
 use crate::world;
 use wire::address_record::{
-    ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH, SealKey,
+    ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH,
+    SealKey,
 };
 use wire::bep5::PingAnswer;
 use wire::{NetworkSecret, NodeId};
@@ -21,18 +22,26 @@ pub(crate) fn address_record(bytes: &[u8]) -> bool {
         "input that was not sealed with our key must not open"
     );
     let mut accepted = false;
-    for (length, is_ask) in [(SEALED_ADDRESS_RECORD_LENGTH, false), (SEALED_ASK_LENGTH, true)] {
+    for (length, is_ask) in [
+        (SEALED_ADDRESS_RECORD_LENGTH, false),
+        (SEALED_ASK_LENGTH, true),
+    ] {
         let nonce = [6; 12];
         let mut text = bytes.to_vec();
         text.resize(length - 28, 0);
         let sealed = key().seal(nonce, &text);
         assert_eq!(key().open(&sealed), Some(text));
-        let Ok(address_record) = AddressRecord::open(&key(), &world::network(), &sealed) else { continue };
+        let Ok(address_record) = AddressRecord::open(&key(), &world::network(), &sealed) else {
+            continue;
+        };
         let body = address_record.body();
         assert!(body.candidates.len() <= ADDRESS_RECORD_CANDIDATES_MAX && body.stream != Some(0));
         assert_ne!(body.node, NodeId([0; 32]));
-        let again =
-            if is_ask { address_record.seal_ask(&key(), nonce) } else { address_record.seal(&key(), nonce) };
+        let again = if is_ask {
+            address_record.seal_ask(&key(), nonce)
+        } else {
+            address_record.seal(&key(), nonce)
+        };
         assert_eq!(again, sealed, "one address record has one encoding");
         accepted = true;
     }
@@ -40,7 +49,9 @@ pub(crate) fn address_record(bytes: &[u8]) -> bool {
 }
 
 pub(crate) fn bep5(bytes: &[u8]) -> bool {
-    let Some(answer) = PingAnswer::parse(bytes) else { return false };
+    let Some(answer) = PingAnswer::parse(bytes) else {
+        return false;
+    };
     assert!(answer.observed.socket_address().port() != 0);
     assert!(
         bytes.windows(4).any(|part| part == answer.transaction),

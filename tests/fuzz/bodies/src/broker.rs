@@ -37,9 +37,10 @@ fn run(bytes: &[u8], identity: fn(usize) -> Identity) -> bool {
                 hub.broker.handle_timeout(hub.now);
             }
             RESTART => hub.restart(),
-            CLOSE => {
-                hub.connections[0].take().into_iter().for_each(|id| hub.broker.handle_close(id, hub.now))
-            }
+            CLOSE => hub.connections[0]
+                .take()
+                .into_iter()
+                .for_each(|id| hub.broker.handle_close(id, hub.now)),
             from => hub.send(from.into(), message),
         }
         hub.drain();
@@ -48,8 +49,14 @@ fn run(bytes: &[u8], identity: fn(usize) -> Identity) -> bool {
     for owner in ["fuzzer", "honest"] {
         hub.broker.remove_owner(owner, hub.now);
     }
-    ["hub0", "hub1"].iter().for_each(|node| hub.broker.remove_hub(node, hub.now));
-    assert_eq!(hub.broker.statistics()["queued_bytes"], 0, "a queue has outlived its receiver");
+    ["hub0", "hub1"]
+        .iter()
+        .for_each(|node| hub.broker.remove_hub(node, hub.now));
+    assert_eq!(
+        hub.broker.statistics()["queued_bytes"],
+        0,
+        "a queue has outlived its receiver"
+    );
     is_valid
 }
 
@@ -68,9 +75,21 @@ struct Hub {
 impl Hub {
     fn new(identity: fn(usize) -> Identity) -> Self {
         let now = Instant::now();
-        let start = Start { node: "here".into(), seed: 1, unix: Duration::from_secs(1), stored: [].into() };
+        let start = Start {
+            node: "here".into(),
+            seed: 1,
+            unix: Duration::from_secs(1),
+            stored: [].into(),
+        };
         let broker = Broker::new(start.clone(), Settings::default(), now);
-        let mut hub = Self { broker, start, now, identity, connections: [None; 2], last_id: 0 };
+        let mut hub = Self {
+            broker,
+            start,
+            now,
+            identity,
+            connections: [None; 2],
+            last_id: 0,
+        };
         hub.connect_honest();
         hub
     }
@@ -84,25 +103,40 @@ impl Hub {
 
     /// It has a persistent session and a will, and subscribes to everything and to a group.
     fn connect_honest(&mut self) {
-        self.broker.handle_open(HONEST, Identity::Program("honest".into()), Grants::all(), self.now);
+        self.broker.handle_open(
+            HONEST,
+            Identity::Program("honest".into()),
+            Grants::all(),
+            self.now,
+        );
         let packets = [
             packet(0x10, b"\0\x04MQTT\x04\x0c\0\0\0\x01h\0\x01a\0\x01x"),
             packet(0x82, b"\0\x01\0\x01#\x02\0\x0a$share/g/a\x01"),
             packet(0x33, b"\0\x03a/h\0\x01x"),
         ];
-        self.broker.handle_message(HONEST, packets.concat().into(), self.now);
+        self.broker
+            .handle_message(HONEST, packets.concat().into(), self.now);
         self.drain();
     }
 
     fn send(&mut self, from: usize, message: &[u8]) {
         let id = *self.connections[from].get_or_insert_with(|| {
             self.last_id += 1;
-            let grants =
-                Grants([Action::Publish, Action::Subscribe].map(|action| (action, "a/#".into())).into());
-            self.broker.handle_open(ConnectionId(self.last_id), (self.identity)(from), grants, self.now);
+            let grants = Grants(
+                [Action::Publish, Action::Subscribe]
+                    .map(|action| (action, "a/#".into()))
+                    .into(),
+            );
+            self.broker.handle_open(
+                ConnectionId(self.last_id),
+                (self.identity)(from),
+                grants,
+                self.now,
+            );
             ConnectionId(self.last_id)
         });
-        self.broker.handle_message(id, Bytes::copy_from_slice(message), self.now);
+        self.broker
+            .handle_message(id, Bytes::copy_from_slice(message), self.now);
     }
 
     fn drain(&mut self) {
@@ -118,9 +152,14 @@ impl Hub {
                 }
                 Output::Close(id) => {
                     assert_ne!(id, HONEST, "the honest client was disconnected");
-                    self.connections.iter_mut().for_each(|open| *open = open.filter(|open| *open != id));
+                    self.connections
+                        .iter_mut()
+                        .for_each(|open| *open = open.filter(|open| *open != id));
                 }
-                Output::Store { key, value: Some(value) } => drop(self.start.stored.insert(key, value)),
+                Output::Store {
+                    key,
+                    value: Some(value),
+                } => drop(self.start.stored.insert(key, value)),
                 Output::Store { key, value: None } => drop(self.start.stored.remove(&key)),
                 Output::Report(report) => {
                     assert!(
@@ -138,7 +177,10 @@ impl Hub {
 fn check_cbor(message: &[u8]) {
     let mut decoder = minicbor::Decoder::new(message);
     while decoder.position() < message.len() {
-        assert!(decoder.skip().is_ok(), "another hub cannot decode {message:02x?}");
+        assert!(
+            decoder.skip().is_ok(),
+            "another hub cannot decode {message:02x?}"
+        );
     }
 }
 
@@ -146,13 +188,19 @@ fn check_cbor(message: &[u8]) {
 fn check_packets(mut stream: &[u8]) {
     while let [header, rest @ ..] = stream {
         let (length, rest) = rest.split_at(1 + rest.iter().take_while(|byte| **byte > 127).count());
-        let (body, rest) =
-            rest.split_at(length.iter().rfold(0, |sum, byte| sum * 128 + usize::from(byte & 127)));
+        let (body, rest) = rest.split_at(
+            length
+                .iter()
+                .rfold(0, |sum, byte| sum * 128 + usize::from(byte & 127)),
+        );
         stream = rest;
         if header >> 4 == 3 {
             let topic = &body[2..][..u16::from_be_bytes([body[0], body[1]]).into()];
             let topic = str::from_utf8(topic).expect("a topic is UTF-8");
-            assert!(hub_broker::is_topic(topic) && hub_engine::covers("a/#", topic), "{topic:?} has leaked");
+            assert!(
+                hub_broker::is_topic(topic) && hub_engine::covers("a/#", topic),
+                "{topic:?} has leaked"
+            );
         }
     }
 }
@@ -180,7 +228,15 @@ fn mqtt_seeds() -> Vec<Seed> {
         (FIRST, packet(0x50, b"\0\x01")),
         (RESTART, vec![]),
         (FIRST, connect),
-        (FIRST, [packet(0x70, b"\0\x01"), packet(0x40, b"\0\x09"), packet(0xc0, b"")].concat()),
+        (
+            FIRST,
+            [
+                packet(0x70, b"\0\x01"),
+                packet(0x40, b"\0\x09"),
+                packet(0xc0, b""),
+            ]
+            .concat(),
+        ),
         (CLOSE, vec![]),
     ];
     let no_connect = [(FIRST, packet(0xc0, b""))];
@@ -197,7 +253,10 @@ fn link_seeds() -> Vec<Seed> {
     let will = b"\x87\x61a\x41x\x40\x01\xf5\xf6\x07";
     let frame = |from, frame: &[u8]| (from, [b"\x1a\0\x20\0\0", frame].concat());
     let item = |from, number: u8, parts: &[&[u8]]| {
-        frame(from, &[&[0x82, 3, 0x82, number], &parts.concat()[..]].concat())
+        frame(
+            from,
+            &[&[0x82, 3, 0x82, number], &parts.concat()[..]].concat(),
+        )
     };
     let filters =
         b"\x82\x01\x82\x63a/#\x83\x01\0\x18\x3c\x82\x01\x82\x6a$share/g/a\x82\x01\x01\x82\x02\x81\x01";
@@ -237,7 +296,11 @@ fn link_seeds() -> Vec<Seed> {
         ("hub_link", "current", join(&current)),
         ("hub_link", "wills", join(&wills)),
         ("hub_link", "old", join(&old)),
-        ("hub_link", "refused-variant", join(&[frame(FIRST, b"\x82\x17\x80")])),
+        (
+            "hub_link",
+            "refused-variant",
+            join(&[frame(FIRST, b"\x82\x17\x80")]),
+        ),
     ]
 }
 

@@ -29,7 +29,11 @@ pub(crate) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ("kube", "deployment", DEPLOYMENT.into()),
         ("kube", "cron-job", CRON_JOB.into()),
         ("kube", "service", SERVICE.into()),
-        ("kube", "refused-node-port", SERVICE.replace("30000", "22").into()),
+        (
+            "kube",
+            "refused-node-port",
+            SERVICE.replace("30000", "22").into(),
+        ),
         ("kube", "strategic-patch", STRATEGIC.into()),
         ("kube", "json-patch", OPERATIONS.into()),
         ("kube", "selector", "sa=b,c!=d,e in (f, g),!h".into()),

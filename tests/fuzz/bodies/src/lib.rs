@@ -76,5 +76,9 @@ pub const TARGETS: &[(&str, Body)] = &[
 /// Panics if there is no such target.
 #[must_use]
 pub fn body(target: &str) -> Body {
-    TARGETS.iter().find(|(name, _)| *name == target).expect("targets are listed in TARGETS").1
+    TARGETS
+        .iter()
+        .find(|(name, _)| *name == target)
+        .expect("targets are listed in TARGETS")
+        .1
 }

@@ -4,7 +4,9 @@
 //! An input is a batch of packets. In front of each packet are a byte with the flags below and the length of the
 //! packet. The flags let the test compute checksums, which a fuzzer cannot guess.
 
-use crate::plain::{cut, is_header_right, is_transport_right, parsed, put, sum_header, sum_transport, word};
+use crate::plain::{
+    cut, is_header_right, is_transport_right, parsed, put, sum_header, sum_transport, word,
+};
 use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -44,7 +46,8 @@ type Flow = (IpAddr, IpAddr, u8, Option<[u8; 4]>);
 /// Returns true if packets were joined.
 pub(crate) fn merge(bytes: &[u8]) -> bool {
     let segment_batch = segment_batch(bytes);
-    let joined = [Joins::Nothing, Joins::Tcp, Joins::TcpAndUdp].map(|joins| check(&segment_batch, joins));
+    let joined =
+        [Joins::Nothing, Joins::Tcp, Joins::TcpAndUdp].map(|joins| check(&segment_batch, joins));
     assert!(!joined[0], "packets must not be coalesced without offloads");
     joined[2]
 }
@@ -60,7 +63,9 @@ fn segment_batch(mut bytes: &[u8]) -> Vec<Given> {
             None => own.to_vec(),
             Some(last) => changed(next(&last.bytes), own),
         };
-        let Some((parsed_packet, transport)) = parsed(&packet) else { continue };
+        let Some((parsed_packet, transport)) = parsed(&packet) else {
+            continue;
+        };
         packet.truncate(parsed_packet.length);
         if flags & HEADER != 0 {
             sum_header(&mut packet);
@@ -70,7 +75,10 @@ fn segment_batch(mut bytes: &[u8]) -> Vec<Given> {
         }
         // Only packets with a known transport can leave out their checksum. A node drops others that claim to.
         let is_checksum_offloaded = flags & CHECKSUM_OFFLOADED != 0 && transport.is_some();
-        all.push(Given { bytes: packet, is_checksum_offloaded });
+        all.push(Given {
+            bytes: packet,
+            is_checksum_offloaded,
+        });
         if all.len() == PACKETS_MAX {
             break;
         }
@@ -81,14 +89,17 @@ fn segment_batch(mut bytes: &[u8]) -> Vec<Given> {
 /// The next packet that the sender would send, with the same payload.
 fn next(last: &[u8]) -> Vec<u8> {
     let mut next = last.to_vec();
-    let Some((_, Some(transport))) = parsed(last) else { return next };
+    let Some((_, Some(transport))) = parsed(last) else {
+        return next;
+    };
     if next[0] >> 4 == 4 {
         put(&mut next, 4, word(last, 4).wrapping_add(1));
     }
     if transport.kind == TransportKind::Tcp {
         let at = transport.start + 4;
         let sequence = u32::from_be_bytes([0, 1, 2, 3].map(|offset| last[at + offset]));
-        let behind = u32::try_from(last.len() - transport.headers).expect("a packet's length fits in a u16");
+        let behind =
+            u32::try_from(last.len() - transport.headers).expect("a packet's length fits in a u16");
         next[at..at + 4].copy_from_slice(&sequence.wrapping_add(behind).to_be_bytes());
     }
     next
@@ -112,10 +123,17 @@ fn check(segment_batch: &[Given], joins: Joins) -> bool {
     for packet in coalesce_and_segment(segment_batch, joins) {
         taken.entry(flow(&packet.bytes)).or_default().push(packet);
     }
-    assert!(given.keys().eq(taken.keys()), "input and output must have the same flows");
+    assert!(
+        given.keys().eq(taken.keys()),
+        "input and output must have the same flows"
+    );
     let mut has_joined = false;
     for (given, taken) in given.values().zip(taken.values()) {
-        assert_eq!(given.len(), taken.len(), "no packet may be lost or duplicated");
+        assert_eq!(
+            given.len(),
+            taken.len(),
+            "no packet may be lost or duplicated"
+        );
         for (given, taken) in given.iter().zip(taken) {
             compare(given, taken);
             has_joined |= taken.joined.is_some();
@@ -139,7 +157,8 @@ fn coalesce_and_segment(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
         bytes.extend([0xee; 16]);
         let range = bytes.len()..bytes.len() + given.bytes.len();
         bytes.extend(&given.bytes);
-        let (packet, transport) = parsed(&given.bytes).expect("the input contains only valid packets");
+        let (packet, transport) =
+            parsed(&given.bytes).expect("the input contains only valid packets");
         all.push(Opened {
             range,
             packet,
@@ -156,10 +175,17 @@ fn coalesce_and_segment(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
     for written in coalescer.written() {
         let parts: Vec<Range<usize>> = written.parts().collect();
         assert!(parts.len() == written.count() && parts.len() <= RUN_MAX);
-        let whole: Vec<u8> = parts.into_iter().flat_map(|range| bytes[range].to_vec()).collect();
+        let whole: Vec<u8> = parts
+            .into_iter()
+            .flat_map(|range| bytes[range].to_vec())
+            .collect();
         let packets = cut(written.offload(), &whole);
         assert_eq!(packets.len(), written.count());
-        let first = if whole[0] >> 4 == 4 { word(&whole, 4) } else { 0 };
+        let first = if whole[0] >> 4 == 4 {
+            word(&whole, 4)
+        } else {
+            0
+        };
         let joined = (written.count() > 1).then_some(first);
         taken.extend(packets.into_iter().map(|bytes| Taken { bytes, joined }));
     }
@@ -172,18 +198,26 @@ fn compare(given: &Given, taken: &Taken) {
     let mut actual = taken.bytes.clone();
     match (transport, taken.joined) {
         (Some(transport), Some(first)) => {
-            assert!(is_header_right(&expected), "coalescing must not hide an invalid header");
+            assert!(
+                is_header_right(&expected),
+                "coalescing must not hide an invalid header"
+            );
             let is_right = given.is_checksum_offloaded || is_transport_right(&expected, &transport);
             assert!(is_right, "coalescing must not hide an invalid checksum");
             same_identification(&expected, &mut actual, first);
             canonical(&mut expected, &transport);
             canonical(&mut actual, &transport);
         }
-        (Some(transport), None) if given.is_checksum_offloaded => sum_transport(&mut expected, &transport),
+        (Some(transport), None) if given.is_checksum_offloaded => {
+            sum_transport(&mut expected, &transport)
+        }
         (_, None) => {}
         (None, Some(_)) => panic!("only TCP and UDP may be coalesced"),
     }
-    assert!(actual == expected, "{actual:02x?} must equal {expected:02x?}");
+    assert!(
+        actual == expected,
+        "{actual:02x?} must equal {expected:02x?}"
+    );
 }
 
 /// If fragmentation is forbidden, the identification has no meaning (RFC 6864). So packets that all have the first

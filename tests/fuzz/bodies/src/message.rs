@@ -13,7 +13,9 @@ use wire::record::Content;
 const NEWEST: wire::Revision = wire::Revision::CURRENT;
 
 pub(crate) fn control(bytes: &[u8]) -> bool {
-    let Ok(message) = cbor::decode::<Message>(bytes) else { return false };
+    let Ok(message) = cbor::decode::<Message>(bytes) else {
+        return false;
+    };
     assert_eq!(cbor::encode(&message), bytes);
     let registry = registry();
     match message {
@@ -21,15 +23,29 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
             let difference = registry.compare(from, to, &entries, NEWEST);
             assert!(difference.newer.len() <= NEWER_RECORDS_MAX.min(registry.len()));
             assert!(difference.wanted.len() <= WANT_KEYS_MAX.min(entries.len()));
-            assert!(difference.wanted.iter().all(|hash| (from..=to).contains(hash)));
-            assert!(difference.newer.iter().all(|record| (from..=to).contains(&record.key_hash())));
+            assert!(
+                difference
+                    .wanted
+                    .iter()
+                    .all(|hash| (from..=to).contains(hash))
+            );
+            assert!(
+                difference
+                    .newer
+                    .iter()
+                    .all(|record| (from..=to).contains(&record.key_hash()))
+            );
         }
         Message::Digests { bits, ranges } => {
             let answers = registry.compare_digests(bits, &ranges, NEWEST);
             assert!(answers.len() <= DIGESTS_ANSWERS_MAX.min(ranges.len()));
         }
         Message::Want { keys } => assert!(registry.by_hashes(&keys).len() <= registry.len()),
-        Message::Record { bytes, .. } | Message::Found { record: Some(bytes), .. } => {
+        Message::Record { bytes, .. }
+        | Message::Found {
+            record: Some(bytes),
+            ..
+        } => {
             record::record(&bytes);
         }
         Message::Pong { observed, .. } => {
@@ -70,9 +86,17 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
 /// A registry as a node of the network would have it.
 fn registry() -> Registry {
     let mut registry = Registry::default();
-    for (chain, key) in [(world::admin_chain(), world::admin()), (world::member_chain(), world::member())] {
-        let content = Content::Member { chain, candidates: vec![] };
-        let record = content.sign(2, world::NOT_BEFORE_S, &key, None).expect("a plain record is short");
+    for (chain, key) in [
+        (world::admin_chain(), world::admin()),
+        (world::member_chain(), world::member()),
+    ] {
+        let content = Content::Member {
+            chain,
+            candidates: vec![],
+        };
+        let record = content
+            .sign(2, world::NOT_BEFORE_S, &key, None)
+            .expect("a plain record is short");
         let now = std::time::Instant::now();
         let _ = registry.insert(record, std::time::Duration::ZERO, now);
     }
@@ -85,17 +109,26 @@ pub(crate) fn handshake(bytes: &[u8]) -> bool {
     if let Ok(payload) = &initiation {
         // Fields that a later revision appended are ignored. The other fields keep their meaning.
         assert!(cbor::encode(payload).len() <= bytes.len());
-        assert_eq!(InitiationPayload::decode(&cbor::encode(payload)).as_ref(), Ok(payload));
+        assert_eq!(
+            InitiationPayload::decode(&cbor::encode(payload)).as_ref(),
+            Ok(payload)
+        );
         credential::chain(&payload.chain);
     }
     if let Ok(payload) = &response {
         assert!(cbor::encode(payload).len() <= bytes.len());
-        assert_eq!(ResponsePayload::decode(&cbor::encode(payload)).as_ref(), Ok(payload));
+        assert_eq!(
+            ResponsePayload::decode(&cbor::encode(payload)).as_ref(),
+            Ok(payload)
+        );
         if let ResponsePayload::Accepted { chain, .. } = payload {
             credential::chain(chain);
         }
     }
-    assert!(initiation.is_err() || response.is_err(), "the input must not parse as both messages");
+    assert!(
+        initiation.is_err() || response.is_err(),
+        "the input must not parse as both messages"
+    );
     initiation.is_ok() || response.is_ok()
 }
 
@@ -116,6 +149,9 @@ pub(crate) fn enrolment(bytes: &[u8]) -> bool {
         assert_eq!(cbor::encode(&signed), bytes);
         credential::chain(&signed.chain.unwrap_or_else(|| vec![].into()));
     }
-    assert!(request.is_err() || answer.is_err(), "the input must not parse as both messages");
+    assert!(
+        request.is_err() || answer.is_err(),
+        "the input must not parse as both messages"
+    );
     request.is_ok() || answer.is_ok()
 }

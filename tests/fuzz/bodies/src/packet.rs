@@ -17,13 +17,24 @@ pub(crate) fn packet(bytes: &[u8]) -> bool {
             Ok(packet),
             "bytes after the packet must be ignored"
         );
-        assert!(Packet::parse(&bytes[..packet.length - 1]).is_err(), "a truncated packet must be rejected");
+        assert!(
+            Packet::parse(&bytes[..packet.length - 1]).is_err(),
+            "a truncated packet must be rejected"
+        );
         assert_eq!(packet.source.is_ipv4(), packet.destination.is_ipv4());
     }
     for reporter in [REPORTER_IPV4, REPORTER_IPV6] {
-        let reasons = [Unreachable::NoRoute, Unreachable::HostUnreachable, Unreachable::AdminProhibited];
+        let reasons = [
+            Unreachable::NoRoute,
+            Unreachable::HostUnreachable,
+            Unreachable::AdminProhibited,
+        ];
         let answers = reasons.map(|reason| unreachable(bytes, reporter, reason));
-        for answer in answers.into_iter().chain([too_big(bytes, reporter, 1280)]).flatten() {
+        for answer in answers
+            .into_iter()
+            .chain([too_big(bytes, reporter, 1280)])
+            .flatten()
+        {
             let packet = parsed.expect("only valid packets are answered");
             check_answer(&packet, &bytes[..packet.length], reporter, &answer);
         }
@@ -33,16 +44,27 @@ pub(crate) fn packet(bytes: &[u8]) -> bool {
 
 fn check_answer(packet: &Packet, offending: &[u8], reporter: IpAddr, answer: &[u8]) {
     let parsed = Packet::parse(answer).expect("an ICMP error is a valid packet");
-    assert_eq!((parsed.source, parsed.destination), (reporter, packet.source));
+    assert_eq!(
+        (parsed.source, parsed.destination),
+        (reporter, packet.source)
+    );
     assert_eq!(parsed.length, answer.len());
-    assert_eq!(parsed.forbidden(), None, "an ICMP error must have unicast addresses");
+    assert_eq!(
+        parsed.forbidden(),
+        None,
+        "an ICMP error must have unicast addresses"
+    );
     assert!(
         unreachable(answer, reporter, Unreachable::NoRoute).is_none(),
         "an ICMP error must not be answered"
     );
     let (header, limit, pseudo_header) = match reporter {
         IpAddr::V4(_) => {
-            assert_eq!(ones_complement_sum(&answer[..20]), 0xffff, "the header checksum must be valid");
+            assert_eq!(
+                ones_complement_sum(&answer[..20]),
+                0xffff,
+                "the header checksum must be valid"
+            );
             (20, 576, Vec::new())
         }
         IpAddr::V6(_) => {
@@ -52,6 +74,13 @@ fn check_answer(packet: &Packet, offending: &[u8], reporter: IpAddr, answer: &[u
     };
     assert!(answer.len() <= limit);
     let covered = [&pseudo_header, &answer[header..]].concat();
-    assert_eq!(ones_complement_sum(&covered), 0xffff, "the ICMP checksum must be valid");
-    assert!(offending.starts_with(&answer[header + 8..]), "the error must quote the offending packet");
+    assert_eq!(
+        ones_complement_sum(&covered),
+        0xffff,
+        "the ICMP checksum must be valid"
+    );
+    assert!(
+        offending.starts_with(&answer[header + 8..]),
+        "the error must quote the offending packet"
+    );
 }

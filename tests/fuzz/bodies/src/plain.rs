@@ -58,12 +58,17 @@ fn header_length(bytes: &[u8]) -> usize {
 
 /// The pseudo-header that TCP and UDP include in their checksum (RFC 9293 section 3.1, RFC 8200 section 8.1).
 pub(crate) fn pseudo_header(bytes: &[u8], transport: &Transport) -> Vec<u8> {
-    let addresses = if bytes[0] >> 4 == 4 { &bytes[12..20] } else { &bytes[8..40] };
+    let addresses = if bytes[0] >> 4 == 4 {
+        &bytes[12..20]
+    } else {
+        &bytes[8..40]
+    };
     let protocol = match transport.kind {
         TransportKind::Tcp => 6,
         TransportKind::Udp => 17,
     };
-    let length = u32::try_from(bytes.len() - transport.start).expect("a packet's length fits in a u16");
+    let length =
+        u32::try_from(bytes.len() - transport.start).expect("a packet's length fits in a u16");
     [addresses, &length.to_be_bytes(), &[0, 0, 0, protocol]].concat()
 }
 
@@ -71,7 +76,11 @@ pub(crate) fn pseudo_header(bytes: &[u8], transport: &Transport) -> Vec<u8> {
 pub(crate) fn is_transport_right(bytes: &[u8], transport: &Transport) -> bool {
     let is_there = transport.kind == TransportKind::Tcp
         || word(bytes, transport.start + transport.checksum_offset()) != 0;
-    let summed = [&pseudo_header(bytes, transport)[..], &bytes[transport.start..]].concat();
+    let summed = [
+        &pseudo_header(bytes, transport)[..],
+        &bytes[transport.start..],
+    ]
+    .concat();
     is_there && ones_complement_sum(&summed) == 0xffff
 }
 
@@ -79,7 +88,11 @@ pub(crate) fn is_transport_right(bytes: &[u8], transport: &Transport) -> bool {
 pub(crate) fn sum_transport(bytes: &mut [u8], transport: &Transport) {
     let at = transport.start + transport.checksum_offset();
     put(bytes, at, 0);
-    let summed = [&pseudo_header(bytes, transport)[..], &bytes[transport.start..]].concat();
+    let summed = [
+        &pseudo_header(bytes, transport)[..],
+        &bytes[transport.start..],
+    ]
+    .concat();
     let sum = !ones_complement_sum(&summed);
     let is_none = transport.kind == TransportKind::Udp && sum == 0;
     put(bytes, at, if is_none { 0xffff } else { sum });
@@ -89,12 +102,18 @@ pub(crate) fn sum_transport(bytes: &mut [u8], transport: &Transport) {
 /// are in order.
 pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
     let Some(checksum) = offload.checksum else {
-        assert_eq!(offload.segments, None, "segmentation must come with checksum offload");
+        assert_eq!(
+            offload.segments, None,
+            "segmentation must come with checksum offload"
+        );
         return vec![bytes.to_vec()];
     };
     let (packet, transport) = parsed(bytes).expect("the output is a valid packet");
     let transport = transport.expect("only TCP and UDP checksums are offloaded");
-    assert_eq!((packet.length, checksum), (bytes.len(), transport.partial_checksum()));
+    assert_eq!(
+        (packet.length, checksum),
+        (bytes.len(), transport.partial_checksum())
+    );
     let partial = word(bytes, transport.start + transport.checksum_offset());
     assert_eq!(
         partial,
@@ -116,7 +135,8 @@ pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
     };
     let count = payload.len().div_ceil(size).max(1);
     let part = |number: usize| {
-        let payload = &payload[(number * size).min(payload.len())..((number + 1) * size).min(payload.len())];
+        let payload =
+            &payload[(number * size).min(payload.len())..((number + 1) * size).min(payload.len())];
         let mut part = [&bytes[..transport.headers], payload].concat();
         if count > 1 {
             number_part(&mut part, &transport, number, count, size);
@@ -133,8 +153,8 @@ fn number_part(part: &mut [u8], transport: &Transport, number: usize, count: usi
     let start = transport.start;
     if part[0] >> 4 == 4 {
         put(part, 2, length);
-        let identification =
-            word(part, 4).wrapping_add(u16::try_from(number).expect("the number of segments fits in a u16"));
+        let identification = word(part, 4)
+            .wrapping_add(u16::try_from(number).expect("the number of segments fits in a u16"));
         put(part, 4, identification);
         sum_header(part);
     } else {
@@ -148,10 +168,16 @@ fn number_part(part: &mut [u8], transport: &Transport, number: usize, count: usi
         ),
         TransportKind::Tcp => {
             let sequence = u32::from_be_bytes([4, 5, 6, 7].map(|at| part[start + at]));
-            let behind = u32::try_from(number * size).expect("a superpacket's length fits in a u16");
-            part[start + 4..start + 8].copy_from_slice(&sequence.wrapping_add(behind).to_be_bytes());
+            let behind =
+                u32::try_from(number * size).expect("a superpacket's length fits in a u16");
+            part[start + 4..start + 8]
+                .copy_from_slice(&sequence.wrapping_add(behind).to_be_bytes());
             part[start + 13] &= if number > 0 { !CWR } else { 0xff };
-            part[start + 13] &= if number + 1 < count { !(FIN | PSH) } else { 0xff };
+            part[start + 13] &= if number + 1 < count {
+                !(FIN | PSH)
+            } else {
+                0xff
+            };
         }
     }
 }

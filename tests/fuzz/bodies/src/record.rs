@@ -3,17 +3,22 @@
 use crate::world;
 use std::collections::BTreeMap;
 use wire::record::{
-    APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX, Lease,
-    LogEntry, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
+    APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX,
+    Lease, LogEntry, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX,
+    TTL_S_MAX,
 };
 use wire::service::Sharing;
 use wire::{Commitment, Kind, Record};
 
 pub(crate) fn record(bytes: &[u8]) -> bool {
-    let Ok(record) = Record::verify(bytes) else { return false };
+    let Ok(record) = Record::verify(bytes) else {
+        return false;
+    };
     assert_eq!(record.bytes(), bytes);
     assert!(bytes.len() <= RECORD_LENGTH_MAX);
-    assert!(record.body().name.len() <= NAME_LENGTH_MAX && record.body().labels.len() <= LABELS_MAX);
+    assert!(
+        record.body().name.len() <= NAME_LENGTH_MAX && record.body().labels.len() <= LABELS_MAX
+    );
     assert_eq!(record.key().owner, record.body().owner);
     judge(&record);
     true
@@ -22,7 +27,9 @@ pub(crate) fn record(bytes: &[u8]) -> bool {
 /// Uses the first byte to choose kind, owner and name. The rest is signed as the payload, so that the fuzzer also
 /// reaches the code behind the signature check.
 pub(crate) fn content(bytes: &[u8]) -> bool {
-    let Some((choice, payload)) = bytes.split_first() else { return false };
+    let Some((choice, payload)) = bytes.split_first() else {
+        return false;
+    };
     let kind = kind_of(*choice);
     let key = match choice & 4 {
         0 if kind == Kind::LogSeal => world::root(),
@@ -31,9 +38,9 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         _ => world::member(),
     };
     let name = match choice & 24 {
-        _ if kind == Kind::LogEntry => {
-            wire::cbor::decode::<LogEntry>(payload).map(|entry| entry.id().record_name()).unwrap_or_default()
-        }
+        _ if kind == Kind::LogEntry => wire::cbor::decode::<LogEntry>(payload)
+            .map(|entry| entry.id().record_name())
+            .unwrap_or_default(),
         24 if kind == Kind::Sightings => "0".to_owned(),
         24 if kind == Kind::GuestRemoval => world::removed_guest().record_name(&world::network()),
         8 if kind == Kind::Epoch => Commitment([1; 32]).to_string(),
@@ -61,22 +68,40 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         revision: None,
     };
     let Ok(record) = Record::sign(body, &key) else {
-        assert!(payload.len() > RECORD_LENGTH_MAX - 300, "signing may only fail for an oversized payload");
+        assert!(
+            payload.len() > RECORD_LENGTH_MAX - 300,
+            "signing may only fail for an oversized payload"
+        );
         return false;
     };
-    let Some(content) = judge(&record) else { return false };
+    let Some(content) = judge(&record) else {
+        return false;
+    };
     let is_by_root = matches!(
         content,
-        Content::Revocation { by_root: true, .. } | Content::MachineReport { has_root_key: true, .. }
+        Content::Revocation { by_root: true, .. }
+            | Content::MachineReport {
+                has_root_key: true,
+                ..
+            }
     );
     let root = is_by_root.then(world::root);
-    let lease = Lease { sequence: 1, not_before_s: world::NOT_BEFORE_S, ttl_s, labels: BTreeMap::new() };
+    let lease = Lease {
+        sequence: 1,
+        not_before_s: world::NOT_BEFORE_S,
+        ttl_s,
+        labels: BTreeMap::new(),
+    };
     let again = if kind.can_be_withdrawn() {
         content.sign_lease(lease, &key)
     } else {
         content.sign(1, world::NOT_BEFORE_S, &key, root.as_ref())
     };
-    assert_eq!(again, Ok(record), "the content must have exactly one encoding");
+    assert_eq!(
+        again,
+        Ok(record),
+        "the content must have exactly one encoding"
+    );
     true
 }
 
@@ -127,7 +152,11 @@ fn judge(record: &Record) -> Option<Content> {
         }
         Content::Service { node, port, .. } => assert!(*node == owner && *port != 0),
         Content::Claim { node, sharing, .. } => {
-            let listed = if let Sharing::Nodes(nodes) = sharing { nodes.len() } else { 1 };
+            let listed = if let Sharing::Nodes(nodes) = sharing {
+                nodes.len()
+            } else {
+                1
+            };
             assert!(*node == owner && (1..=SHARED_NODES_MAX).contains(&listed));
         }
         Content::Attestation { by, .. } => assert!(*by == owner),
@@ -139,7 +168,9 @@ fn judge(record: &Record) -> Option<Content> {
                 "the default route must be rejected"
             );
         }
-        Content::AppRecord { node, name, value, .. } => {
+        Content::AppRecord {
+            node, name, value, ..
+        } => {
             assert!(*node == owner && name.as_str().len() + value.len() <= APP_RECORD_LENGTH_MAX);
             assert_eq!(record.app_value(), value);
         }
@@ -147,7 +178,8 @@ fn judge(record: &Record) -> Option<Content> {
         Content::Epoch { epoch, by } => {
             assert!(by.claims().node == owner && by.claims().roles.admin);
             assert!(
-                u64::from(epoch.number) == record.body().sequence && epoch.nodes.len() <= EPOCH_NODES_MAX
+                u64::from(epoch.number) == record.body().sequence
+                    && epoch.nodes.len() <= EPOCH_NODES_MAX
             );
         }
         Content::Policy { chunk, by } => {
@@ -160,10 +192,21 @@ fn judge(record: &Record) -> Option<Content> {
         Content::LogSeal { .. } => assert!(owner == world::node(&world::root())),
         Content::LogEntry { entry } => {
             assert!(entry.number == record.body().sequence);
-            assert!(entry.parents.iter().all(|parent| parent.number < entry.number));
+            assert!(
+                entry
+                    .parents
+                    .iter()
+                    .all(|parent| parent.number < entry.number)
+            );
         }
         Content::MachineReport { node, report, .. } => {
-            assert!(*node == owner && report.system().bytes().all(|byte| (b' '..=b'~').contains(&byte)));
+            assert!(
+                *node == owner
+                    && report
+                        .system()
+                        .bytes()
+                        .all(|byte| (b' '..=b'~').contains(&byte))
+            );
         }
         Content::Endpoints { node, endpoints } => {
             assert!(*node == owner && endpoints.len() <= wire::endpoint::ENDPOINTS_MAX);
@@ -171,15 +214,23 @@ fn judge(record: &Record) -> Option<Content> {
         Content::ForwardingFaults { node, faults } => {
             assert!(*node == owner && faults.len() <= ROUTE_OFFERS_MAX)
         }
-        Content::Sightings { node, sightings, .. } => {
+        Content::Sightings {
+            node, sightings, ..
+        } => {
             assert!(*node == owner && sightings.len() <= wire::record::PAGE_SIGHTINGS_MAX);
         }
-        Content::GuestRemoval { by, .. } => assert!(by.claims().node == owner && by.claims().roles.admin),
-        Content::Demotion { chain, .. } => assert!(*chain.root() == owner.0 && !chain.claims().roles.admin),
+        Content::GuestRemoval { by, .. } => {
+            assert!(by.claims().node == owner && by.claims().roles.admin)
+        }
+        Content::Demotion { chain, .. } => {
+            assert!(*chain.root() == owner.0 && !chain.claims().roles.admin)
+        }
         Content::Invite { by, invite, fact } => {
             assert!(*by == owner && fact.key(owner, invite) == record.key());
         }
-        Content::Reissue { chain } => assert!(chain.admin().is_none_or(|admin| admin.node == owner)),
+        Content::Reissue { chain } => {
+            assert!(chain.admin().is_none_or(|admin| admin.node == owner))
+        }
     }
     Some(content)
 }

@@ -8,12 +8,22 @@ use wire::transport::{Transport, TransportKind};
 /// Takes input as a TUN device delivers it: the offload header and a packet. Returns true if the packet is a
 /// superpacket that gets split.
 pub(crate) fn split(bytes: &[u8]) -> bool {
-    let Some((header, bytes)) = bytes.split_first_chunk::<OFFLOAD_LENGTH>() else { return false };
-    let Ok(offload) = Offload::parse(header) else { return false };
-    let Some((packet, transport)) = parsed(bytes) else { return false };
-    let Some(split) = Segmenter::of(offload, packet, bytes) else { return false };
+    let Some((header, bytes)) = bytes.split_first_chunk::<OFFLOAD_LENGTH>() else {
+        return false;
+    };
+    let Ok(offload) = Offload::parse(header) else {
+        return false;
+    };
+    let Some((packet, transport)) = parsed(bytes) else {
+        return false;
+    };
+    let Some(split) = Segmenter::of(offload, packet, bytes) else {
+        return false;
+    };
     let transport = transport.expect("only TCP and UDP are segmented");
-    let segments = offload.segments.expect("only packets with segmentation offload are segmented");
+    let segments = offload
+        .segments
+        .expect("only packets with segmentation offload are segmented");
     assert_eq!(segments.kind, transport.segment_kind(&packet));
     let mut payload: Vec<u8> = Vec::new();
     for number in 0..split.count() {
@@ -30,7 +40,10 @@ pub(crate) fn split(bytes: &[u8]) -> bool {
         assert!(!own.is_empty(), "no segment may be empty");
         payload.extend(own);
     }
-    assert!(payload == bytes[transport.headers..], "the segments must reassemble to the input");
+    assert!(
+        payload == bytes[transport.headers..],
+        "the segments must reassemble to the input"
+    );
     true
 }
 
@@ -54,8 +67,9 @@ fn check_headers(
     let mut actual = part[..transport.headers].to_vec();
     let start = transport.start;
     if part[0] >> 4 == 4 {
-        let identification = word(whole, 4)
-            .wrapping_add(u16::try_from(number).expect("the number of segments in 64 KiB fits in a u16"));
+        let identification = word(whole, 4).wrapping_add(
+            u16::try_from(number).expect("the number of segments in 64 KiB fits in a u16"),
+        );
         assert_eq!(word(part, 4), identification);
         blank(&mut expected, &mut actual, &[2, 4, 10]);
     } else {
@@ -64,7 +78,8 @@ fn check_headers(
     match transport.kind {
         TransportKind::Udp => blank(&mut expected, &mut actual, &[start + 4, start + 6]),
         TransportKind::Tcp => {
-            let sequence = |bytes: &[u8]| u32::from_be_bytes([4, 5, 6, 7].map(|at| bytes[start + at]));
+            let sequence =
+                |bytes: &[u8]| u32::from_be_bytes([4, 5, 6, 7].map(|at| bytes[start + at]));
             let behind = u32::try_from(behind).expect("a superpacket's length fits in a u16");
             assert_eq!(sequence(part), sequence(whole).wrapping_add(behind));
             let mut flags = whole[start + 13];
@@ -72,10 +87,17 @@ fn check_headers(
             flags &= if is_last { 0xff } else { !(FIN | PSH) };
             assert_eq!(part[start + 13], flags);
             (expected[start + 13], actual[start + 13]) = (0, 0);
-            blank(&mut expected, &mut actual, &[start + 4, start + 6, start + 16]);
+            blank(
+                &mut expected,
+                &mut actual,
+                &[start + 4, start + 6, start + 16],
+            );
         }
     }
-    assert_eq!(actual, expected, "all other header fields must be unchanged");
+    assert_eq!(
+        actual, expected,
+        "all other header fields must be unchanged"
+    );
 }
 
 /// Sets 16-bit fields to zero in both headers, to exclude them from the comparison.

@@ -1,7 +1,8 @@
 //! Fuzzes the files of the state directory. Decoded data must encode to the same bytes.
 
 use overlay::state::{
-    self, Contact, IssuedInvite, Network, decode_leases, decode_records, encode_leases, encode_records,
+    self, Contact, IssuedInvite, Network, decode_leases, decode_records, encode_leases,
+    encode_records,
 };
 use overlay::{Identity, OwnAppRecord, PublishedService};
 
@@ -43,10 +44,15 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(leases) = decode_leases(bytes) {
         // As with records, leases that do not verify are left out. So the bytes can differ.
         let again = decode_leases(&encode_leases(&leases)).expect("the state was just encoded");
-        assert_eq!((again.claims, again.sequences), (leases.claims, leases.sequences));
+        assert_eq!(
+            (again.claims, again.sequences),
+            (leases.claims, leases.sequences)
+        );
         accepted = true;
     }
-    let Ok(records) = decode_records(bytes) else { return accepted };
+    let Ok(records) = decode_records(bytes) else {
+        return accepted;
+    };
     // Records that do not verify are left out. The others stay the same.
     let written = encode_records(records.iter());
     assert!(written.len() <= bytes.len());

@@ -18,7 +18,12 @@ const RESTART: u8 = 4;
 /// Each step is a message from one of the three connections, a pause or a restart.
 pub(crate) fn switch(bytes: &[u8]) -> bool {
     let mut now = Instant::now();
-    let mut start = Start { node: "here".into(), seed: 1, unix: Duration::ZERO, stored: [].into() };
+    let mut start = Start {
+        node: "here".into(),
+        seed: 1,
+        unix: Duration::ZERO,
+        stored: [].into(),
+    };
     let mut switch = connect(&mut start, now);
     let mut is_valid = !bytes.is_empty();
     for (kind, message) in split(bytes) {
@@ -28,7 +33,11 @@ pub(crate) fn switch(bytes: &[u8]) -> bool {
                 switch.handle_timeout(now);
             }
             RESTART => switch = connect(&mut start, now),
-            from => switch.handle_message(ConnectionId(from.into()), Bytes::copy_from_slice(message), now),
+            from => switch.handle_message(
+                ConnectionId(from.into()),
+                Bytes::copy_from_slice(message),
+                now,
+            ),
         }
         drain(&mut switch, &mut start, now);
         is_valid &= !switch.statistics().contains_key("dropped_malformed");
@@ -40,32 +49,57 @@ fn connect(start: &mut Start, now: Instant) -> Switch {
     start.seed += 1;
     let mut switch = Switch::new(start.clone(), now);
     let owners = [("a", "here"), ("b", "here"), ("c", "there")];
-    switch.handle_owners(owners.map(|(name, node)| (name.into(), node.into())).into(), now);
-    switch.handle_open(ConnectionId(HUB.into()), Identity::Hub("there".into()), Grants::all(), now);
+    switch.handle_owners(
+        owners.map(|(name, node)| (name.into(), node.into())).into(),
+        now,
+    );
+    switch.handle_open(
+        ConnectionId(HUB.into()),
+        Identity::Hub("there".into()),
+        Grants::all(),
+        now,
+    );
     for (id, name) in [(A, "a"), (B, "b")] {
         let id = ConnectionId(id.into());
         switch.handle_open(id, Identity::Program(name.into()), Grants::all(), now);
-        switch.handle_message(id, map(&[("_tag", text("WSEdgeInit")), ("from", text(name))]).into(), now);
+        switch.handle_message(
+            id,
+            map(&[("_tag", text("WSEdgeInit")), ("from", text(name))]).into(),
+            now,
+        );
     }
     drain(&mut switch, start, now);
     switch
 }
 
 /// Checks that the receiver of each message can decode it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other outputs carry no bytes")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other outputs carry no bytes"
+)]
 fn drain(switch: &mut Switch, start: &mut Start, now: Instant) {
     loop {
         match switch.poll_output(now) {
             Output::Send(id, message) => {
                 if id.0 == u64::from(HUB) {
                     let mut decoder = minicbor::Decoder::new(&message);
-                    assert!(decoder.skip().is_ok() && decoder.position() == message.len(), "{message:02x?}");
+                    assert!(
+                        decoder.skip().is_ok() && decoder.position() == message.len(),
+                        "{message:02x?}"
+                    );
                 } else {
-                    assert_eq!(skip(&message), Some(&[][..]), "a program cannot decode {message:02x?}");
+                    assert_eq!(
+                        skip(&message),
+                        Some(&[][..]),
+                        "a program cannot decode {message:02x?}"
+                    );
                 }
                 switch.handle_sent(id, message.len(), now);
             }
-            Output::Store { key, value: Some(value) } => drop(start.stored.insert(key, value)),
+            Output::Store {
+                key,
+                value: Some(value),
+            } => drop(start.stored.insert(key, value)),
             Output::Store { key, value: None } => drop(start.stored.remove(&key)),
             Output::Wait(_) => return,
             _ => {}
@@ -79,7 +113,11 @@ fn skip(mut rest: &[u8]) -> Option<&[u8]> {
     while let Some(others) = values.checked_sub(1) {
         let marker = *rest.split_off_first()?;
         let mut number = |size: usize| {
-            Some(rest.split_off(..size)?.iter().fold(0, |sum, byte| sum * 256 + usize::from(*byte)))
+            Some(
+                rest.split_off(..size)?
+                    .iter()
+                    .fold(0, |sum, byte| sum * 256 + usize::from(*byte)),
+            )
         };
         let (length, children) = match marker {
             0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => (0, 0),
@@ -98,7 +136,9 @@ fn skip(mut rest: &[u8]) -> Option<&[u8]> {
             0xde => (0, 2 * number(2)?),
             0xdf => (0, 2 * number(4)?),
             // Programs can decode only the extensions 0, which is `undefined`, and 255, which is a date.
-            0xd4 => number(1).filter(|kind| [0, 255].contains(kind)).map(|_| (1, 0))?,
+            0xd4 => number(1)
+                .filter(|kind| [0, 255].contains(kind))
+                .map(|_| (1, 0))?,
             0xd6 => number(1).filter(|kind| *kind == 255).map(|_| (4, 0))?,
             0xd7 => number(1).filter(|kind| *kind == 255).map(|_| (8, 0))?,
             0xc7 => number(2).filter(|head| *head == 0x0cff).map(|_| (12, 0))?,
@@ -117,7 +157,12 @@ pub(crate) fn seeds() -> Vec<Seed> {
     let send = |from, to| packet("ProxyChannelPayload", from, to, value);
     let plain = |tag| (A, packet(tag, "a", "-", value));
     let names = (HUB, b"\x82\x00\x81\xa1\x61c\x61c".to_vec());
-    let event = |event: &[u8]| (HUB, [b"\x82\x02\x83\x83\x61a\x61c\x61n\xf5", event].concat());
+    let event = |event: &[u8]| {
+        (
+            HUB,
+            [b"\x82\x02\x83\x83\x61a\x61c\x61n\xf5", event].concat(),
+        )
+    };
     let local = [
         (A, request("a", "b")),
         (B, request("b", "a")),
@@ -138,13 +183,26 @@ pub(crate) fn seeds() -> Vec<Seed> {
         (RESTART, vec![]),
     ];
     let broadcast = (HUB, b"\x82\x01\x83\x61c\x61n\x42\xa1x".to_vec());
-    let topology = ["NetworkEdgeAdded", "NetworkTopologyRequest", "NetworkTopologyResponse"].map(plain);
+    let topology = [
+        "NetworkEdgeAdded",
+        "NetworkTopologyRequest",
+        "NetworkTopologyResponse",
+    ]
+    .map(plain);
     vec![
         ("switch", "local-channel", join(&local)),
         ("switch", "remote-channel", join(&remote)),
-        ("switch", "broadcast", join(&[names, broadcast, plain("BroadcastChannelPacket")])),
+        (
+            "switch",
+            "broadcast",
+            join(&[names, broadcast, plain("BroadcastChannelPacket")]),
+        ),
         ("switch", "topology", join(&topology)),
-        ("switch", "echo", join(&[plain("DirectChannelResponseNoTransferables")])),
+        (
+            "switch",
+            "echo",
+            join(&[plain("DirectChannelResponseNoTransferables")]),
+        ),
         (
             "switch",
             "refused-extension",
@@ -172,8 +230,13 @@ fn packet(tag: &str, source: &str, target: &str, payload: &[u8]) -> Vec<u8> {
 }
 
 fn map(fields: &[(&str, Vec<u8>)]) -> Vec<u8> {
-    let entries = fields.iter().flat_map(|(name, value)| [text(name), value.clone()].concat());
-    [0x80 + fields.len() as u8].into_iter().chain(entries).collect()
+    let entries = fields
+        .iter()
+        .flat_map(|(name, value)| [text(name), value.clone()].concat());
+    [0x80 + fields.len() as u8]
+        .into_iter()
+        .chain(entries)
+        .collect()
 }
 
 fn text(text: &str) -> Vec<u8> {

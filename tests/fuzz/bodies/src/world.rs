@@ -45,13 +45,18 @@ pub fn claims(key: &SigningKey, host: u8, is_admin: bool) -> Claims {
         node: node(key),
         noise_key: NoisePublicKey([9; 32]),
         name: "laptop".parse().expect("the literal is valid"),
-        ipv4: format!("10.7.0.{host}/16").parse().expect("the address has a prefix length"),
+        ipv4: format!("10.7.0.{host}/16")
+            .parse()
+            .expect("the address has a prefix length"),
         kept_ipv6: None,
         former_name: None,
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin: is_admin, ..Roles::default() },
+        roles: Roles {
+            admin: is_admin,
+            ..Roles::default()
+        },
         serial: u64::from(host),
         not_before_s: NOT_BEFORE_S,
         expires_s: NOT_BEFORE_S + 1000,
@@ -77,13 +82,20 @@ pub fn admin_chain() -> Chain {
 #[must_use]
 pub fn member_chain() -> Chain {
     let claims = claims(&member(), 2, false);
-    admin_chain().extend(claims, binding(&member()), &admin()).expect("the admin may sign a member")
+    admin_chain()
+        .extend(claims, binding(&member()), &admin())
+        .expect("the admin may sign a member")
 }
 
 /// A chunk of the access policy.
 #[must_use]
 pub fn policy_chunk() -> wire::policy::PolicyChunk {
-    wire::policy::PolicyChunk { number: 1, is_first: true, bytes: vec![7; 9].into(), next: None }
+    wire::policy::PolicyChunk {
+        number: 1,
+        is_first: true,
+        bytes: vec![7; 9].into(),
+        next: None,
+    }
 }
 
 /// A guest that the admin has removed.
@@ -91,5 +103,10 @@ pub fn policy_chunk() -> wire::policy::PolicyChunk {
 pub fn removed_guest() -> wire::record::RemovedGuest {
     let name = "phone".parse().expect("the literal is valid");
     let host = admin_chain().claims().ipv6();
-    wire::record::RemovedGuest { name, host, key: wire::GuestKey([5; 32]), ipv4: Some([10, 7, 0, 9].into()) }
+    wire::record::RemovedGuest {
+        name,
+        host,
+        key: wire::GuestKey([5; 32]),
+        ipv4: Some([10, 7, 0, 9].into()),
+    }
 }

@@ -12,18 +12,26 @@ use std::path::{Path, PathBuf};
 use wire::SplitMix64;
 
 fn fuzz() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .unwrap()
+        .to_owned()
 }
 
 fn names_in(folder: &str) -> BTreeSet<String> {
     let entries = std::fs::read_dir(fuzz().join(folder)).unwrap();
-    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
 }
 
 /// Runs a fuzz function and reports the input that made it panic.
 fn run(body: Body, what: &str, bytes: &[u8]) {
     let outcome = std::panic::catch_unwind(|| body(bytes));
-    assert!(outcome.is_ok(), "{what} violates an invariant: {bytes:02x?}");
+    assert!(
+        outcome.is_ok(),
+        "{what} violates an invariant: {bytes:02x?}"
+    );
 }
 
 #[test]
@@ -36,14 +44,21 @@ fn the_committed_corpus_matches_the_generated_one() {
             std::fs::write(&path, &bytes).unwrap();
         }
         let read = std::fs::read(&path).unwrap_or_else(|e| panic!("{target}/{name}: {e}"));
-        assert!(read == bytes, "{target}/{name} is outdated: rerun with HOPMESH_WRITE_CORPUS=1");
+        assert!(
+            read == bytes,
+            "{target}/{name} is outdated: rerun with HOPMESH_WRITE_CORPUS=1"
+        );
     }
 }
 
 #[test]
 fn corpus_entries_pass_the_parsers_unless_marked_as_refused() {
     for (target, name, bytes) in corpus() {
-        assert_eq!(body(target)(&bytes), !name.starts_with("refused-"), "{target}/{name}");
+        assert_eq!(
+            body(target)(&bytes),
+            !name.starts_with("refused-"),
+            "{target}/{name}"
+        );
     }
 }
 
@@ -55,9 +70,16 @@ fn every_body_has_a_target_and_a_corpus() {
     assert_eq!(names_in("fuzz_targets"), files);
     let manifest = std::fs::read_to_string(fuzz().join("Cargo.toml")).unwrap();
     for name in &known {
-        assert!(manifest.contains(&format!("name = \"{name}\"\n")), "tests/fuzz/Cargo.toml has no {name}");
-        let source = std::fs::read_to_string(fuzz().join(format!("fuzz_targets/{name}.rs"))).unwrap();
-        assert!(source.contains(&format!("body(\"{name}\")")), "{name}.rs must run the body of that name");
+        assert!(
+            manifest.contains(&format!("name = \"{name}\"\n")),
+            "tests/fuzz/Cargo.toml has no {name}"
+        );
+        let source =
+            std::fs::read_to_string(fuzz().join(format!("fuzz_targets/{name}.rs"))).unwrap();
+        assert!(
+            source.contains(&format!("body(\"{name}\")")),
+            "{name}.rs must run the body of that name"
+        );
     }
 }
 
@@ -75,10 +97,18 @@ fn the_corpus_and_its_damaged_variants_keep_the_invariants() {
                 for flip in [0x01, 0x80, 0xff] {
                     let mut damaged = bytes.clone();
                     damaged[at] ^= flip;
-                    run(body, &format!("{what} with byte {at} flipped by {flip:#x}"), &damaged);
+                    run(
+                        body,
+                        &format!("{what} with byte {at} flipped by {flip:#x}"),
+                        &damaged,
+                    );
                 }
             }
-            run(body, &format!("{what} and a byte"), &[&bytes[..], &[0]].concat());
+            run(
+                body,
+                &format!("{what} and a byte"),
+                &[&bytes[..], &[0]].concat(),
+            );
         }
     }
 }
@@ -87,8 +117,11 @@ fn the_corpus_and_its_damaged_variants_keep_the_invariants() {
 fn arbitrary_packet_batches_keep_the_invariants() {
     let mut random = SplitMix64::new(7);
     let mut rng = |sides: usize| random.below(sides);
-    let batches: Vec<Vec<u8>> =
-        corpus().into_iter().filter(|(target, ..)| *target == "merge").map(|(.., bytes)| bytes).collect();
+    let batches: Vec<Vec<u8>> = corpus()
+        .into_iter()
+        .filter(|(target, ..)| *target == "merge")
+        .map(|(.., bytes)| bytes)
+        .collect();
     let mut joined = 0;
     for _ in 0..4000 {
         let mut bytes = Vec::new();
@@ -97,8 +130,10 @@ fn arbitrary_packet_batches_keep_the_invariants() {
                 // The first packet of a batch: flags, length and data.
                 let segment_batch = &batches[rng(batches.len())];
                 bytes.extend(
-                    &segment_batch
-                        [..3 + usize::from(u16::from_le_bytes([segment_batch[1], segment_batch[2]]))],
+                    &segment_batch[..3 + usize::from(u16::from_le_bytes([
+                        segment_batch[1],
+                        segment_batch[2],
+                    ]))],
                 );
             }
             // The next packet. It is mostly correct, but sometimes a checksum is left out or a byte is changed.
@@ -112,7 +147,10 @@ fn arbitrary_packet_batches_keep_the_invariants() {
         }
         joined += u32::from(body("merge")(&bytes));
     }
-    assert!(joined > 2000, "most batches must be coalesced, but only {joined} of 4000 were");
+    assert!(
+        joined > 2000,
+        "most batches must be coalesced, but only {joined} of 4000 were"
+    );
 }
 
 #[test]

@@ -20,9 +20,19 @@ pub(super) enum Payload {
 pub(super) enum EventKind {
     Join(u32),
     Timer(u32),
-    Arrival { from: u32, to: u32, payload: Payload },
-    Connected { by: u32, to: u32 },
-    Unreachable { by: u32, to: u32 },
+    Arrival {
+        from: u32,
+        to: u32,
+        payload: Payload,
+    },
+    Connected {
+        by: u32,
+        to: u32,
+    },
+    Unreachable {
+        by: u32,
+        to: u32,
+    },
     EndIdleSessions,
 }
 
@@ -63,7 +73,11 @@ pub(super) struct Events {
 impl Events {
     pub(super) fn push(&mut self, at: Instant, what: EventKind) {
         self.count += 1;
-        self.heap.push(Reverse(Event { at, number: self.count, what }));
+        self.heap.push(Reverse(Event {
+            at,
+            number: self.count,
+            what,
+        }));
     }
 
     /// Removes and returns the next event, unless it is later than `until`.

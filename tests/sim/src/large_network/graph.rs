@@ -34,8 +34,15 @@ impl LargeNetwork {
     /// Number of links that only one end has in its active view, including links to dead members.
     #[must_use]
     pub fn one_sided(&self) -> usize {
-        let held: usize = self.members.iter().flatten().map(|member| member.views.active().count()).sum();
-        held - (0..self.members.len()).map(|at| self.links(at).count()).sum::<usize>()
+        let held: usize = self
+            .members
+            .iter()
+            .flatten()
+            .map(|member| member.views.active().count())
+            .sum();
+        held - (0..self.members.len())
+            .map(|at| self.links(at).count())
+            .sum::<usize>()
     }
 
     /// Number of members by number of neighbours, starting with 0 neighbours.
@@ -51,8 +58,11 @@ impl LargeNetwork {
     /// The size of the largest views: the active and passive entries of one member.
     #[must_use]
     pub fn largest_views(&self) -> usize {
-        let sizes =
-            self.members.iter().flatten().map(|m| m.views.active().count() + m.views.passive().count());
+        let sizes = self
+            .members
+            .iter()
+            .flatten()
+            .map(|m| m.views.active().count() + m.views.passive().count());
         sizes.max().unwrap_or(0)
     }
 
@@ -60,10 +70,18 @@ impl LargeNetwork {
     #[must_use]
     pub fn known_by(&self) -> Vec<usize> {
         let mut counts = vec![0; self.members.len()];
-        for node in self.members.iter().flatten().flat_map(|member| member.views.passive()) {
+        for node in self
+            .members
+            .iter()
+            .flatten()
+            .flat_map(|member| member.views.passive())
+        {
             counts[super::number(&node) as usize] += 1;
         }
-        let alive = counts.into_iter().zip(&self.members).filter(|(_, member)| member.is_some());
+        let alive = counts
+            .into_iter()
+            .zip(&self.members)
+            .filter(|(_, member)| member.is_some());
         alive.map(|(count, _)| count).collect()
     }
 
@@ -71,9 +89,15 @@ impl LargeNetwork {
     fn links(&self, at: usize) -> impl Iterator<Item = usize> {
         let id = super::id(at as u32);
         let holds = move |other: &NodeId| {
-            self.members[super::number(other) as usize].as_ref().is_some_and(|m| m.views.is_active(&id))
+            self.members[super::number(other) as usize]
+                .as_ref()
+                .is_some_and(|m| m.views.is_active(&id))
         };
-        let active = self.members[at].iter().flat_map(|member| member.views.active());
-        active.filter(holds).map(|other| super::number(&other) as usize)
+        let active = self.members[at]
+            .iter()
+            .flat_map(|member| member.views.active());
+        active
+            .filter(holds)
+            .map(|other| super::number(&other) as usize)
     }
 }

@@ -6,7 +6,9 @@
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
-use overlay::limits::{ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_TARGET};
+use overlay::limits::{
+    ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_TARGET,
+};
 use overlay::open::{AdminAllocation, Applicant, Grant, Places, Prefix, Settings, Uplinks};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -35,7 +37,11 @@ pub struct Costs {
 }
 
 /// The costs in this model.
-pub const COSTS: Costs = Costs { idle: 12, join: 50_000, listing: 4_000 };
+pub const COSTS: Costs = Costs {
+    idle: 12,
+    join: 50_000,
+    listing: 4_000,
+};
 
 /// Counters since the last [`OpenNetwork::take_tally`].
 #[derive(Debug, Default, Clone, Copy)]
@@ -98,17 +104,30 @@ impl OpenNetwork {
     pub fn new(admins: u32, limit: u32, seed: u64) -> Self {
         let mut listed = LargeNetwork::new(LinkConditions::default(), seed);
         listed.join(admins, Duration::from_secs(STEP_S));
-        let settings = Settings { is_open: true, limit, pools: (0..admins).map(id).collect() };
+        let settings = Settings {
+            is_open: true,
+            limit,
+            pools: (0..admins).map(id).collect(),
+        };
         let range = "10.160.0.0/12".parse().expect("the literal is valid");
         let admin = |node| {
-            (Places::new(0), settings.share(node, range, |_| false).expect("this NAT has a port pool"))
+            (
+                Places::new(0),
+                settings
+                    .share(node, range, |_| false)
+                    .expect("this NAT has a port pool"),
+            )
         };
         Self {
             listed,
             admins: settings.pools.iter().map(admin).collect(),
             members: vec![],
             new: vec![],
-            records: settings.pools.iter().map(|admin| (*admin, u64::MAX)).collect(),
+            records: settings
+                .pools
+                .iter()
+                .map(|admin| (*admin, u64::MAX))
+                .collect(),
             loads: vec![0; admins as usize],
             addresses: BTreeMap::new(),
             random: Random::new(seed),
@@ -136,7 +155,11 @@ impl OpenNetwork {
         });
         members.extend((members.len()..size).filter_map(|_| self.join()));
         let all: Vec<NodeId> = self.records.keys().copied().collect();
-        let new = if self.unix_s.is_multiple_of(REVIEW_S) { std::mem::take(&mut self.new) } else { vec![] };
+        let new = if self.unix_s.is_multiple_of(REVIEW_S) {
+            std::mem::take(&mut self.new)
+        } else {
+            vec![]
+        };
         for member in members.iter_mut().filter(|member| member.listed.is_none()) {
             self.connect(member, &all, &new);
             self.tally.cut_off_s += if member.uplinks.is_empty() { STEP_S } else { 0 };
@@ -144,7 +167,11 @@ impl OpenNetwork {
             self.tally.bytes += (self.tally.listings - listings) * COSTS.listing;
         }
         self.tally.member_s += members.len() as u64 * STEP_S;
-        self.tally.load_max = self.loads.iter().copied().fold(self.tally.load_max, usize::max);
+        self.tally.load_max = self
+            .loads
+            .iter()
+            .copied()
+            .fold(self.tally.load_max, usize::max);
         self.tally.listed_max = self.tally.listed_max.max(all.len());
         self.members = members;
         self.listed.run(Duration::from_secs(STEP_S));
@@ -163,9 +190,15 @@ impl OpenNetwork {
     /// Number of public members that have received a record, or whose uplink has.
     #[must_use]
     pub fn reached(&self, record: u64) -> usize {
-        let holds =
-            |at: u32| self.listed.members[at as usize].as_ref().is_some_and(|it| it.held.contains(&record));
-        self.members.iter().filter(|it| it.uplinks.iter().map(number).chain(it.listed).any(holds)).count()
+        let holds = |at: u32| {
+            self.listed.members[at as usize]
+                .as_ref()
+                .is_some_and(|it| it.held.contains(&record))
+        };
+        self.members
+            .iter()
+            .filter(|it| it.uplinks.iter().map(number).chain(it.listed).any(holds))
+            .count()
     }
 
     /// Number of places that are taken, including those of members that have left recently.
@@ -225,7 +258,9 @@ impl OpenNetwork {
 
     fn take_lease(&mut self, member: &mut Public, grant: Grant) {
         let node = member.applicant.node;
-        let last = self.addresses.insert(grant.address, (node, grant.expires_s + ADDRESS_REST_S));
+        let last = self
+            .addresses
+            .insert(grant.address, (node, grant.expires_s + ADDRESS_REST_S));
         assert!(
             last.is_none_or(|(holder, until_s)| holder == node || until_s < self.unix_s),
             "{grant:?} is in use"
@@ -248,32 +283,55 @@ impl OpenNetwork {
 
     /// Updates a member's uplinks. While they work, only a `new` listed member can outrank them.
     fn connect(&mut self, member: &mut Public, all: &[NodeId], new: &[NodeId]) {
-        let working = member.uplinks.iter().filter(|node| self.listed.is_alive(number(node))).count();
+        let working = member
+            .uplinks
+            .iter()
+            .filter(|node| self.listed.is_alive(number(node)))
+            .count();
         if working == UPLINKS_TARGET && new.is_empty() {
             return;
         }
         let before = self.disconnect(member);
         let few = [&before, new].concat();
-        let mut candidates = if before.len() < UPLINKS_TARGET { all } else { &few };
+        let mut candidates = if before.len() < UPLINKS_TARGET {
+            all
+        } else {
+            &few
+        };
         let accepts = |node: &NodeId| {
-            self.listed.is_alive(number(node)) && self.loads[number(node) as usize] < UNLISTED_PEERS_MAX
+            self.listed.is_alive(number(node))
+                && self.loads[number(node) as usize] < UNLISTED_PEERS_MAX
         };
         for _ in 0..TRIES_PER_STEP {
-            let chosen = member.ranking.choose(candidates.iter().map(|node| (*node, true)));
+            let chosen = member
+                .ranking
+                .choose(candidates.iter().map(|node| (*node, true)));
             let (working, failed): (Vec<_>, Vec<_>) = chosen.into_iter().partition(accepts);
             member.uplinks = working;
             if failed.is_empty() {
                 break;
             }
-            failed.into_iter().for_each(|node| member.ranking.handle_failure(node));
+            failed
+                .into_iter()
+                .for_each(|node| member.ranking.handle_failure(node));
             candidates = all;
         }
-        member.uplinks.iter().for_each(|node| self.loads[number(node) as usize] += 1);
-        self.tally.bytes += if member.uplinks == before { 0 } else { COSTS.join };
+        member
+            .uplinks
+            .iter()
+            .for_each(|node| self.loads[number(node) as usize] += 1);
+        self.tally.bytes += if member.uplinks == before {
+            0
+        } else {
+            COSTS.join
+        };
     }
 
     fn disconnect(&mut self, member: &mut Public) -> Vec<NodeId> {
-        member.uplinks.iter().for_each(|node| self.loads[number(node) as usize] -= 1);
+        member
+            .uplinks
+            .iter()
+            .for_each(|node| self.loads[number(node) as usize] -= 1);
         std::mem::take(&mut member.uplinks)
     }
 

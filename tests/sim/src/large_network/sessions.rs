@@ -26,11 +26,15 @@ impl Sessions {
 
     /// Marks a session as used. Returns `false` if there is none.
     pub(super) fn use_one(&mut self, a: u32, b: u32, now: Instant) -> bool {
-        self.0.get_mut(&pair(a, b)).map(|last| *last = now).is_some()
+        self.0
+            .get_mut(&pair(a, b))
+            .map(|last| *last = now)
+            .is_some()
     }
 
     pub(super) fn end_idle(&mut self, now: Instant) {
-        self.0.retain(|_, last| now.saturating_duration_since(*last) < IDLE_TIMEOUT);
+        self.0
+            .retain(|_, last| now.saturating_duration_since(*last) < IDLE_TIMEOUT);
     }
 
     pub(super) fn len(&self) -> usize {

@@ -47,7 +47,13 @@ pub(super) struct Flows {
 
 impl Flows {
     pub(super) fn new(unreplied: Duration, replied: Duration) -> Self {
-        Self { unreplied, replied, flows: BTreeMap::new(), owners: BTreeMap::new(), swept: None }
+        Self {
+            unreplied,
+            replied,
+            flows: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            swept: None,
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -60,20 +66,42 @@ impl Flows {
     }
 
     fn is_alive(&self, flow: &Flow, now: Instant) -> bool {
-        let lifetime = if flow.sent && flow.received { self.replied } else { self.unreplied };
+        let lifetime = if flow.sent && flow.received {
+            self.replied
+        } else {
+            self.unreplied
+        };
         now < flow.last + lifetime
     }
 
     /// Returns the live flow between two sockets.
-    pub(super) fn between(&self, inner: SocketAddr, remote: SocketAddr, now: Instant) -> Option<Flow> {
-        self.flows.get(&(inner, remote)).copied().filter(|flow| self.is_alive(flow, now))
+    pub(super) fn between(
+        &self,
+        inner: SocketAddr,
+        remote: SocketAddr,
+        now: Instant,
+    ) -> Option<Flow> {
+        self.flows
+            .get(&(inner, remote))
+            .copied()
+            .filter(|flow| self.is_alive(flow, now))
     }
 
     /// Returns the outer address that an inner socket uses towards some remote sockets, ignoring displaced flows.
-    pub(super) fn outer_of(&self, inner: SocketAddr, to: Remotes, now: Instant) -> Option<SocketAddr> {
+    pub(super) fn outer_of(
+        &self,
+        inner: SocketAddr,
+        to: Remotes,
+        now: Instant,
+    ) -> Option<SocketAddr> {
         let (least, most) = to.bounds();
-        let mut flows = self.flows.range((inner, least)..=(inner, most)).map(|(_, flow)| flow);
-        flows.find(|flow| !flow.is_displaced && self.is_alive(flow, now)).map(|flow| flow.outer)
+        let mut flows = self
+            .flows
+            .range((inner, least)..=(inner, most))
+            .map(|(_, flow)| flow);
+        flows
+            .find(|flow| !flow.is_displaced && self.is_alive(flow, now))
+            .map(|flow| flow.outer)
     }
 
     /// Returns the inner sockets that some remote sockets see at an outer address.
@@ -84,17 +112,32 @@ impl Flows {
         now: Instant,
     ) -> impl Iterator<Item = SocketAddr> + '_ {
         let is_alive = move |(remote, inner): &(SocketAddr, SocketAddr)| {
-            self.flows.get(&(*inner, *remote)).is_some_and(|flow| self.is_alive(flow, now))
+            self.flows
+                .get(&(*inner, *remote))
+                .is_some_and(|flow| self.is_alive(flow, now))
         };
         let entries = self.owners.range(seen_by.range(outer));
-        entries.map(|((_, remote), inner)| (*remote, *inner)).filter(is_alive).map(|(_, inner)| inner)
+        entries
+            .map(|((_, remote), inner)| (*remote, *inner))
+            .filter(is_alive)
+            .map(|(_, inner)| inner)
     }
 
     /// Records a datagram of an existing flow.
-    pub(super) fn refresh(&mut self, inner: SocketAddr, remote: SocketAddr, way: Way, now: Instant) {
+    pub(super) fn refresh(
+        &mut self,
+        inner: SocketAddr,
+        remote: SocketAddr,
+        way: Way,
+        now: Instant,
+    ) {
         if let Some(flow) = self.flows.get_mut(&(inner, remote)) {
             flow.last = now;
-            *(if way == Way::Out { &mut flow.sent } else { &mut flow.received }) = true;
+            *(if way == Way::Out {
+                &mut flow.sent
+            } else {
+                &mut flow.received
+            }) = true;
         }
     }
 
@@ -115,7 +158,13 @@ impl Flows {
         }
         let sent = way == Way::Out;
         let received = way == Way::In;
-        let flow = Flow { outer, is_displaced, last: now, sent, received };
+        let flow = Flow {
+            outer,
+            is_displaced,
+            last: now,
+            sent,
+            received,
+        };
         if let Some(ended) = self.flows.insert((inner, remote), flow) {
             self.owners.remove(&(ended.outer, remote));
         }
@@ -161,9 +210,13 @@ pub(super) enum Remotes {
 impl Remotes {
     /// The lowest and the highest socket of the set, ordered by family, address and port.
     fn bounds(self) -> (SocketAddr, SocketAddr) {
-        let highest = SocketAddrV6::new(Ipv6Addr::from_bits(u128::MAX), u16::MAX, u32::MAX, u32::MAX);
+        let highest =
+            SocketAddrV6::new(Ipv6Addr::from_bits(u128::MAX), u16::MAX, u32::MAX, u32::MAX);
         match self {
-            Self::All => (SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), SocketAddr::V6(highest)),
+            Self::All => (
+                SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+                SocketAddr::V6(highest),
+            ),
             Self::Of(ip) => (SocketAddr::new(ip, 0), SocketAddr::new(ip, u16::MAX)),
             Self::One(remote) => (remote, remote),
         }

@@ -69,25 +69,37 @@ impl Kind {
     #[must_use]
     pub fn profile(self) -> NatProfile {
         use Dependence::{AddressAndPortDependent, AddressDependent, EndpointIndependent};
-        let nat = |mapping, filtering, ports| NatProfile { translates: true, mapping, filtering, ports };
+        let nat = |mapping, filtering, ports| NatProfile {
+            translates: true,
+            mapping,
+            filtering,
+            ports,
+        };
         let cone = |filtering, ports| nat(EndpointIndependent, filtering, ports);
         let symmetric = |ports| nat(AddressAndPortDependent, AddressAndPortDependent, ports);
         match self {
-            Self::Open => NatProfile { translates: false, ..cone(EndpointIndependent, Ports::Preserved) },
-            Self::Firewall => {
-                NatProfile { translates: false, ..cone(AddressAndPortDependent, Ports::Preserved) }
-            }
+            Self::Open => NatProfile {
+                translates: false,
+                ..cone(EndpointIndependent, Ports::Preserved)
+            },
+            Self::Firewall => NatProfile {
+                translates: false,
+                ..cone(AddressAndPortDependent, Ports::Preserved)
+            },
             Self::FullCone => cone(EndpointIndependent, Ports::Preserved),
             Self::FullConeX => cone(EndpointIndependent, Ports::Fixed),
             Self::AddrRestricted => cone(AddressDependent, Ports::Preserved),
             Self::AddrRestrictedX => cone(AddressDependent, Ports::Fixed),
-            Self::PortRestricted | Self::LinuxOpenInput => cone(AddressAndPortDependent, Ports::Preserved),
+            Self::PortRestricted | Self::LinuxOpenInput => {
+                cone(AddressAndPortDependent, Ports::Preserved)
+            }
             Self::PortRestrictedX => cone(AddressAndPortDependent, Ports::Fixed),
             Self::SymRandom => symmetric(Ports::Random),
             Self::SymSeq => symmetric(Ports::Sequential { step: 1 }),
-            Self::SymBlock512 => {
-                symmetric(Ports::Block { first: BLOCK_FIRST, last: BLOCK_FIRST + (BLOCK - 1) })
-            }
+            Self::SymBlock512 => symmetric(Ports::Block {
+                first: BLOCK_FIRST,
+                last: BLOCK_FIRST + (BLOCK - 1),
+            }),
             Self::SymAddr => nat(AddressDependent, AddressDependent, Ports::Fixed),
             Self::SymEif => nat(AddressAndPortDependent, EndpointIndependent, Ports::Random),
         }
@@ -125,12 +137,19 @@ impl Behaviour {
     /// Enables hairpinning.
     #[must_use]
     pub fn with_hairpin(self) -> Self {
-        Self { hairpins: true, ..self }
+        Self {
+            hairpins: true,
+            ..self
+        }
     }
 
     /// Sets the lifetime of all flows, whether or not they had replies.
     #[must_use]
     pub fn with_lifetime(self, lifetime: Duration) -> Self {
-        Self { unreplied_lifetime: lifetime, replied_lifetime: lifetime, ..self }
+        Self {
+            unreplied_lifetime: lifetime,
+            replied_lifetime: lifetime,
+            ..self
+        }
     }
 }

@@ -38,10 +38,16 @@ impl Scenario {
     /// A running admin, or machine 0 if there is none.
     pub(super) fn any_admin(&mut self) -> usize {
         let is_admin = |number: &usize| {
-            self.world.view(*number).is_some_and(|view| view.own.roles.admin && !view.is_revoked)
+            self.world
+                .view(*number)
+                .is_some_and(|view| view.own.roles.admin && !view.is_revoked)
         };
         let admins: Vec<usize> = (0..self.world.machines().len()).filter(is_admin).collect();
-        if admins.is_empty() { 0 } else { *self.random.one_of(&admins) }
+        if admins.is_empty() {
+            0
+        } else {
+            *self.random.one_of(&admins)
+        }
     }
 
     fn talk(&mut self) {
@@ -73,7 +79,8 @@ impl Scenario {
     fn roam(&mut self) {
         let machine = self.any_machine();
         let founder = self.world.machines()[0].id();
-        let knows_founder = |view: overlay::View| view.peers.iter().any(|peer| peer.node == founder);
+        let knows_founder =
+            |view: overlay::View| view.peers.iter().any(|peer| peer.node == founder);
         if machine == 0 || !self.world.view(machine).is_some_and(knows_founder) {
             return;
         }
@@ -83,14 +90,19 @@ impl Scenario {
         } else {
             let mut addresses = self.world.machines()[machine].addresses.clone();
             let port = 1024 + self.random.below(60_000) as u16;
-            addresses.iter_mut().for_each(|address| address.set_port(port));
+            addresses
+                .iter_mut()
+                .for_each(|address| address.set_port(port));
             self.world.roam(machine, addresses, false);
         }
     }
 
     fn restart(&mut self) {
         let machine = self.any_machine();
-        if self.world.machines()[machine].disk.has_failed(StateFile::Records) {
+        if self.world.machines()[machine]
+            .disk
+            .has_failed(StateFile::Records)
+        {
             // The restart would lose a revocation that no other node has received yet.
             return;
         }
@@ -108,7 +120,9 @@ impl Scenario {
     fn trouble_disk(&mut self) {
         let machine = self.any_machine();
         let failure = self.random.below(2) as u32 * 500;
-        let slowness = self.random.duration(Duration::from_millis(1), Duration::from_millis(300));
+        let slowness = self
+            .random
+            .duration(Duration::from_millis(1), Duration::from_millis(300));
         let is_slow = self.random.per_mille(500);
         let disk = &mut self.world.machine_mut(machine).disk;
         disk.failure = failure;
@@ -120,7 +134,16 @@ impl Scenario {
         const HOUR_S: i64 = 3600;
         const YEAR_S: i64 = 365 * 24 * HOUR_S;
         let machine = self.any_machine();
-        let errors_s = [-56 * YEAR_S, -YEAR_S, -2 * HOUR_S, 0, 0, 2 * HOUR_S, YEAR_S, 10 * YEAR_S];
+        let errors_s = [
+            -56 * YEAR_S,
+            -YEAR_S,
+            -2 * HOUR_S,
+            0,
+            0,
+            2 * HOUR_S,
+            YEAR_S,
+            10 * YEAR_S,
+        ];
         let ahead_s = *self.random.one_of(&errors_s);
         self.world.set_clock(machine, ahead_s);
     }
@@ -130,7 +153,8 @@ impl Scenario {
         let victim = self.any_machine();
         let third = self.any_machine();
         let family = *self.random.one_of(&[Family::V4, Family::V6]);
-        let nobodys = [Ipv4Addr::new(10, 77, 0, 250), Ipv4Addr::new(192, 168, 1, 1)].map(IpAddr::V4);
+        let nobodys =
+            [Ipv4Addr::new(10, 77, 0, 250), Ipv4Addr::new(192, 168, 1, 1)].map(IpAddr::V4);
         let address = match self.world.mesh_address(third, family) {
             Some(address) if third != liar && self.random.per_mille(800) => address,
             _ => *self.random.one_of(&nobodys),
@@ -155,8 +179,16 @@ impl Scenario {
                 }
                 self.world.inject(machine, from, bytes);
             } else if let Some((true_from, to, bytes)) = self.world.overheard() {
-                let receiver = self.world.machines().iter().position(|m| m.addresses.contains(&to));
-                let from = if self.random.per_mille(500) { from } else { true_from };
+                let receiver = self
+                    .world
+                    .machines()
+                    .iter()
+                    .position(|m| m.addresses.contains(&to));
+                let from = if self.random.per_mille(500) {
+                    from
+                } else {
+                    true_from
+                };
                 if let Some(machine) = receiver {
                     self.world.inject(machine, from, bytes);
                 }
@@ -170,11 +202,21 @@ impl Scenario {
             return;
         }
         let issuer = self.any_admin();
-        let role = if self.random.per_mille(200) { InviteRole::Admin } else { InviteRole::Member };
+        let role = if self.random.per_mille(200) {
+            InviteRole::Admin
+        } else {
+            InviteRole::Member
+        };
         let wish = Ipv4Addr::new(10, 77, 0, 1 + self.random.below(12) as u8);
         let address = self.random.per_mille(300).then_some(IpAddr::V4(wish));
-        let request = InviteRequest { role, address, ..any_member() };
-        let Some(invite) = self.world.invite(issuer, &request) else { return };
+        let request = InviteRequest {
+            role,
+            address,
+            ..any_member()
+        };
+        let Some(invite) = self.world.invite(issuer, &request) else {
+            return;
+        };
         for _ in 0..self.random.below(2) + 1 {
             let joiner = self.add_machine();
             self.world.join(joiner, &invite);
@@ -186,7 +228,8 @@ impl Scenario {
         let machine = self.any_machine();
         let selector = self.world.machines()[machine].id().to_string();
         let wish = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1 + self.random.below(12) as u8));
-        self.world.command(admin, |node, now| node.assign(&selector, wish, now));
+        self.world
+            .command(admin, |node, now| node.assign(&selector, wish, now));
     }
 
     fn revoke(&mut self) {
@@ -194,15 +237,21 @@ impl Scenario {
         let machine = self.any_machine();
         if machine != 0 {
             let selector = self.world.machines()[machine].id().to_string();
-            self.world.command(admin, |node, now| node.revoke(&selector, now));
+            self.world
+                .command(admin, |node, now| node.revoke(&selector, now));
         }
     }
 
     /// A member leaves. Admins stay, because the credentials that they signed depend on them.
     fn leave(&mut self) {
         let machine = self.any_machine();
-        if self.world.view(machine).is_some_and(|view| !view.own.roles.admin) {
-            self.world.command(machine, |node, now| node.leave(false, now));
+        if self
+            .world
+            .view(machine)
+            .is_some_and(|view| !view.own.roles.admin)
+        {
+            self.world
+                .command(machine, |node, now| node.leave(false, now));
             self.world.stop(machine);
             self.left.push(machine);
         }
@@ -212,6 +261,9 @@ impl Scenario {
         let from = self.any_machine();
         let to = self.any_machine();
         let selector = self.world.machines()[to].id().to_string();
-        self.world.command(from, |node, now| node.peering_mut().ping(&selector, Duration::from_secs(2), now));
+        self.world.command(from, |node, now| {
+            node.peering_mut()
+                .ping(&selector, Duration::from_secs(2), now)
+        });
     }
 }

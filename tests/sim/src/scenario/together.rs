@@ -11,9 +11,15 @@ use wire::{Name, NodeId};
 type Beliefs = BTreeMap<NodeId, (Name, Vec<IpAddr>)>;
 
 fn beliefs(view: &View) -> Beliefs {
-    let addresses = vec![IpAddr::V4(view.own.ipv4.addr()), IpAddr::V6(view.own.ipv6())];
+    let addresses = vec![
+        IpAddr::V4(view.own.ipv4.addr()),
+        IpAddr::V6(view.own.ipv6()),
+    ];
     let own = (view.own.node, (view.own.name.clone(), addresses));
-    let others = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked);
+    let others = view
+        .peers
+        .iter()
+        .filter(|peer| peer.state != PeerState::Revoked);
     let others = others.map(|peer| (peer.node, (peer.name.clone(), peer.addresses.clone())));
     others.chain((!view.is_revoked).then_some(own)).collect()
 }
@@ -21,32 +27,50 @@ fn beliefs(view: &View) -> Beliefs {
 /// The machines that must be connected: those that run and that machine 0 regards as members. Machine 0 is never
 /// revoked.
 pub(super) fn required(world: &World) -> Vec<usize> {
-    let Some(view) = world.view(0) else { return vec![] };
-    let state = |node: &NodeId| view.peers.iter().find(|peer| peer.node == *node).map(|peer| peer.state);
+    let Some(view) = world.view(0) else {
+        return vec![];
+    };
+    let state = |node: &NodeId| {
+        view.peers
+            .iter()
+            .find(|peer| peer.node == *node)
+            .map(|peer| peer.state)
+    };
     let is_out = |node: &NodeId| state(node) == Some(PeerState::Revoked);
     let counts = |machine: &Machine| match state(&machine.id()) {
-        _ if !machine.is_up() || is_out(&machine.id()) || knows_only(world, machine, is_out) => false,
+        _ if !machine.is_up() || is_out(&machine.id()) || knows_only(world, machine, is_out) => {
+            false
+        }
         Some(_) => true,
         // Machine 0 never learns of machines that were enrolled by a revoked admin that did not know of its revocation
         // yet, or that were revoked before they contacted any other node.
         None => {
-            !machine.signer().is_some_and(|admin| is_out(&admin)) && !is_revoked_somewhere(world, machine)
+            !machine.signer().is_some_and(|admin| is_out(&admin))
+                && !is_revoked_somewhere(world, machine)
         }
     };
-    (0..world.machines().len()).filter(|number| *number == 0 || counts(&world.machines()[*number])).collect()
+    (0..world.machines().len())
+        .filter(|number| *number == 0 || counts(&world.machines()[*number]))
+        .collect()
 }
 
 /// Whether `condition` is true for all peers that a machine knows. If it has only met a node that was revoked
 /// afterwards, it is isolated until nodes can find each other in another way.
 fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> bool) -> bool {
     let view = machine.node().map(|node| node.status().view(world.now()));
-    view.is_some_and(|view| !view.peers.is_empty() && view.peers.iter().all(|peer| condition(&peer.node)))
+    view.is_some_and(|view| {
+        !view.peers.is_empty() && view.peers.iter().all(|peer| condition(&peer.node))
+    })
 }
 
 fn is_revoked_somewhere(world: &World, machine: &Machine) -> bool {
     let id = machine.id();
     let mut views = (0..world.machines().len()).filter_map(|number| world.view(number));
-    views.any(|view| view.peers.iter().any(|peer| peer.node == id && peer.state == PeerState::Revoked))
+    views.any(|view| {
+        view.peers
+            .iter()
+            .any(|peer| peer.node == id && peer.state == PeerState::Revoked)
+    })
 }
 
 /// Whether all required machines are connected and agree.
@@ -58,13 +82,25 @@ pub fn is_together(world: &World) -> bool {
 /// Why the machines are not connected or do not agree; `None` if they are and do.
 #[must_use]
 pub fn apart(world: &World) -> Option<String> {
-    let views: BTreeMap<usize, View> =
-        required(world).into_iter().filter_map(|machine| Some((machine, world.view(machine)?))).collect();
-    let Some(founder) = views.get(&0) else { return Some("machine 0 is down".to_owned()) };
+    let views: BTreeMap<usize, View> = required(world)
+        .into_iter()
+        .filter_map(|machine| Some((machine, world.view(machine)?)))
+        .collect();
+    let Some(founder) = views.get(&0) else {
+        return Some("machine 0 is down".to_owned());
+    };
     // If a joiner never received its answer or left immediately, only its issuer regards it as a member.
-    let is_up = |node: &NodeId| world.machine_of(node).is_some_and(|machine| world.is_up(machine));
-    let beliefs =
-        |view: &View| -> Beliefs { beliefs(view).into_iter().filter(|(node, _)| is_up(node)).collect() };
+    let is_up = |node: &NodeId| {
+        world
+            .machine_of(node)
+            .is_some_and(|machine| world.is_up(machine))
+    };
+    let beliefs = |view: &View| -> Beliefs {
+        beliefs(view)
+            .into_iter()
+            .filter(|(node, _)| is_up(node))
+            .collect()
+    };
     let truth = beliefs(founder);
     for (machine, view) in &views {
         let mine = beliefs(view);
@@ -72,11 +108,19 @@ pub fn apart(world: &World) -> Option<String> {
             let differs = |node: &&NodeId| mine.get(*node) != truth.get(*node);
             let node = mine.keys().chain(truth.keys()).find(differs);
             let of = |beliefs: &Beliefs| node.and_then(|node| beliefs.get(node)).cloned();
-            return Some(format!("machine {machine} believes {:?}, 0 {:?}", of(&mine), of(&truth)));
+            return Some(format!(
+                "machine {machine} believes {:?}, 0 {:?}",
+                of(&mine),
+                of(&truth)
+            ));
         }
         for other in views.keys().filter(|other| *other != machine) {
             let id = world.machines()[*other].id();
-            let state = view.peers.iter().find(|peer| peer.node == id).map(|peer| peer.state);
+            let state = view
+                .peers
+                .iter()
+                .find(|peer| peer.node == id)
+                .map(|peer| peer.state);
             if state != Some(PeerState::Connected) {
                 return Some(format!("machine {other} is {state:?} at {machine}"));
             }
@@ -98,35 +142,59 @@ fn find_overused_invite(world: &World, members: &Beliefs) -> Option<String> {
 }
 
 /// Finds a revoked machine that is still connected to a member.
-fn find_connected_revoked(world: &World, mut members: impl Iterator<Item = usize>) -> Option<String> {
+fn find_connected_revoked(
+    world: &World,
+    mut members: impl Iterator<Item = usize>,
+) -> Option<String> {
     let founder = world.view(0)?;
-    let revoked = founder.peers.iter().filter(|peer| peer.state == PeerState::Revoked);
-    let revoked: BTreeSet<usize> = revoked.filter_map(|peer| world.machine_of(&peer.node)).collect();
+    let revoked = founder
+        .peers
+        .iter()
+        .filter(|peer| peer.state == PeerState::Revoked);
+    let revoked: BTreeSet<usize> = revoked
+        .filter_map(|peer| world.machine_of(&peer.node))
+        .collect();
     members.find_map(|member| {
         let id = world.machines()[member].id();
         let connected = |outcast: &&usize| {
-            let peers = world.view(**outcast).map(|view| view.peers).unwrap_or_default();
-            peers.iter().any(|peer| peer.node == id && peer.state == PeerState::Connected)
+            let peers = world
+                .view(**outcast)
+                .map(|view| view.peers)
+                .unwrap_or_default();
+            peers
+                .iter()
+                .any(|peer| peer.node == id && peer.state == PeerState::Connected)
         };
         let outcast = revoked.iter().find(connected)?;
-        Some(format!("machine {outcast}, which is revoked, is connected to {member}"))
+        Some(format!(
+            "machine {outcast}, which is revoked, is connected to {member}"
+        ))
     })
 }
 
 /// Finds a member whose network secret differs from the founder's, or a revoked machine that has the same secret.
 fn find_epoch_mismatch(world: &World, views: &BTreeMap<usize, View>) -> Option<String> {
     let founder = world.view(0)?;
-    let behind = views.iter().find(|(_, view)| view.commitment != founder.commitment);
-    let revoked = founder.peers.iter().filter(|peer| peer.state == PeerState::Revoked);
+    let behind = views
+        .iter()
+        .find(|(_, view)| view.commitment != founder.commitment);
+    let revoked = founder
+        .peers
+        .iter()
+        .filter(|peer| peer.state == PeerState::Revoked);
     let mut revoked = revoked.filter_map(|peer| world.machine_of(&peer.node));
     let of = |machine: usize| world.view(machine).map(|view| view.commitment);
     let in_the_know = revoked.find(|machine| of(*machine) == Some(founder.commitment));
     behind
         .map(|(machine, view)| {
-            format!("machine {machine} is in epoch {}, 0 in {}", view.epoch, founder.epoch)
+            format!(
+                "machine {machine} is in epoch {}, 0 in {}",
+                view.epoch, founder.epoch
+            )
         })
         .or_else(|| {
-            in_the_know.map(|machine| format!("machine {machine}, which is revoked, has the secret of 0"))
+            in_the_know
+                .map(|machine| format!("machine {machine}, which is revoked, has the secret of 0"))
         })
 }
 

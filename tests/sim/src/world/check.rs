@@ -22,20 +22,27 @@ impl World {
             self.violate(format!("machine {machine} sends {what} in the clear"));
         }
         if bytes.is_empty() || bytes.len() > DATAGRAM_LENGTH_MAX {
-            self.violate(format!("machine {machine} sends a datagram of {} bytes", bytes.len()));
+            self.violate(format!(
+                "machine {machine} sends a datagram of {} bytes",
+                bytes.len()
+            ));
         }
     }
 
     /// Checks the externally visible state of a Node whenever it waits.
     pub(super) fn check_machine(&mut self, machine: usize) {
-        let MachineState::Up(up) = &self.machines[machine].state else { return };
+        let MachineState::Up(up) = &self.machines[machine].state else {
+            return;
+        };
         let staged = up.staged;
         let session_slots = up.tables.session_slots();
         if staged > STAGED_PACKETS_TOTAL_MAX {
             self.violate(format!("machine {machine} keeps {staged} packets"));
         }
         if session_slots > self.machines.len() * PLACES_PER_PEER_MAX {
-            self.violate(format!("machine {machine} has {session_slots} places for sessions"));
+            self.violate(format!(
+                "machine {machine} has {session_slots} places for sessions"
+            ));
         }
     }
 
@@ -53,7 +60,9 @@ impl World {
         let was_used = enrolled.iter().any(is_second);
         enrolled.push(chain.clone());
         if was_used {
-            self.violate(format!("machine {machine} was enrolled by an invite that was used"));
+            self.violate(format!(
+                "machine {machine} was enrolled by an invite that was used"
+            ));
         }
     }
 
@@ -64,7 +73,8 @@ impl World {
             self.violate(format!("machine {machine} gets a packet that nobody sent"));
             return;
         };
-        self.trace.note(self.at, machine, "is given packet", &number.to_be_bytes());
+        self.trace
+            .note(self.at, machine, "is given packet", &number.to_be_bytes());
         let at = self.at;
         let sent = self.ledger.packet_mut(number);
         let from = sent.from;
@@ -76,17 +86,30 @@ impl World {
             self.violate(format!("packet {number} came twice to machine {machine}"));
         }
         if !is_whole {
-            self.violate(format!("packet {number} was altered on its way to machine {machine}"));
+            self.violate(format!(
+                "packet {number} was altered on its way to machine {machine}"
+            ));
         }
         let sender = self.machines[from].id();
-        let Some(view) = self.view(machine) else { return };
+        let Some(view) = self.view(machine) else {
+            return;
+        };
         // The owner of an address may just have changed, but no machine accepts packets for an address that is not its
         // own.
-        if ![IpAddr::V4(view.own.ipv4.addr()), IpAddr::V6(view.own.ipv6())].contains(&destination) {
-            self.violate(format!("packet {number} for {destination} came to machine {machine}"));
+        if ![
+            IpAddr::V4(view.own.ipv4.addr()),
+            IpAddr::V6(view.own.ipv6()),
+        ]
+        .contains(&destination)
+        {
+            self.violate(format!(
+                "packet {number} for {destination} came to machine {machine}"
+            ));
         }
         let Some(peer) = view.peers.iter().find(|peer| peer.node == sender) else {
-            self.violate(format!("packet {number} comes from machine {from}, which {machine} does not know"));
+            self.violate(format!(
+                "packet {number} comes from machine {from}, which {machine} does not know"
+            ));
             return;
         };
         let owns = peer.addresses.contains(&source);
@@ -114,12 +137,22 @@ impl World {
         // First do everything that is due for other reasons.
         self.drive(machine);
         let before = self.picture(machine);
-        let delivered = self.ledger.packets().iter().filter(|sent| sent.arrived.is_some()).count();
+        let delivered = self
+            .ledger
+            .packets()
+            .iter()
+            .filter(|sent| sent.arrived.is_some())
+            .count();
         let activity = self.machines[machine].activity;
         self.inbound(machine, remote, bytes.clone());
         self.drive(machine);
         let after = self.picture(machine);
-        let delivered_after = self.ledger.packets().iter().filter(|sent| sent.arrived.is_some()).count();
+        let delivered_after = self
+            .ledger
+            .packets()
+            .iter()
+            .filter(|sent| sent.arrived.is_some())
+            .count();
         let kind = bytes.first().copied().unwrap_or(0);
         if let (Some((before, drops_before)), Some((after, drops_after))) = (&before, &after) {
             if before != after {
@@ -134,15 +167,23 @@ impl World {
             }
         }
         if activity != self.machines[machine].activity || delivered != delivered_after {
-            self.violate(format!("machine {machine} does something on a damaged datagram ({kind:02x})"));
+            self.violate(format!(
+                "machine {machine} does something on a damaged datagram ({kind:02x})"
+            ));
         }
     }
 
     /// The complete visible state of a Node, and the sum of its drop counters.
     fn picture(&self, machine: usize) -> Option<(String, u64)> {
-        let MachineState::Up(up) = &self.machines[machine].state else { return None };
+        let MachineState::Up(up) = &self.machines[machine].state else {
+            return None;
+        };
         let wake = self.machines[machine].wake.map(|at| at - self.start);
-        let seen = format!("{:?} {:p} {wake:?}", up.node.status().view(self.now()), up.tables);
+        let seen = format!(
+            "{:?} {:p} {wake:?}",
+            up.node.status().view(self.now()),
+            up.tables
+        );
         Some((seen, up.drops.counted().map(|(_, count)| count).sum()))
     }
 }

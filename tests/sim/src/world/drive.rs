@@ -18,7 +18,13 @@ const POLLS_MAX: usize = 5_000;
 
 impl World {
     /// Delivers a datagram to a machine.
-    pub(super) fn arrive(&mut self, machine: usize, remote: Remote, bytes: Vec<u8>, is_damaged: bool) {
+    pub(super) fn arrive(
+        &mut self,
+        machine: usize,
+        remote: Remote,
+        bytes: Vec<u8>,
+        is_damaged: bool,
+    ) {
         if is_damaged {
             self.arrive_damaged(machine, remote, bytes);
         } else {
@@ -77,7 +83,9 @@ impl World {
     /// Sends a packet from the TUN, or one that the Node has released.
     pub(super) fn outbound(&mut self, machine: usize, packet: Vec<u8>) {
         let now = self.now();
-        let Some(up) = self.machines[machine].up() else { return };
+        let Some(up) = self.machines[machine].up() else {
+            return;
+        };
         let mut bytes = packet.clone();
         let tables = up.tables.clone();
         let outcome = fastpath::outbound(
@@ -88,10 +96,14 @@ impl World {
             &mut self.batches,
             &mut |_| {},
         );
-        let Some(up) = self.machines[machine].up() else { return };
+        let Some(up) = self.machines[machine].up() else {
+            return;
+        };
         match outcome {
             Outbound::Sealed | Outbound::Split(_) => {
-                self.batches.take_queued().for_each(|packet| up.shaper.handle_packet(&tables, packet, now));
+                self.batches
+                    .take_queued()
+                    .for_each(|packet| up.shaper.handle_packet(&tables, packet, now));
                 for (remote, bytes) in self.batches.take() {
                     self.transmit(machine, remote, None, bytes);
                 }
@@ -112,7 +124,12 @@ impl World {
 
     pub(super) fn refuse(&mut self, machine: usize, packet: &[u8], why: &str) {
         let number = self.ledger.number(packet);
-        self.trace.note(self.at, machine, why, &number.unwrap_or(usize::MAX).to_be_bytes());
+        self.trace.note(
+            self.at,
+            machine,
+            why,
+            &number.unwrap_or(usize::MAX).to_be_bytes(),
+        );
         if let Some(number) = number {
             self.ledger.packet_mut(number).refused = true;
         }
@@ -130,64 +147,104 @@ impl World {
                 return;
             }
         }
-        self.violate(format!("machine {machine} is busy: {POLLS_MAX} outputs and no Wait"));
+        self.violate(format!(
+            "machine {machine} is busy: {POLLS_MAX} outputs and no Wait"
+        ));
     }
 
     fn drive_node(&mut self, machine: usize) -> bool {
         let now = self.now();
-        let Some(up) = self.machines[machine].up() else { return false };
+        let Some(up) = self.machines[machine].up() else {
+            return false;
+        };
         match up.node.poll_output(now) {
             Output::Transmit { remote, bytes, ttl } => self.transmit(machine, remote, ttl, bytes),
-            Output::TransmitWhole { bytes, node, token, .. } if bytes.len() > DATAGRAM_MAX => {
+            Output::TransmitWhole {
+                bytes, node, token, ..
+            } if bytes.len() > DATAGRAM_MAX => {
                 up.node.peering_mut().handle_refused(node, token, now);
             }
-            Output::TransmitWhole { remote, bytes, .. } => self.transmit(machine, remote, None, bytes),
+            Output::TransmitWhole { remote, bytes, .. } => {
+                self.transmit(machine, remote, None, bytes)
+            }
             Output::InterfaceMtu(_) | Output::Guests(_) | Output::AppRecords(_) => {}
             Output::OpenSockets { first, count } => self.open_sockets(machine, first, count),
             Output::CloseSockets { first, count } => self.close_sockets(machine, first, count),
             // Simulated machines have no TCP streams.
             Output::Dial(address) => self.violate(format!("machine {machine} dials {address}")),
-            Output::CloseStream(number) => self.violate(format!("machine {machine} has a stream {number}")),
-            Output::Broadcast { .. } => self.violate(format!("machine {machine} broadcasts unasked")),
+            Output::CloseStream(number) => {
+                self.violate(format!("machine {machine} has a stream {number}"))
+            }
+            Output::Broadcast { .. } => {
+                self.violate(format!("machine {machine} broadcasts unasked"))
+            }
             // Simulated machines have neither LAN beacons nor a DHT.
             Output::Beacon(_) | Output::Dht(_) => {}
             Output::Publish(tables) => up.tables = tables,
             Output::Release(packets) => {
                 up.staged = up.staged.saturating_sub(packets.len());
-                packets.into_iter().for_each(|packet| self.outbound(machine, packet));
+                packets
+                    .into_iter()
+                    .for_each(|packet| self.outbound(machine, packet));
             }
             Output::Unreachable { packet, reason } => {
                 up.staged = up.staged.saturating_sub(1);
                 self.refuse(machine, &packet, &format!("{reason:?}"));
             }
-            Output::Persist { file, bytes, ticket } => {
+            Output::Persist {
+                file,
+                bytes,
+                ticket,
+            } => {
                 if file == StateFile::Network {
                     self.keep_secret(machine, &bytes);
                 }
-                self.write(machine, Write { file, bytes: bytes.to_vec(), ticket });
+                self.write(
+                    machine,
+                    Write {
+                        file,
+                        bytes: bytes.to_vec(),
+                        ticket,
+                    },
+                );
             }
             Output::PingDone { outcome, .. } => {
                 let (answered, not) = &mut self.machines[machine].pings;
                 *if outcome.is_some() { answered } else { not } += 1;
             }
             Output::Routes(routes) => {
-                let text = format!("takes {} routes, serves {}", routes.taken.len(), routes.served.len());
+                let text = format!(
+                    "takes {} routes, serves {}",
+                    routes.taken.len(),
+                    routes.served.len()
+                );
                 self.trace.note(self.at, machine, &text, &[]);
             }
             Output::Addresses(_) => self.trace.note(self.at, machine, "has new addresses", &[]),
             Output::Zone(zone) => {
                 let text = format!("sees {} services", zone.services.len());
-                self.trace.note(self.at, machine, &text, &zone.serial.to_be_bytes());
+                self.trace
+                    .note(self.at, machine, &text, &zone.serial.to_be_bytes());
             }
             Output::Found { name, zone } => {
-                self.trace.note(self.at, machine, &format!("is told of {name}"), &[u8::from(zone.is_some())]);
+                self.trace.note(
+                    self.at,
+                    machine,
+                    &format!("is told of {name}"),
+                    &[u8::from(zone.is_some())],
+                );
                 self.machines[machine].found.insert(name, zone);
             }
-            Output::Event(event) => self.trace.note(self.at, machine, &format!("{event:?}"), &[]),
-            Output::Wait(..) if up.shaper.deadline().is_some_and(|at| at <= now) => self.run_shaper(machine),
+            Output::Event(event) => self
+                .trace
+                .note(self.at, machine, &format!("{event:?}"), &[]),
+            Output::Wait(..) if up.shaper.deadline().is_some_and(|at| at <= now) => {
+                self.run_shaper(machine)
+            }
             Output::Wait(deadline, reason) => {
                 let deadline = up.shaper.deadline().map_or(deadline, |at| at.min(deadline));
-                self.trace.note(self.at, machine, &format!("waits for {reason:?}"), &[]);
+                self.trace
+                    .note(self.at, machine, &format!("waits for {reason:?}"), &[]);
                 self.deadline(machine, deadline);
                 self.check_machine(machine);
                 return false;
@@ -198,16 +255,34 @@ impl World {
 
     fn run_shaper(&mut self, machine: usize) {
         let now = self.now();
-        let Some(up) = self.machines[machine].up() else { return };
+        let Some(up) = self.machines[machine].up() else {
+            return;
+        };
         let mut deliveries = Deliveries::default();
         let mut datagrams = vec![];
         let mut send = |batch: &SegmentBatch| {
-            datagrams.extend(batch.datagrams().map(|datagram| (batch.remote(), datagram.to_vec())));
+            datagrams.extend(
+                batch
+                    .datagrams()
+                    .map(|datagram| (batch.remote(), datagram.to_vec())),
+            );
         };
-        up.shaper.run(&up.tables, &mut deliveries, &mut self.batches, &mut send, &|_| false, now);
+        up.shaper.run(
+            &up.tables,
+            &mut deliveries,
+            &mut self.batches,
+            &mut send,
+            &|_| false,
+            now,
+        );
         self.batches.flush(&mut send);
-        deliveries.notices.into_iter().for_each(|(input, from)| up.node.handle_slow(input, from, now));
-        datagrams.into_iter().for_each(|(remote, bytes)| self.transmit(machine, remote, None, bytes));
+        deliveries
+            .notices
+            .into_iter()
+            .for_each(|(input, from)| up.node.handle_slow(input, from, now));
+        datagrams
+            .into_iter()
+            .for_each(|(remote, bytes)| self.transmit(machine, remote, None, bytes));
         deliveries
             .packets
             .into_iter()
@@ -217,23 +292,31 @@ impl World {
     /// Adds new network secrets to those that must not appear on the wire.
     fn keep_secret(&mut self, machine: usize, bytes: &[u8]) {
         if let Ok(network) = Network::decode(bytes, &self.machines[machine].identity) {
-            network.secrets.all().for_each(|secret| self.secrets.add("a network secret", secret.bytes()));
+            network
+                .secrets
+                .all()
+                .for_each(|secret| self.secrets.add("a network secret", secret.bytes()));
         }
     }
 
     fn drive_joiner(&mut self, machine: usize) -> bool {
         let now = self.now();
-        let MachineState::Joining(joining) = &mut self.machines[machine].state else { return false };
+        let MachineState::Joining(joining) = &mut self.machines[machine].state else {
+            return false;
+        };
         let invite = joining.invite.id;
         match joining.joiner.poll_output(now) {
-            JoinOutput::Transmit { remote, bytes, .. } => self.transmit(machine, remote, None, bytes),
+            JoinOutput::Transmit { remote, bytes, .. } => {
+                self.transmit(machine, remote, None, bytes)
+            }
             JoinOutput::Group(_) | JoinOutput::Dht(_) | JoinOutput::Ping { .. } => {}
             JoinOutput::Wait(deadline) => {
                 self.deadline(machine, deadline);
                 return false;
             }
             JoinOutput::Failed(error) => {
-                self.trace.note(self.at, machine, &format!("cannot join: {error:?}"), &[]);
+                self.trace
+                    .note(self.at, machine, &format!("cannot join: {error:?}"), &[]);
                 let failed = &mut self.machines[machine];
                 failed.joined = Some(Err(error));
                 failed.state = MachineState::Off;
@@ -265,7 +348,13 @@ impl World {
             None if !others_wait => self.finish_write(machine),
             slowness => {
                 let after = slowness.unwrap_or(Duration::from_millis(1));
-                self.plan(after, ScheduledEvent::Written { machine, incarnation });
+                self.plan(
+                    after,
+                    ScheduledEvent::Written {
+                        machine,
+                        incarnation,
+                    },
+                );
             }
         }
     }
@@ -274,10 +363,21 @@ impl World {
     pub(super) fn finish_write(&mut self, machine: usize) {
         let now = self.now();
         let writer = &mut self.machines[machine];
-        let Some(write) = writer.disk.pending.pop_front() else { return };
+        let Some(write) = writer.disk.pending.pop_front() else {
+            return;
+        };
         let went_well = !self.random.per_mille(writer.disk.failure);
-        let what = if went_well { "writes " } else { "cannot write " };
-        self.trace.note(self.at, machine, &format!("{what}{}", write.file.name()), &write.bytes);
+        let what = if went_well {
+            "writes "
+        } else {
+            "cannot write "
+        };
+        self.trace.note(
+            self.at,
+            machine,
+            &format!("{what}{}", write.file.name()),
+            &write.bytes,
+        );
         writer.disk.went_well.insert(write.file, went_well);
         if went_well {
             writer.disk.files.insert(write.file, write.bytes);
@@ -296,6 +396,11 @@ impl World {
             self.finish_write(machine);
             self.drive(machine);
         }
-        self.machines[machine].disk.went_well.get(&file).copied().unwrap_or(true)
+        self.machines[machine]
+            .disk
+            .went_well
+            .get(&file)
+            .copied()
+            .unwrap_or(true)
     }
 }

@@ -25,7 +25,10 @@ impl World {
     /// Builds homes with the given numbers of machines, which are off. All homes behind a NAT use the same prefix
     /// 192.168.1.0/24.
     pub fn homes(&mut self, homes: &[(Kind, usize)]) -> Vec<Home> {
-        homes.iter().map(|(kind, machines)| self.add_home(*kind, (*kind).into(), *machines)).collect()
+        homes
+            .iter()
+            .map(|(kind, machines)| self.add_home(*kind, (*kind).into(), *machines))
+            .collect()
     }
 
     /// Builds a home on the internet, with a router of the given behaviour.
@@ -39,13 +42,24 @@ impl World {
             let wan = self.new_public_address();
             self.add_router(behaviour, Realm::INTERNET, wan)
         };
-        let machines = (0..machines).map(|host| self.add_host(realm, host)).collect();
-        Home { kind, realm, machines }
+        let machines = (0..machines)
+            .map(|host| self.add_host(realm, host))
+            .collect();
+        Home {
+            kind,
+            realm,
+            machines,
+        }
     }
 
     /// Adds a router with the outer address `wan` to a segment, and returns the segment behind it. Two routers in a row
     /// make a double NAT.
-    pub fn add_router(&mut self, behaviour: impl Into<Behaviour>, outer: Realm, wan: IpAddr) -> Realm {
+    pub fn add_router(
+        &mut self,
+        behaviour: impl Into<Behaviour>,
+        outer: Realm,
+        wan: IpAddr,
+    ) -> Realm {
         let nat = Nat::new(behaviour, wan, self.random.u64());
         self.underlay.add_router(nat, outer)
     }
@@ -57,22 +71,32 @@ impl World {
 
     /// Adds a machine to a home. It is off.
     fn add_host(&mut self, realm: Realm, host: usize) -> usize {
-        let translates = self.underlay.nat(realm).is_some_and(|nat| nat.wan().is_some());
+        let translates = self
+            .underlay
+            .nat(realm)
+            .is_some_and(|nat| nat.wan().is_some());
         let ip = if translates {
             let host = u8::try_from(FIRST_HOST + host).expect("a home has at most 245 machines");
             IpAddr::from([192, 168, 1, host])
         } else {
             self.public_address_in(realm)
         };
-        let name = format!("m{}", self.machines.len()).parse().expect("the name is a valid label");
+        let name = format!("m{}", self.machines.len())
+            .parse()
+            .expect("the name is a valid label");
         self.add_machine_in(realm, name, vec![SocketAddr::new(ip, PORT)])
     }
 
     /// An address for another machine behind a firewall: the one after its last neighbour's, in the same /24.
     fn public_address_in(&mut self, realm: Realm) -> IpAddr {
-        let mut neighbours =
-            self.machines.iter().filter(|machine| machine.realm == realm && realm != Realm::INTERNET);
-        match neighbours.next_back().map(|machine| machine.addresses[0].ip()) {
+        let mut neighbours = self
+            .machines
+            .iter()
+            .filter(|machine| machine.realm == realm && realm != Realm::INTERNET);
+        match neighbours
+            .next_back()
+            .map(|machine| machine.addresses[0].ip())
+        {
             Some(IpAddr::V4(ip)) => IpAddr::V4((u32::from(ip) + 1).into()),
             Some(IpAddr::V6(_)) | None => self.new_public_address(),
         }
@@ -84,6 +108,11 @@ impl World {
     pub fn new_public_address(&mut self) -> IpAddr {
         self.public_addresses += 1;
         let [round, subnet] = (self.public_addresses / 2).to_be_bytes();
-        IpAddr::from([198, 18 + (self.public_addresses % 2) as u8, subnet, 1 + 32 * round])
+        IpAddr::from([
+            198,
+            18 + (self.public_addresses % 2) as u8,
+            subnet,
+            1 + 32 * round,
+        ])
     }
 }

@@ -40,7 +40,11 @@ pub fn any_member() -> InviteRequest {
 }
 
 fn family_of(address: IpAddr) -> Family {
-    if address.is_ipv4() { Family::V4 } else { Family::V6 }
+    if address.is_ipv4() {
+        Family::V4
+    } else {
+        Family::V6
+    }
 }
 
 impl World {
@@ -50,13 +54,21 @@ impl World {
     }
 
     /// Adds a machine to a network segment and returns its number. It is off.
-    pub fn add_machine_in(&mut self, realm: Realm, name: Name, addresses: Vec<SocketAddr>) -> usize {
+    pub fn add_machine_in(
+        &mut self,
+        realm: Realm,
+        name: Name,
+        addresses: Vec<SocketAddr>,
+    ) -> usize {
         let identity = Identity::generate(self.random.bytes());
-        self.secrets.add("a node's signing key", &identity.signing.to_bytes());
-        self.secrets.add("a node's Noise key", &identity.noise.to_bytes());
+        self.secrets
+            .add("a node's signing key", &identity.signing.to_bytes());
+        self.secrets
+            .add("a node's Noise key", &identity.noise.to_bytes());
         let canary = self.ledger.canary();
         self.secrets.add("an inner packet", &canary);
-        self.machines.push(Machine::new(name, identity, realm, addresses));
+        self.machines
+            .push(Machine::new(name, identity, realm, addresses));
         self.machines.len() - 1
     }
 
@@ -74,14 +86,26 @@ impl World {
     }
 
     fn found_network(&mut self, machine: usize, range: &str, is_open: bool) {
-        let found = if is_open { overlay::found_open } else { overlay::found };
+        let found = if is_open {
+            overlay::found_open
+        } else {
+            overlay::found
+        };
         let unix_s = self.unix_s(machine);
         let seed = self.random.bytes();
         let founder = &mut self.machines[machine];
         let home = "home".parse().expect("the name is a valid label");
         let range = range.parse().expect("the literal is an IPv4 range");
-        let network = found(home, founder.name.clone(), range, &founder.identity, unix_s, seed);
-        self.secrets.add("the network secret", network.secrets.current().bytes());
+        let network = found(
+            home,
+            founder.name.clone(),
+            range,
+            &founder.identity,
+            unix_s,
+            seed,
+        );
+        self.secrets
+            .add("the network secret", network.secrets.current().bytes());
         if let Some(root) = &network.root {
             self.secrets.add("the root key", &root.to_bytes());
         }
@@ -107,19 +131,34 @@ impl World {
         let candidates = started.candidates();
         let mut node = Node::new(started.params(seed, unix_s), now);
         node.peering_mut().handle_candidates(candidates, now);
-        node.peering_mut()
-            .handle_shaping(overlay::ShapingParams { is_enabled: self.shapes, uplinks: vec![] });
+        node.peering_mut().handle_shaping(overlay::ShapingParams {
+            is_enabled: self.shapes,
+            uplinks: vec![],
+        });
         let tables = node.snapshot();
         let drops = node.drops();
-        let shaper = overlay::fastpath::Shaper::several(1, &drops, now).next().expect("there is one");
-        started.state = MachineState::Up(Box::new(Up { node, tables, drops, shaper, staged: 0 }));
+        let shaper = overlay::fastpath::Shaper::several(1, &drops, now)
+            .next()
+            .expect("there is one");
+        started.state = MachineState::Up(Box::new(Up {
+            node,
+            tables,
+            drops,
+            shaper,
+            staged: 0,
+        }));
         self.trace.note(self.at, machine, "starts", &[]);
         self.drive(machine);
     }
 
     /// Makes a machine's wall clock wrong by this many seconds.
     pub fn set_clock(&mut self, machine: usize, ahead_s: i64) {
-        self.trace.note(self.at, machine, &format!("has a clock that is {ahead_s} s ahead"), &[]);
+        self.trace.note(
+            self.at,
+            machine,
+            &format!("has a clock that is {ahead_s} s ahead"),
+            &[],
+        );
         self.machines[machine].clock_ahead_s = ahead_s;
         let unix_s = self.unix_s(machine);
         let now = self.now();
@@ -153,7 +192,8 @@ impl World {
 
     /// Changes the underlay addresses of a machine. If its daemon does not notice, a NAT has assigned another port.
     pub fn roam(&mut self, machine: usize, addresses: Vec<SocketAddr>, notices: bool) {
-        self.trace.note(self.at, machine, &format!("roams to {addresses:?}"), &[]);
+        self.trace
+            .note(self.at, machine, &format!("roams to {addresses:?}"), &[]);
         let now = self.now();
         let roamed = &mut self.machines[machine];
         roamed.addresses = addresses;
@@ -181,7 +221,10 @@ impl World {
     ) -> Option<Result<T, CommandError>> {
         let now = self.now();
         let result = command(&mut self.machines[machine].up()?.node, now);
-        let what = result.as_ref().err().map_or("obeys".to_owned(), |error| format!("says: {error}"));
+        let what = result
+            .as_ref()
+            .err()
+            .map_or("obeys".to_owned(), |error| format!("says: {error}"));
         self.trace.note(self.at, machine, &what, &[]);
         self.drive(machine);
         Some(result)
@@ -190,7 +233,9 @@ impl World {
     /// Creates an invite and saves it before returning it. Returns `None` if the machine is not an admin or cannot
     /// write.
     pub fn invite(&mut self, machine: usize, request: &InviteRequest) -> Option<Invite> {
-        let invite = self.command(machine, |node, now| node.invite(request, now))?.ok()?;
+        let invite = self
+            .command(machine, |node, now| node.invite(request, now))?
+            .ok()?;
         if !self.flush(machine, StateFile::Invites) {
             self.machines[machine].up()?.node.forget_invite(&invite.id);
             self.drive(machine);
@@ -211,7 +256,10 @@ impl World {
         joiner.incarnation += 1;
         joiner.wake = None;
         joiner.joined = None;
-        joiner.state = MachineState::Joining(Box::new(Joining { joiner: state, invite: invite.clone() }));
+        joiner.state = MachineState::Joining(Box::new(Joining {
+            joiner: state,
+            invite: invite.clone(),
+        }));
         self.trace.note(self.at, machine, "wants to join", &[]);
         self.drive(machine);
     }
@@ -219,7 +267,9 @@ impl World {
     /// The status of a machine's Node; `None` if it does not run.
     #[must_use]
     pub fn view(&self, machine: usize) -> Option<View> {
-        self.machines[machine].node().map(|node| node.status().view(self.now()))
+        self.machines[machine]
+            .node()
+            .map(|node| node.status().view(self.now()))
     }
 
     /// A machine's mesh address.
@@ -242,7 +292,13 @@ impl World {
         self.send_packet(from, to, family, true)
     }
 
-    fn send_packet(&mut self, from: usize, to: usize, family: Family, is_tcp: bool) -> Option<usize> {
+    fn send_packet(
+        &mut self,
+        from: usize,
+        to: usize,
+        family: Family,
+        is_tcp: bool,
+    ) -> Option<usize> {
         let source = self.mesh_address(from, family)?;
         let destination = self.mesh_address(to, family)?;
         let number = self.enter(from, to, source, destination, false, is_tcp);
@@ -265,7 +321,13 @@ impl World {
         self.lie(from, to, source, destination)
     }
 
-    fn lie(&mut self, from: usize, to: usize, source: IpAddr, destination: IpAddr) -> Option<usize> {
+    fn lie(
+        &mut self,
+        from: usize,
+        to: usize,
+        source: IpAddr,
+        destination: IpAddr,
+    ) -> Option<usize> {
         let receiver = self.mesh_address(to, family_of(destination))?;
         let number = self.enter(from, to, source, destination, true, false);
         let packet = self.ledger.packet(number).bytes.clone();
@@ -308,7 +370,8 @@ impl World {
 
     /// Delivers a datagram from an unknown address to a machine.
     pub fn inject(&mut self, machine: usize, from: SocketAddr, bytes: Vec<u8>) {
-        self.trace.note(self.at, machine, "gets a stranger's", &bytes);
+        self.trace
+            .note(self.at, machine, "gets a stranger's", &bytes);
         self.arrive(machine, Remote::udp(from), bytes, false);
     }
 
@@ -324,6 +387,8 @@ impl World {
     /// The machine that runs a node.
     #[must_use]
     pub fn machine_of(&self, node: &NodeId) -> Option<usize> {
-        self.machines.iter().position(|machine| machine.id() == *node)
+        self.machines
+            .iter()
+            .position(|machine| machine.id() == *node)
     }
 }

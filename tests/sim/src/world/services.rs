@@ -18,8 +18,13 @@ impl World {
         published: PublishedService,
     ) -> Option<Result<(), PublishError>> {
         let now = self.now();
-        let result = self.machines[machine].up()?.node.naming_mut().publish(published, now);
-        self.trace.note(self.at, machine, &format!("publishes: {result:?}"), &[]);
+        let result = self.machines[machine]
+            .up()?
+            .node
+            .naming_mut()
+            .publish(published, now);
+        self.trace
+            .note(self.at, machine, &format!("publishes: {result:?}"), &[]);
         self.drive(machine);
         Some(result)
     }
@@ -32,8 +37,13 @@ impl World {
         version: Option<&Version>,
     ) -> Option<Result<(), PublishError>> {
         let now = self.now();
-        let result = self.machines[machine].up()?.node.naming_mut().unpublish(name, version, now);
-        self.trace.note(self.at, machine, &format!("withdraws: {result:?}"), &[]);
+        let result = self.machines[machine]
+            .up()?
+            .node
+            .naming_mut()
+            .unpublish(name, version, now);
+        self.trace
+            .note(self.at, machine, &format!("withdraws: {result:?}"), &[]);
         self.drive(machine);
         Some(result)
     }
@@ -42,22 +52,46 @@ impl World {
     /// claim on its disk, as if it had held the name for a long time.
     pub fn squat(&mut self, machine: usize, published: PublishedService) {
         self.kill(machine);
-        self.trace.note(self.at, machine, &format!("squats on {}", published.name), &[]);
+        self.trace.note(
+            self.at,
+            machine,
+            &format!("squats on {}", published.name),
+            &[],
+        );
         let written_s = self.unix_s(machine);
         let evil = &mut self.machines[machine];
         let node = evil.identity.node();
         let files = &mut evil.disk.files;
         let sharing = published.sharing.clone();
-        let claim = Content::Claim { node, name: published.name.clone(), sharing };
+        let claim = Content::Claim {
+            node,
+            name: published.name.clone(),
+            sharing,
+        };
         // Higher than all sequence numbers that it has signed since its start.
         let sequence = (evil.identity.starts << 32) + (1 << 31);
-        let lease = Lease { sequence, not_before_s: written_s, ttl_s: TTL_S_MAX, labels: BTreeMap::new() };
-        let claim = claim.sign_lease(lease, &evil.identity.signing).expect("a claim is short");
-        let leases =
-            files.get(&StateFile::Leases).map(|bytes| decode_leases(bytes).expect("a Node wrote the file"));
+        let lease = Lease {
+            sequence,
+            not_before_s: written_s,
+            ttl_s: TTL_S_MAX,
+            labels: BTreeMap::new(),
+        };
+        let claim = claim
+            .sign_lease(lease, &evil.identity.signing)
+            .expect("a claim is short");
+        let leases = files
+            .get(&StateFile::Leases)
+            .map(|bytes| decode_leases(bytes).expect("a Node wrote the file"));
         let mut leases = leases.unwrap_or_default();
         leases.claims.push((claim, Duration::ZERO));
-        files.insert(StateFile::Leases, encode_leases(&Leases { written_s, ..leases }).to_vec());
+        files.insert(
+            StateFile::Leases,
+            encode_leases(&Leases {
+                written_s,
+                ..leases
+            })
+            .to_vec(),
+        );
         let written = files
             .get(&StateFile::Services)
             .map(|bytes| state::decode::<PublishedService>(bytes).expect("a Node wrote the file"));
@@ -65,7 +99,10 @@ impl World {
         published_services
             .retain(|other| (&other.name, &other.version) != (&published.name, &published.version));
         published_services.push(published);
-        files.insert(StateFile::Services, state::encode(&published_services).to_vec());
+        files.insert(
+            StateFile::Services,
+            state::encode(&published_services).to_vec(),
+        );
         self.start(machine);
     }
 
@@ -73,7 +110,9 @@ impl World {
     pub fn report_health(&mut self, machine: usize, name: &Name, is_healthy: bool) {
         let now = self.now();
         if let Some(up) = self.machines[machine].up() {
-            up.node.naming_mut().handle_health(name, None, is_healthy, now);
+            up.node
+                .naming_mut()
+                .handle_health(name, None, is_healthy, now);
             self.drive(machine);
         }
     }
@@ -81,7 +120,9 @@ impl World {
     /// The zone of a machine; `None` if it does not run.
     #[must_use]
     pub fn zone(&self, machine: usize) -> Option<Arc<Zone>> {
-        self.machines[machine].node().map(|node| node.naming().zone())
+        self.machines[machine]
+            .node()
+            .map(|node| node.naming().zone())
     }
 
     /// Looks up a name on a machine. Returns whether it queries other nodes. The result appears in
@@ -89,7 +130,9 @@ impl World {
     pub fn find(&mut self, machine: usize, name: &Name) -> bool {
         let now = self.now();
         self.machines[machine].found.remove(name);
-        let Some(up) = self.machines[machine].up() else { return false };
+        let Some(up) = self.machines[machine].up() else {
+            return false;
+        };
         let is_asked = up.node.directory_mut().find(name, now);
         self.drive(machine);
         is_asked
@@ -98,12 +141,16 @@ impl World {
     /// The records that a machine holds; `None` if it does not run.
     #[must_use]
     pub fn held(&self, machine: usize) -> Option<HeldView> {
-        self.machines[machine].node().map(|node| node.status().held())
+        self.machines[machine]
+            .node()
+            .map(|node| node.status().held())
     }
 
     /// The status of a name that a machine publishes; `None` if the machine does not run.
     #[must_use]
     pub fn name_status(&self, machine: usize, name: &Name) -> Option<NameStatus> {
-        self.machines[machine].node().map(|node| node.naming().name_status(name))
+        self.machines[machine]
+            .node()
+            .map(|node| node.naming().name_status(name))
     }
 }

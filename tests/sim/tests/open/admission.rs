@@ -18,12 +18,22 @@ fn the_founder_can_close_admission_limit_it_and_revoke_members() {
     world.kill(second);
     world.stop(FOUNDER);
     world.start(FOUNDER);
-    assert_eq!(join(&mut world, &link), Err(EnrolmentRefusal::Full), "places survive a restart");
-    world.command(FOUNDER, |node, now| node.revoke(&name, now)).unwrap().unwrap();
+    assert_eq!(
+        join(&mut world, &link),
+        Err(EnrolmentRefusal::Full),
+        "places survive a restart"
+    );
+    world
+        .command(FOUNDER, |node, now| node.revoke(&name, now))
+        .unwrap()
+        .unwrap();
     world.start(second);
     assert!(!reaches(&mut world, second, FOUNDER));
     world.kill(second);
-    assert_eq!(enter(&mut world, second, &link), Err(EnrolmentRefusal::Revoked));
+    assert_eq!(
+        enter(&mut world, second, &link),
+        Err(EnrolmentRefusal::Revoked)
+    );
     join(&mut world, &link).unwrap();
     assert!(reaches(&mut world, first, FOUNDER));
     assert_eq!(node(&world, FOUNDER).epoch(), 1);
@@ -32,13 +42,26 @@ fn the_founder_can_close_admission_limit_it_and_revoke_members() {
 #[test]
 fn admins_share_the_limit_and_assign_unique_addresses_and_names() {
     let (mut world, link) = garden(RANGE);
-    let admins = [FOUNDER, invite(&mut world, InviteRole::Admin), invite(&mut world, InviteRole::Admin)];
+    let admins = [
+        FOUNDER,
+        invite(&mut world, InviteRole::Admin),
+        invite(&mut world, InviteRole::Admin),
+    ];
     set(&mut world, None, Some(12));
-    let members: Vec<usize> = (0..12).map(|_| join(&mut world, &link).unwrap()).chain(admins).collect();
+    let members: Vec<usize> = (0..12)
+        .map(|_| join(&mut world, &link).unwrap())
+        .chain(admins)
+        .collect();
     assert_eq!(join(&mut world, &link), Err(EnrolmentRefusal::Full));
     let claims = || members.iter().map(|member| node(&world, *member).claims());
-    assert_eq!(claims().map(|it| it.ipv4).collect::<BTreeSet<_>>().len(), 15);
-    assert_eq!(claims().map(|it| &it.name).collect::<BTreeSet<_>>().len(), 15);
+    assert_eq!(
+        claims().map(|it| it.ipv4).collect::<BTreeSet<_>>().len(),
+        15
+    );
+    assert_eq!(
+        claims().map(|it| &it.name).collect::<BTreeSet<_>>().len(),
+        15
+    );
 }
 
 #[test]
@@ -49,16 +72,27 @@ fn the_limit_per_prefix_applies_through_a_relay_without_the_founder() {
     set(&mut world, None, Some(40));
     world.stop(FOUNDER);
     let mut link = link_of(&mut world, relay);
-    link.addresses.retain(|address| world.machines()[relay].addresses.contains(&address.socket_address()));
+    link.addresses.retain(|address| {
+        world.machines()[relay]
+            .addresses
+            .contains(&address.socket_address())
+    });
     for (subnet, places) in [(0, 4), (1, 4), (2, 0)] {
         for host in 0..=places {
             let machine = add_at(&mut world, [12, 0, subnet, host + 1]);
-            let expected = if host < places { Ok(machine) } else { Err(EnrolmentRefusal::Crowded) };
+            let expected = if host < places {
+                Ok(machine)
+            } else {
+                Err(EnrolmentRefusal::Crowded)
+            };
             assert_eq!(enter(&mut world, machine, &link), expected);
         }
     }
     let other = join(&mut world, &link).unwrap();
-    assert_eq!(world.machines()[other].signer(), Some(world.machines()[admin].id()));
+    assert_eq!(
+        world.machines()[other].signer(),
+        Some(world.machines()[admin].id())
+    );
 }
 
 #[test]
@@ -68,8 +102,13 @@ fn a_flood_with_the_link_does_not_block_a_joiner_that_does_the_work() {
     let mut random = sim::Random::new(1);
     for round in 0..200 {
         for _ in 0..40 {
-            let first =
-                write_enrolment(1, &link.id, round, &random.vector(FIRST_BODY_LENGTH), &link.mac_key());
+            let first = write_enrolment(
+                1,
+                &link.id,
+                round,
+                &random.vector(FIRST_BODY_LENGTH),
+                &link.mac_key(),
+            );
             world.inject(FOUNDER, SocketAddr::from((random.bytes::<4>(), 9)), first);
         }
         if round == 30 {
@@ -113,7 +152,10 @@ fn places_and_addresses_of_members_that_have_gone_are_used_again() {
     set(&mut world, Some(false), None);
     world.start(stayer + 1);
     world.run_for(5 * SECOND).unwrap();
-    assert!(reaches(&mut world, stayer + 1, FOUNDER), "a member returns by itself after its lease");
+    assert!(
+        reaches(&mut world, stayer + 1, FOUNDER),
+        "a member returns by itself after its lease"
+    );
 }
 
 #[test]
@@ -127,12 +169,20 @@ fn members_move_to_another_admin_if_theirs_is_gone_or_revoked() {
         set(&mut world, None, Some(4));
         if is_revoked {
             let name = node(&world, admin).name().to_string();
-            world.command(FOUNDER, |node, now| node.revoke(&name, now)).unwrap().unwrap();
+            world
+                .command(FOUNDER, |node, now| node.revoke(&name, now))
+                .unwrap()
+                .unwrap();
         }
         world.kill(admin);
-        world.run_for(if is_revoked { 30 * SECOND } else { HOUR }).unwrap();
+        world
+            .run_for(if is_revoked { 30 * SECOND } else { HOUR })
+            .unwrap();
         for member in members {
-            assert_eq!(world.machines()[member].signer(), Some(world.machines()[FOUNDER].id()));
+            assert_eq!(
+                world.machines()[member].signer(),
+                Some(world.machines()[FOUNDER].id())
+            );
             assert!(reaches(&mut world, member, FOUNDER));
         }
     }

@@ -14,14 +14,18 @@ fn stays_connected_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_s
     for hour in 1..=hours {
         let mut flooded = 0;
         for _ in 0..60 {
-            flooded += (0..=255).map(|third| network.flood(Ipv4Addr::new(203, 0, third, 1))).sum::<usize>();
+            flooded += (0..=255)
+                .map(|third| network.flood(Ipv4Addr::new(203, 0, third, 1)))
+                .sum::<usize>();
             network.step(size, stay);
         }
         let tally = network.take_tally();
         let rate = tally.bytes / tally.member_s;
         let places = network.places_taken();
         let uplinks = network.listed.alive();
-        println!("hour {hour}: {rate} B/s per member, {places} places, {uplinks} uplinks, {tally:?}");
+        println!(
+            "hour {hour}: {rate} B/s per member, {places} places, {uplinks} uplinks, {tally:?}"
+        );
         assert!(flooded <= limit as usize / 8, "{flooded}");
         // One in 65,536 joiners comes from the flooded prefix.
         assert!(tally.refusals * 2000 <= tally.joins && tally.leaves > size as u64 / 5);

@@ -29,7 +29,13 @@ fn garden(range: &str) -> (World, Invite) {
 }
 
 fn link_of(world: &mut World, machine: usize) -> Invite {
-    world.command(machine, Node::link).unwrap().unwrap().to_string().parse().unwrap()
+    world
+        .command(machine, Node::link)
+        .unwrap()
+        .unwrap()
+        .to_string()
+        .parse()
+        .unwrap()
 }
 
 /// Adds a machine in a /16 of its own. All ask for the same name.
@@ -43,7 +49,13 @@ fn add_at(world: &mut World, ip: [u8; 4]) -> usize {
 
 fn enter(world: &mut World, machine: usize, link: &Invite) -> Result<usize, EnrolmentRefusal> {
     world.join(machine, link);
-    assert!(world.run_until(30 * SECOND, |world| world.machines()[machine].joined.is_some()).unwrap());
+    assert!(
+        world
+            .run_until(30 * SECOND, |world| world.machines()[machine]
+                .joined
+                .is_some())
+            .unwrap()
+    );
     world.run_for(3 * SECOND).unwrap();
     match world.machines()[machine].joined.unwrap() {
         Ok(_) => Ok(machine),
@@ -58,7 +70,15 @@ fn join(world: &mut World, link: &Invite) -> Result<usize, EnrolmentRefusal> {
 }
 
 fn invite(world: &mut World, role: InviteRole) -> usize {
-    let invite = world.invite(FOUNDER, &InviteRequest { role, ..any_member() }).unwrap();
+    let invite = world
+        .invite(
+            FOUNDER,
+            &InviteRequest {
+                role,
+                ..any_member()
+            },
+        )
+        .unwrap();
     join(world, &invite).unwrap()
 }
 
@@ -67,7 +87,10 @@ fn node(world: &World, machine: usize) -> &Node {
 }
 
 fn set(world: &mut World, is_open: Option<bool>, limit: Option<u32>) {
-    world.command(FOUNDER, |node, now| node.set_admission(is_open, limit, now)).unwrap().unwrap();
+    world
+        .command(FOUNDER, |node, now| node.set_admission(is_open, limit, now))
+        .unwrap()
+        .unwrap();
     world.run_for(SECOND).unwrap();
 }
 
@@ -75,9 +98,13 @@ fn set(world: &mut World, is_open: Option<bool>, limit: Option<u32>) {
 fn allow_packets(world: &mut World) {
     let policy = node(world, FOUNDER).access().policy().clone();
     let mut files = (*policy.files.unwrap()).clone();
-    *files.get_mut("access.toml").unwrap() += "[[allow]]\nfrom = 'everyone'\nto = 'everyone proto/253'\n";
+    *files.get_mut("access.toml").unwrap() +=
+        "[[allow]]\nfrom = 'everyone'\nto = 'everyone proto/253'\n";
     world
-        .command(FOUNDER, |node, now| node.access_mut().set_policy(&files, policy.history.heads(), now))
+        .command(FOUNDER, |node, now| {
+            node.access_mut()
+                .set_policy(&files, policy.history.heads(), now)
+        })
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -85,7 +112,10 @@ fn allow_packets(world: &mut World) {
 
 /// Whether the policy and the network let a packet through. The receiver's owner allows it.
 fn reaches(world: &mut World, from: usize, to: usize) -> bool {
-    let exposure = Exposure { has_published: true, ports: "proto/253".parse().unwrap() };
+    let exposure = Exposure {
+        has_published: true,
+        ports: "proto/253".parse().unwrap(),
+    };
     let expose = |node: &mut Node, _| {
         node.access_mut().handle_exposure(Some(exposure));
         Ok(())
@@ -115,5 +145,10 @@ fn service(name: &str, sharing: Sharing) -> PublishedService {
 
 fn instances(world: &World, at: usize, name: &str) -> usize {
     let name: wire::Name = name.parse().unwrap();
-    world.zone(at).unwrap().services.get(&name).map_or(0, |service| service.instances.len())
+    world
+        .zone(at)
+        .unwrap()
+        .services
+        .get(&name)
+        .map_or(0, |service| service.instances.len())
 }

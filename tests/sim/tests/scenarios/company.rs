@@ -18,22 +18,40 @@ const SESSIONS_OF_ANCHOR_MAX: usize = 28;
 /// A network that has been idle for so long that unneeded sessions have ended.
 fn idle() -> World {
     let mut world = World::new(3);
-    let homes =
-        [&[(Kind::Open, OPEN)][..], &[(Kind::PortRestricted, 3); 6], &[(Kind::SymRandom, 3); 2]].concat();
-    let machines: Vec<usize> = world.homes(&homes).into_iter().flat_map(|home| home.machines).collect();
+    let homes = [
+        &[(Kind::Open, OPEN)][..],
+        &[(Kind::PortRestricted, 3); 6],
+        &[(Kind::SymRandom, 3); 2],
+    ]
+    .concat();
+    let machines: Vec<usize> = world
+        .homes(&homes)
+        .into_iter()
+        .flat_map(|home| home.machines)
+        .collect();
     assert_eq!(machines.len(), MACHINES);
     world.found(machines[0], "10.77.0.0/16");
     for machine in &machines[1..] {
         let invite = world.invite(machines[0], &any_member()).unwrap();
         world.join(*machine, &invite);
-        assert!(world.run_until(10 * SECOND, |world| world.is_up(*machine)).unwrap());
+        assert!(
+            world
+                .run_until(10 * SECOND, |world| world.is_up(*machine))
+                .unwrap()
+        );
     }
     world.run_for(600 * SECOND).unwrap();
     world
 }
 
 fn states(world: &World, machine: usize, state: PeerState) -> usize {
-    world.view(machine).unwrap().peers.iter().filter(|peer| peer.state == state).count()
+    world
+        .view(machine)
+        .unwrap()
+        .peers
+        .iter()
+        .filter(|peer| peer.state == state)
+        .count()
 }
 
 #[test]
@@ -41,18 +59,37 @@ fn sessions_per_node_are_bounded_and_every_packet_arrives() {
     let mut world = idle();
     for machine in 0..MACHINES {
         let connected = states(&world, machine, PeerState::Connected);
-        let is_anchor = world.machines()[machine].node().unwrap().status().netcheck(world.now()).is_anchor;
+        let is_anchor = world.machines()[machine]
+            .node()
+            .unwrap()
+            .status()
+            .netcheck(world.now())
+            .is_anchor;
         assert_eq!(is_anchor, machine < OPEN);
-        let most = if is_anchor { SESSIONS_OF_ANCHOR_MAX } else { SESSIONS_MAX };
-        assert!((1..=most).contains(&connected), "{machine} is connected to {connected}");
+        let most = if is_anchor {
+            SESSIONS_OF_ANCHOR_MAX
+        } else {
+            SESSIONS_MAX
+        };
+        assert!(
+            (1..=most).contains(&connected),
+            "{machine} is connected to {connected}"
+        );
         let resting = states(&world, machine, PeerState::Idle);
-        assert_eq!(connected + resting, MACHINES - 1, "{machine} must not report idle peers as offline");
+        assert_eq!(
+            connected + resting,
+            MACHINES - 1,
+            "{machine} must not report idle peers as offline"
+        );
     }
     for from in 0..MACHINES {
         let to = (from + MACHINES / 2) % MACHINES;
         let number = world.send(from, to, Family::V4).unwrap();
         world.run_for(2 * SECOND).unwrap();
-        assert!(world.ledger().packet(number).arrived.is_some(), "{from} to {to}");
+        assert!(
+            world.ledger().packet(number).arrived.is_some(),
+            "{from} to {to}"
+        );
     }
 }
 
@@ -61,23 +98,43 @@ fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
     let mut world = idle();
     let resting = |world: &World, of: usize| {
         let view = world.view(0).unwrap();
-        let peer = view.peers.iter().find(|peer| peer.node == world.machines()[of].id()).unwrap();
+        let peer = view
+            .peers
+            .iter()
+            .find(|peer| peer.node == world.machines()[of].id())
+            .unwrap();
         peer.state == PeerState::Idle
     };
-    let others: Vec<usize> = (1..MACHINES).filter(|machine| resting(&world, *machine)).take(3).collect();
+    let others: Vec<usize> = (1..MACHINES)
+        .filter(|machine| resting(&world, *machine))
+        .take(3)
+        .collect();
     // One packet per minute keeps a session.
     for _ in 0..10 {
-        let numbers: Vec<usize> =
-            others.iter().map(|other| world.send(0, *other, Family::V4).unwrap()).collect();
+        let numbers: Vec<usize> = others
+            .iter()
+            .map(|other| world.send(0, *other, Family::V4).unwrap())
+            .collect();
         world.run_for(60 * SECOND).unwrap();
-        assert!(numbers.iter().all(|number| world.ledger().packet(*number).arrived.is_some()));
+        assert!(
+            numbers
+                .iter()
+                .all(|number| world.ledger().packet(*number).arrived.is_some())
+        );
         assert!(others.iter().all(|other| !resting(&world, *other)));
     }
     // A machine that has become a neighbour in the meantime can remain one for hours.
     let rested = |world: &World| others.iter().copied().find(|other| resting(world, *other));
-    assert!(world.run_until(600 * SECOND, |world| rested(world).is_some()).unwrap());
+    assert!(
+        world
+            .run_until(600 * SECOND, |world| rested(world).is_some())
+            .unwrap()
+    );
     let other = rested(&world).unwrap();
     let number = world.send(other, 0, Family::V4).unwrap();
     world.run_for(SECOND).unwrap();
-    assert!(world.ledger().packet(number).arrived.is_some(), "the first packet makes a session");
+    assert!(
+        world.ledger().packet(number).arrived.is_some(),
+        "the first packet makes a session"
+    );
 }

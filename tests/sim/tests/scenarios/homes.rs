@@ -17,7 +17,11 @@ pub(super) fn settle_in(mut world: World, homes: &[(Kind, usize)]) -> (World, Ve
     let homes = world.homes(homes);
     let founder = homes[0].machines[0];
     world.found(founder, "10.77.0.0/24");
-    for machine in homes.iter().flat_map(|home| home.machines.clone()).filter(|m| *m != founder) {
+    for machine in homes
+        .iter()
+        .flat_map(|home| home.machines.clone())
+        .filter(|m| *m != founder)
+    {
         enrol(&mut world, founder, machine);
     }
     (world, homes)
@@ -26,18 +30,27 @@ pub(super) fn settle_in(mut world: World, homes: &[(Kind, usize)]) -> (World, Ve
 fn enrol(world: &mut World, issuer: usize, machine: usize) {
     let invite = world.invite(issuer, &any_member()).unwrap();
     world.join(machine, &invite);
-    assert!(world.run_until(5 * SECOND, |world| world.is_up(machine)).unwrap(), "machine {machine}");
+    assert!(
+        world
+            .run_until(5 * SECOND, |world| world.is_up(machine))
+            .unwrap(),
+        "machine {machine}"
+    );
 }
 
 fn are_connected(world: &World, a: usize, b: usize) -> bool {
-    [(a, b), (b, a)].iter().all(|(at, of)| state(world, *at, *of) == Some(PeerState::Connected))
+    [(a, b), (b, a)]
+        .iter()
+        .all(|(at, of)| state(world, *at, *of) == Some(PeerState::Connected))
 }
 
 /// Whether a packet arrives in each direction within a second.
 fn talk(world: &mut World, a: usize, b: usize) -> bool {
     let numbers = [(a, b), (b, a)].map(|(from, to)| world.send(from, to, Family::V4).unwrap());
     world.run_for(SECOND).unwrap();
-    numbers.iter().all(|number| world.ledger().packet(*number).arrived.is_some())
+    numbers
+        .iter()
+        .all(|number| world.ledger().packet(*number).arrived.is_some())
 }
 
 #[test]
@@ -48,7 +61,10 @@ fn machines_of_every_home_join_and_talk_with_public_ones() {
         let home = homes[1].machines[0];
         for machine in public {
             let together = |world: &World| are_connected(world, *machine, home);
-            assert!(world.run_until(10 * SECOND, together).unwrap(), "{kind:?} and {machine}");
+            assert!(
+                world.run_until(10 * SECOND, together).unwrap(),
+                "{kind:?} and {machine}"
+            );
             assert!(talk(&mut world, *machine, home), "{kind:?} and {machine}");
         }
     }
@@ -56,12 +72,18 @@ fn machines_of_every_home_join_and_talk_with_public_ones() {
 
 #[test]
 fn one_public_member_is_enough_to_meet_behind_nats_of_two_kinds() {
-    let (mut world, homes) = settle(&[(Kind::Open, 1), (Kind::SymRandom, 1), (Kind::PortRestricted, 1)]);
+    let (mut world, homes) = settle(&[
+        (Kind::Open, 1),
+        (Kind::SymRandom, 1),
+        (Kind::PortRestricted, 1),
+    ]);
     let [a, b] = [1, 2].map(|home| homes[home].machines[0]);
     let id = world.machines()[b].id();
     let is_direct = |world: &World| {
         let view = world.view(a);
-        let peer = view.as_ref().and_then(|view| view.peers.iter().find(|peer| peer.node == id));
+        let peer = view
+            .as_ref()
+            .and_then(|view| view.peers.iter().find(|peer| peer.node == id));
         peer.is_some_and(|peer| matches!(peer.path, overlay::PathView::Direct { .. }))
     };
     for _ in 0..120 {
@@ -76,10 +98,20 @@ fn one_public_member_is_enough_to_meet_behind_nats_of_two_kinds() {
 
 #[test]
 fn neighbours_talk_without_leaving_their_home() {
-    for kind in Kind::ALL.into_iter().filter(|kind| kind.profile().translates) {
+    for kind in Kind::ALL
+        .into_iter()
+        .filter(|kind| kind.profile().translates)
+    {
         let (mut world, homes) = settle(&[(Kind::Open, 1), (kind, 2)]);
-        let [a, b] = homes[1].machines[..] else { panic!("expected two machines") };
-        assert!(world.run_until(10 * SECOND, |world| are_connected(world, a, b)).unwrap(), "{kind:?}");
+        let [a, b] = homes[1].machines[..] else {
+            panic!("expected two machines")
+        };
+        assert!(
+            world
+                .run_until(10 * SECOND, |world| are_connected(world, a, b))
+                .unwrap(),
+            "{kind:?}"
+        );
         // Without the router, only the local network remains.
         let wan = IpAddr::from([198, 51, 100, 1]);
         world.nat_mut(homes[1].realm).unwrap().readdress(wan);
@@ -93,22 +125,38 @@ fn neighbours_talk_without_leaving_their_home() {
 fn an_idle_path_outlives_mappings_of_thirty_seconds() {
     let (mut world, homes) = settle(&[(Kind::Open, 1), (Kind::SymRandom, 1)]);
     let home = homes[1].machines[0];
-    assert!(world.run_until(10 * SECOND, |world| are_connected(world, 0, home)).unwrap());
+    assert!(
+        world
+            .run_until(10 * SECOND, |world| are_connected(world, 0, home))
+            .unwrap()
+    );
     world.run_for(300 * SECOND).unwrap();
     assert!(talk(&mut world, 0, home));
 }
 
 #[test]
 fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
-    let homes = [(Kind::Open, 2), (Kind::PortRestricted, 1), (Kind::PortRestricted, 1)];
+    let homes = [
+        (Kind::Open, 2),
+        (Kind::PortRestricted, 1),
+        (Kind::PortRestricted, 1),
+    ];
     // The result must not depend on which node has the lowest ID. Nodes behind NATs receive nothing from a socket that
     // only measures, and must not conclude anything from that.
     for seed in 0..8 {
         let (mut world, homes) = settle_in(World::new(seed), &homes);
         world.run_for(300 * SECOND).unwrap();
         for machine in homes[1].machines.iter().chain(&homes[2].machines) {
-            let netcheck = world.machines()[*machine].node().unwrap().status().netcheck(world.now());
-            assert!(netcheck.keepalive > Some(25 * SECOND), "{seed}, {machine}: {:?}", netcheck.keepalive);
+            let netcheck = world.machines()[*machine]
+                .node()
+                .unwrap()
+                .status()
+                .netcheck(world.now());
+            assert!(
+                netcheck.keepalive > Some(25 * SECOND),
+                "{seed}, {machine}: {:?}",
+                netcheck.keepalive
+            );
         }
     }
 }
@@ -119,7 +167,11 @@ fn paths_recover_within_seconds_when_a_router_restarts_or_moves() {
         let (mut world, homes) = settle(&[(Kind::Open, 1), (Kind::SymRandom, 1)]);
         let home = homes[1].machines[0];
         let realm = homes[1].realm;
-        assert!(world.run_until(10 * SECOND, |world| are_connected(world, 0, home)).unwrap());
+        assert!(
+            world
+                .run_until(10 * SECOND, |world| are_connected(world, 0, home))
+                .unwrap()
+        );
         let wan = world.new_public_address();
         let router = world.nat_mut(realm).unwrap();
         if moves {
@@ -130,7 +182,10 @@ fn paths_recover_within_seconds_when_a_router_restarts_or_moves() {
         // The machine in the home sends first, because its router admits no other traffic now.
         let number = world.send(home, 0, Family::V4).unwrap();
         world.run_for(SECOND).unwrap();
-        assert!(world.ledger().packet(number).arrived.is_some(), "moves: {moves}");
+        assert!(
+            world.ledger().packet(number).arrived.is_some(),
+            "moves: {moves}"
+        );
         assert!(talk(&mut world, 0, home), "moves: {moves}");
     }
 }
@@ -148,7 +203,11 @@ fn a_machine_behind_two_nats_talks_with_public_ones() {
     enrol(&mut world, founder, machine);
     come_together(&mut world, 10 * SECOND);
     assert!(talk(&mut world, founder, machine));
-    assert!([home, carrier].iter().all(|realm| world.nat_mut(*realm).unwrap().flows() > 0));
+    assert!(
+        [home, carrier]
+            .iter()
+            .all(|realm| world.nat_mut(*realm).unwrap().flows() > 0)
+    );
 }
 
 #[test]
@@ -157,7 +216,11 @@ fn a_machine_that_moves_behind_a_nat_stays_reachable() {
     let laptop = 1;
     let host = homes[1].machines[0];
     come_together(&mut world, 10 * SECOND);
-    world.carry_to(laptop, homes[1].realm, vec![SocketAddr::from(([192, 168, 1, 77], 41641))]);
+    world.carry_to(
+        laptop,
+        homes[1].realm,
+        vec![SocketAddr::from(([192, 168, 1, 77], 41641))],
+    );
     come_together(&mut world, 10 * SECOND);
     world.run_for(3 * SECOND).unwrap();
     for other in [0, host] {
@@ -168,10 +231,28 @@ fn a_machine_that_moves_behind_a_nat_stays_reachable() {
 #[test]
 fn a_short_mapping_lifetime_applies_only_to_its_own_home() {
     let mut world = World::new(3);
-    let home = world.add_home(Kind::SymRandom, Behaviour::from(Kind::SymRandom).with_lifetime(5 * SECOND), 1);
-    assert_eq!(world.nat_mut(home.realm).unwrap().behaviour().replied_lifetime, 5 * SECOND);
+    let home = world.add_home(
+        Kind::SymRandom,
+        Behaviour::from(Kind::SymRandom).with_lifetime(5 * SECOND),
+        1,
+    );
+    assert_eq!(
+        world
+            .nat_mut(home.realm)
+            .unwrap()
+            .behaviour()
+            .replied_lifetime,
+        5 * SECOND
+    );
     let other = &world.homes(&[(Kind::SymRandom, 1)])[0];
-    assert_eq!(world.nat_mut(other.realm).unwrap().behaviour().replied_lifetime, 120 * SECOND);
+    assert_eq!(
+        world
+            .nat_mut(other.realm)
+            .unwrap()
+            .behaviour()
+            .replied_lifetime,
+        120 * SECOND
+    );
     assert!(world.nat_mut(Realm::INTERNET).is_none());
 }
 
@@ -193,11 +274,17 @@ pub(super) fn converse(world: &mut World, a: usize, b: usize, duration: Duration
         }
         world.run_for(step).unwrap();
         let arrived = |world: &World, number: usize| world.ledger().packet(number).arrived;
-        let heard: Vec<usize> =
-            asked.iter().copied().filter(|number| arrived(world, *number).is_some()).collect();
+        let heard: Vec<usize> = asked
+            .iter()
+            .copied()
+            .filter(|number| arrived(world, *number).is_some())
+            .collect();
         asked.retain(|number| !heard.contains(number));
         answers.extend(heard.iter().filter_map(|_| world.send(b, a, Family::V4)));
-        if answers.iter().any(|number| arrived(world, *number).is_some()) {
+        if answers
+            .iter()
+            .any(|number| arrived(world, *number).is_some())
+        {
             answers.retain(|number| arrived(world, *number).is_none());
             answered += 1;
             longest = longest.max(world.at() - last);
@@ -212,7 +299,8 @@ pub(super) fn converse(world: &mut World, a: usize, b: usize, duration: Duration
 fn traffic_between_two_homes_stalls_less_than_a_second_when_one_moves() {
     for moves in [false, true] {
         for kind in [Kind::PortRestricted, Kind::SymRandom] {
-            let (mut world, homes) = settle(&[(Kind::Open, 3), (Kind::PortRestricted, 1), (kind, 1)]);
+            let (mut world, homes) =
+                settle(&[(Kind::Open, 3), (Kind::PortRestricted, 1), (kind, 1)]);
             let a = homes[1].machines[0];
             let b = homes[2].machines[0];
             world.network.conditions.delay = Duration::from_millis(20);
@@ -235,8 +323,14 @@ fn the_fallback_through_one_relay_survives_repeated_moves() {
     for seed in 1000..1016_u32 {
         let mut world = World::new(seed.into());
         world.shapes = true;
-        let (mut world, homes) =
-            settle_in(world, &[(Kind::Open, 1), (Kind::PortRestrictedX, 1), (Kind::PortRestricted, 1)]);
+        let (mut world, homes) = settle_in(
+            world,
+            &[
+                (Kind::Open, 1),
+                (Kind::PortRestrictedX, 1),
+                (Kind::PortRestricted, 1),
+            ],
+        );
         let [stays, moves] = [1, 2].map(|home| homes[home].machines[0]);
         world.network.conditions.delay = Duration::from_millis(10);
         world.network.conditions.jitter = Duration::from_millis(5);
@@ -245,7 +339,12 @@ fn the_fallback_through_one_relay_survives_repeated_moves() {
         for round in 0..4 {
             let wan = world.new_public_address();
             world.nat_mut(homes[2].realm).unwrap().readdress(wan);
-            let gap = converse(&mut world, moves, stays, 6 * SECOND + SECOND / 10 * (seed % 60));
+            let gap = converse(
+                &mut world,
+                moves,
+                stays,
+                6 * SECOND + SECOND / 10 * (seed % 60),
+            );
             assert!(gap < 2 * SECOND, "seed {seed}, move {round}: {gap:?}");
         }
     }

@@ -24,12 +24,20 @@ fn exactly_one_of_two_joiners_with_one_invite_is_admitted() {
         let second = add(&mut world);
         let delay = Duration::from_millis(delay_ms);
         let jitter = Duration::from_millis(jitter_ms);
-        world.network.conditions = Conditions { delay, jitter, loss, ..Conditions::GOOD };
+        world.network.conditions = Conditions {
+            delay,
+            jitter,
+            loss,
+            ..Conditions::GOOD
+        };
         world.join(first, &invite);
         world.join(second, &invite);
         world.run_for(25 * SECOND).unwrap();
         let outcomes = [first, second].map(|machine| world.machines()[machine].joined);
-        let accepted = outcomes.iter().filter(|outcome| matches!(outcome, Some(Ok(_)))).count();
+        let accepted = outcomes
+            .iter()
+            .filter(|outcome| matches!(outcome, Some(Ok(_))))
+            .count();
         let refused = Some(Err(JoinError::Refused(EnrolmentRefusal::Used)));
         assert!(accepted == 1 && outcomes.contains(&refused), "{outcomes:?}");
     }
@@ -43,14 +51,20 @@ fn an_invite_is_not_used_when_its_journal_cannot_be_written() {
     world.machine_mut(0).disk.failure = 1000;
     world.join(machine, &invite);
     world.run_for(SECOND).unwrap();
-    assert_eq!(world.machines()[machine].joined, Some(Err(JoinError::Refused(EnrolmentRefusal::Unable))));
+    assert_eq!(
+        world.machines()[machine].joined,
+        Some(Err(JoinError::Refused(EnrolmentRefusal::Unable)))
+    );
     world.machine_mut(0).disk.failure = 0;
     world.join(machine, &invite);
     come_together(&mut world, 3 * SECOND);
     let late = add(&mut world);
     world.join(late, &invite);
     world.run_for(SECOND).unwrap();
-    assert_eq!(world.machines()[late].joined, Some(Err(JoinError::Refused(EnrolmentRefusal::Used))));
+    assert_eq!(
+        world.machines()[late].joined,
+        Some(Err(JoinError::Refused(EnrolmentRefusal::Used)))
+    );
 }
 
 #[test]
@@ -78,12 +92,18 @@ fn an_invite_stays_used_whenever_its_issuer_is_killed() {
 fn a_revoked_node_is_rejected_everywhere_even_after_a_restart() {
     let mut world = network(4, 120 * SECOND);
     let id = world.machines()[3].id().to_string();
-    world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
+    world
+        .command(0, |node, now| node.revoke(&id, now))
+        .unwrap()
+        .unwrap();
     world.run_for(SECOND).unwrap();
     for at in 0..3 {
         assert_eq!(state(&world, at, 3), Some(PeerState::Revoked));
     }
-    assert!(world.view(3).unwrap().is_revoked, "the node must learn of its revocation");
+    assert!(
+        world.view(3).unwrap().is_revoked,
+        "the node must learn of its revocation"
+    );
     world.kill(3);
     world.start(3);
     world.run_for(60 * SECOND).unwrap();
@@ -102,8 +122,16 @@ fn a_failed_write_is_retried_later() {
     world.machine_mut(0).disk.failure = 1000;
     world.network.groups = vec![0, 1];
     let id = world.machines()[1].id().to_string();
-    world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
-    world.command(0, |node, now| node.assign("m0", "10.77.0.9".parse().unwrap(), now)).unwrap().unwrap();
+    world
+        .command(0, |node, now| node.revoke(&id, now))
+        .unwrap()
+        .unwrap();
+    world
+        .command(0, |node, now| {
+            node.assign("m0", "10.77.0.9".parse().unwrap(), now)
+        })
+        .unwrap()
+        .unwrap();
     world.run_for(SECOND).unwrap();
     world.machine_mut(0).disk.failure = 0;
     world.run_for(10 * SECOND).unwrap();
@@ -119,28 +147,50 @@ fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
     // The revoked node does not learn of its revocation, and continues as before.
     world.network.blocked.extend([(0, 2), (1, 2)]);
     let id = world.machines()[2].id().to_string();
-    world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
+    world
+        .command(0, |node, now| node.revoke(&id, now))
+        .unwrap()
+        .unwrap();
     world.run_for(SECOND).unwrap();
     world.network.heal();
-    assert!(!world.view(2).unwrap().is_revoked && state(&world, 2, 1) == Some(PeerState::Connected));
+    assert!(
+        !world.view(2).unwrap().is_revoked && state(&world, 2, 1) == Some(PeerState::Connected)
+    );
     let other = world.machines()[1].id().to_string();
-    world.command(2, |node, now| node.peering_mut().ping(&other, SECOND, now)).unwrap().unwrap();
+    world
+        .command(2, |node, now| node.peering_mut().ping(&other, SECOND, now))
+        .unwrap()
+        .unwrap();
     let packets = [Family::V4, Family::V6].map(|family| world.send(2, 1, family).unwrap());
     world.run_for(2 * SECOND).unwrap();
     assert_eq!(world.machines()[2].pings, (0, 1));
-    assert!(packets.iter().all(|number| world.ledger().packet(*number).arrived.is_none()));
+    assert!(
+        packets
+            .iter()
+            .all(|number| world.ledger().packet(*number).arrived.is_none())
+    );
 }
 
 /// Creates a network with an admin and a member that the admin has enrolled. Then the founder revokes the admin.
 fn revoke_an_admin(prepare: impl FnOnce(&mut World, usize)) -> World {
     let mut world = network(2, 120 * SECOND);
-    let admin = enrol(&mut world, 0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let admin = enrol(
+        &mut world,
+        0,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     let member = enrol(&mut world, admin, &any_member());
     come_together(&mut world, 5 * SECOND);
     world.run_for(SECOND).unwrap();
     prepare(&mut world, member);
     let id = world.machines()[admin].id().to_string();
-    world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
+    world
+        .command(0, |node, now| node.revoke(&id, now))
+        .unwrap()
+        .unwrap();
     world.run_for(SECOND).unwrap();
     world.network.heal();
     world.network.conditions = Conditions::GOOD;
@@ -161,7 +211,9 @@ fn a_member_outlives_the_admin_that_signed_it() {
 #[test]
 fn a_member_outlives_its_admin_in_any_order_of_records() {
     for jitter_ms in [1, 10, 100] {
-        revoke_an_admin(|world, _| world.network.conditions.jitter = Duration::from_millis(jitter_ms));
+        revoke_an_admin(|world, _| {
+            world.network.conditions.jitter = Duration::from_millis(jitter_ms)
+        });
     }
 }
 
@@ -196,13 +248,23 @@ fn spoofed_and_misdirected_packets_are_dropped() {
             "the packet must be sent, and dropped by the receiver"
         );
     }
-    assert!(reaches(&mut world, 1, 0, Family::V4), "packets from its own address must arrive");
+    assert!(
+        reaches(&mut world, 1, 0, Family::V4),
+        "packets from its own address must arrive"
+    );
 }
 
 #[test]
 fn a_joiner_that_missed_its_answer_keeps_its_address_on_all_nodes() {
     let mut world = network(1, 120 * SECOND);
-    let admin = enrol(&mut world, 0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let admin = enrol(
+        &mut world,
+        0,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     come_together(&mut world, 5 * SECOND);
     let invite = world.invite(admin, &any_member()).unwrap();
     let lost = add(&mut world);
@@ -212,19 +274,35 @@ fn a_joiner_that_missed_its_answer_keeps_its_address_on_all_nodes() {
     // Nor will a response that another member relays.
     world.network.blocked.extend((0..lost).map(|at| (at, lost)));
     world.run_for(30 * SECOND).unwrap();
-    assert_eq!(world.machines()[lost].joined, Some(Err(JoinError::NoAnswer)));
+    assert_eq!(
+        world.machines()[lost].joined,
+        Some(Err(JoinError::NoAnswer))
+    );
     let id = world.machines()[lost].id();
     let addresses = |world: &World, at| {
         let view = world.view(at).unwrap();
-        view.peers.iter().find(|peer| peer.node == id).map(|peer| peer.addresses.clone())
+        view.peers
+            .iter()
+            .find(|peer| peer.node == id)
+            .map(|peer| peer.addresses.clone())
     };
-    assert_eq!(addresses(&world, 0).unwrap(), addresses(&world, admin).unwrap());
+    assert_eq!(
+        addresses(&world, 0).unwrap(),
+        addresses(&world, admin).unwrap()
+    );
     let taken = addresses(&world, 0).unwrap();
     let other = enrol(&mut world, 0, &any_member());
-    assert_ne!(world.mesh_address(other, Family::V4), taken.first().copied());
+    assert_ne!(
+        world.mesh_address(other, Family::V4),
+        taken.first().copied()
+    );
     world.network.heal();
     world.join(lost, &invite);
-    assert!(world.run_until(5 * SECOND, |world| world.is_up(lost)).unwrap());
+    assert!(
+        world
+            .run_until(5 * SECOND, |world| world.is_up(lost))
+            .unwrap()
+    );
     come_together(&mut world, 5 * SECOND);
     assert_eq!(world.mesh_address(lost, Family::V4), taken.first().copied());
 }
@@ -234,7 +312,10 @@ fn members_that_missed_different_epochs_update_each_other() {
     let mut world = network(5, 120 * SECOND);
     let revoke = |world: &mut World, machine: usize| {
         let id = world.machines()[machine].id().to_string();
-        world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
+        world
+            .command(0, |node, now| node.revoke(&id, now))
+            .unwrap()
+            .unwrap();
     };
     world.kill(2);
     revoke(&mut world, 3);

@@ -24,7 +24,16 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn addresses(number: usize, generation: u8) -> Vec<SocketAddr> {
     let v4 = IpAddr::from([198, 18, generation, number as u8 + 1]);
-    let v6 = IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, generation.into(), number as u16 + 1]);
+    let v6 = IpAddr::from([
+        0x2001,
+        0xdb8,
+        0,
+        0,
+        0,
+        0,
+        generation.into(),
+        number as u16 + 1,
+    ]);
     [v4, v6].map(|ip| SocketAddr::new(ip, 7000)).to_vec()
 }
 
@@ -38,7 +47,11 @@ fn enrol(world: &mut World, issuer: usize, request: &InviteRequest) -> usize {
     let invite = world.invite(issuer, request).unwrap();
     let machine = add(world);
     world.join(machine, &invite);
-    assert!(world.run_until(5 * SECOND, |world| world.is_up(machine)).unwrap());
+    assert!(
+        world
+            .run_until(5 * SECOND, |world| world.is_up(machine))
+            .unwrap()
+    );
     machine
 }
 
@@ -53,7 +66,11 @@ fn network(machines: usize, rekey_after: Duration) -> World {
         let machine = add(&mut world);
         world.machine_mut(machine).rekey_after = rekey_after;
         world.join(machine, &invite);
-        assert!(world.run_until(5 * SECOND, |world| world.is_up(machine)).unwrap());
+        assert!(
+            world
+                .run_until(5 * SECOND, |world| world.is_up(machine))
+                .unwrap()
+        );
     }
     come_together(&mut world, 5 * SECOND);
     world
@@ -66,7 +83,12 @@ fn come_together(world: &mut World, patience: Duration) {
 
 fn state(world: &World, at: usize, of: usize) -> Option<PeerState> {
     let id = world.machines()[of].id();
-    world.view(at)?.peers.iter().find(|peer| peer.node == id).map(|peer| peer.state)
+    world
+        .view(at)?
+        .peers
+        .iter()
+        .find(|peer| peer.node == id)
+        .map(|peer| peer.state)
 }
 
 /// Sends a packet and returns whether it arrives within a second.

@@ -20,7 +20,9 @@ const MAX: usize = 200;
 const AT_ONCE: usize = 40;
 
 fn name(machine: usize, n: usize) -> Name {
-    format!("service-{machine}-{n}").parse().expect("the name is a valid label")
+    format!("service-{machine}-{n}")
+        .parse()
+        .expect("the name is a valid label")
 }
 
 fn service(name: Name) -> PublishedService {
@@ -53,12 +55,19 @@ fn crowded(seed: u64) -> World {
         }
         let invite = world.invite(0, &any_member()).unwrap();
         world.join(machine, &invite);
-        assert!(world.run_until(10 * SECOND, |world| world.is_up(machine)).unwrap());
+        assert!(
+            world
+                .run_until(10 * SECOND, |world| world.is_up(machine))
+                .unwrap()
+        );
     }
     world.run_for(60 * SECOND).unwrap();
     for n in 0..EACH {
         for machine in 0..MACHINES {
-            world.publish(machine, service(name(machine, n))).unwrap().unwrap();
+            world
+                .publish(machine, service(name(machine, n)))
+                .unwrap()
+                .unwrap();
         }
         world.run_for(3 * SECOND).unwrap();
     }
@@ -67,7 +76,9 @@ fn crowded(seed: u64) -> World {
 }
 
 fn names_of(machines: impl Iterator<Item = usize>) -> Vec<Name> {
-    machines.flat_map(|machine| (0..EACH).map(move |n| name(machine, n))).collect()
+    machines
+        .flat_map(|machine| (0..EACH).map(move |n| name(machine, n)))
+        .collect()
 }
 
 /// Looks up names on a machine and returns the answers.
@@ -75,9 +86,14 @@ fn ask(world: &mut World, machine: usize, names: &[Name]) -> BTreeMap<Name, Arc<
     let mut told = BTreeMap::new();
     for some in names.chunks(AT_ONCE) {
         assert!(some.iter().all(|name| world.find(machine, name)));
-        let is_answered =
-            |world: &World| some.iter().all(|n| world.machines()[machine].found.contains_key(n));
-        assert!(world.run_until(5 * SECOND / 2, is_answered).unwrap(), "an answer comes within two seconds");
+        let is_answered = |world: &World| {
+            some.iter()
+                .all(|n| world.machines()[machine].found.contains_key(n))
+        };
+        assert!(
+            world.run_until(5 * SECOND / 2, is_answered).unwrap(),
+            "an answer comes within two seconds"
+        );
         for name in some {
             let zone = world.machines()[machine].found[name].clone();
             told.insert(
@@ -93,15 +109,25 @@ fn ask(world: &mut World, machine: usize, names: &[Name]) -> BTreeMap<Name, Arc<
 fn is_found(world: &World, told: &BTreeMap<Name, Arc<Zone>>, name: &Name, of: usize) -> bool {
     let id = world.machines()[of].id();
     told[name].services.get(name).is_some_and(|service| {
-        service.owner == id && service.instances.iter().map(|instance| instance.node).eq([id])
+        service.owner == id
+            && service
+                .instances
+                .iter()
+                .map(|instance| instance.node)
+                .eq([id])
     })
 }
 
 fn check_held(world: &World) {
     let up = (0..MACHINES).filter_map(|machine| world.held(machine));
-    let held: Vec<_> = up.map(|held| (held.shards, held.sharded, held.records)).collect();
+    let held: Vec<_> = up
+        .map(|held| (held.shards, held.sharded, held.records))
+        .collect();
     println!("parts, services and claims of the part, all records: {held:?}");
-    assert!(held.iter().all(|(shards, sharded, _)| *shards >= 2 && *sharded <= MAX));
+    assert!(
+        held.iter()
+            .all(|(shards, sharded, _)| *shards >= 2 && *sharded <= MAX)
+    );
 }
 
 #[test]
@@ -112,7 +138,10 @@ fn everybody_finds_every_name_though_nobody_holds_all() {
     for machine in 0..MACHINES {
         let told = ask(&mut world, machine, &names);
         for of in 0..MACHINES {
-            assert!((0..EACH).all(|n| is_found(&world, &told, &name(of, n), of)), "{machine} of {of}");
+            assert!(
+                (0..EACH).all(|n| is_found(&world, &told, &name(of, n), of)),
+                "{machine} of {of}"
+            );
         }
         let nobodys: Name = "nobodys".parse().unwrap();
         let told = ask(&mut world, machine, std::slice::from_ref(&nobodys));
@@ -130,20 +159,28 @@ mod long {
     fn names_of_surviving_nodes_are_found_after_a_third_fail() {
         let mut world = crowded(12);
         let is_dead = |machine: &usize| machine % 3 == 1;
-        (0..MACHINES).filter(is_dead).for_each(|machine| world.kill(machine));
+        (0..MACHINES)
+            .filter(is_dead)
+            .for_each(|machine| world.kill(machine));
         let living: Vec<usize> = (0..MACHINES).filter(|machine| !is_dead(machine)).collect();
         world.run_for(20 * SECOND).unwrap();
         let names = names_of(living.iter().copied());
         for machine in &living {
             let told = ask(&mut world, *machine, &names);
             for of in &living {
-                assert!((0..EACH).all(|n| is_found(&world, &told, &name(*of, n), *of)), "{machine} of {of}");
+                assert!(
+                    (0..EACH).all(|n| is_found(&world, &told, &name(*of, n), *of)),
+                    "{machine} of {of}"
+                );
             }
         }
         // Their instances have expired by now. Their names remain reserved for an hour.
         world.run_for(60 * SECOND).unwrap();
         let told = ask(&mut world, 0, &names_of((0..MACHINES).filter(is_dead)));
-        assert!(told.iter().all(|(name, zone)| zone.services[name].instances.is_empty()));
+        assert!(
+            told.iter()
+                .all(|(name, zone)| zone.services[name].instances.is_empty())
+        );
         check_held(&world);
     }
 
@@ -153,12 +190,20 @@ mod long {
         let mut world = crowded(13);
         for round in 0..3 {
             let contested: Name = format!("contested-{round}").parse().unwrap();
-            world.network.groups = (0..MACHINES).map(|machine| usize::from(machine % 2 == 1)).collect();
+            world.network.groups = (0..MACHINES)
+                .map(|machine| usize::from(machine % 2 == 1))
+                .collect();
             world.run_for(20 * SECOND).unwrap();
             let a = round * 2;
             let b = MACHINES - 1 - round * 2;
-            world.publish(a, service(contested.clone())).unwrap().unwrap();
-            world.publish(b, service(contested.clone())).unwrap().unwrap();
+            world
+                .publish(a, service(contested.clone()))
+                .unwrap()
+                .unwrap();
+            world
+                .publish(b, service(contested.clone()))
+                .unwrap()
+                .unwrap();
             world.run_for(20 * SECOND).unwrap();
             for machine in [a, b] {
                 assert_eq!(
@@ -168,7 +213,8 @@ mod long {
                 );
             }
             world.network.heal();
-            let name_statuses = |world: &World| [a, b].map(|machine| world.name_status(machine, &contested));
+            let name_statuses =
+                |world: &World| [a, b].map(|machine| world.name_status(machine, &contested));
             let is_settled = |world: &World| name_statuses(world) != [Some(NameStatus::Held); 2];
             let healed = world.at();
             assert!(world.run_until(10 * SECOND, is_settled).unwrap());
@@ -183,7 +229,10 @@ mod long {
             };
             for machine in 0..MACHINES {
                 let told = ask(&mut world, machine, std::slice::from_ref(&contested));
-                assert_eq!(told[&contested].services[&contested].owner, owner, "{round} {machine}");
+                assert_eq!(
+                    told[&contested].services[&contested].owner, owner,
+                    "{round} {machine}"
+                );
             }
         }
     }
@@ -201,7 +250,10 @@ mod long {
         for machine in (0..MACHINES).step_by(5) {
             let told = ask(&mut world, machine, &names);
             for of in 0..MACHINES {
-                assert!((0..EACH).all(|n| is_found(&world, &told, &name(of, n), of)), "{machine} of {of}");
+                assert!(
+                    (0..EACH).all(|n| is_found(&world, &told, &name(of, n), of)),
+                    "{machine} of {of}"
+                );
             }
         }
     }

@@ -19,7 +19,10 @@ fn a_partition_is_noticed_and_heals() {
     let lost = world.send(0, 2, Family::V6).unwrap();
     world.run_for(5 * SECOND).unwrap();
     let lost = world.ledger().packet(lost);
-    assert!(lost.refused && lost.arrived.is_none(), "the sender must be notified");
+    assert!(
+        lost.refused && lost.arrived.is_none(),
+        "the sender must be notified"
+    );
     world.network.heal();
     world.run_for(45 * SECOND).unwrap();
     assert!(reaches(&mut world, 0, 2, Family::V4) && reaches(&mut world, 3, 1, Family::V6));
@@ -42,16 +45,28 @@ fn a_session_survives_nat_rebinding() {
     let mut moved = addresses(1, 0);
     moved.iter_mut().for_each(|address| address.set_port(9999));
     world.roam(1, moved, false);
-    assert!(reaches(&mut world, 1, 0, Family::V4), "packets from the new port must arrive");
-    assert!(reaches(&mut world, 0, 1, Family::V4), "packets to the new port must arrive");
+    assert!(
+        reaches(&mut world, 1, 0, Family::V4),
+        "packets from the new port must arrive"
+    );
+    assert!(
+        reaches(&mut world, 0, 1, Family::V4),
+        "packets to the new port must arrive"
+    );
 }
 
 #[test]
 fn rekeying_loses_no_packet() {
-    for (name, jitter) in [("in order", Duration::ZERO), ("out of order", Duration::from_millis(30))] {
+    for (name, jitter) in [
+        ("in order", Duration::ZERO),
+        ("out of order", Duration::from_millis(30)),
+    ] {
         let mut world = network(2, 2 * SECOND);
-        world.network.conditions =
-            Conditions { delay: Duration::from_millis(20), jitter, ..Conditions::GOOD };
+        world.network.conditions = Conditions {
+            delay: Duration::from_millis(20),
+            jitter,
+            ..Conditions::GOOD
+        };
         for _ in 0..6000 {
             world.send(0, 1, Family::V4);
             world.send(1, 0, Family::V6);
@@ -59,7 +74,10 @@ fn rekeying_loses_no_packet() {
         }
         world.run_for(SECOND).unwrap();
         let packets = world.ledger().packets();
-        let lost = packets.iter().filter(|packet| packet.arrived.is_none()).count();
+        let lost = packets
+            .iter()
+            .filter(|packet| packet.arrived.is_none())
+            .count();
         assert_eq!((lost, packets.len()), (0, 12_000), "{name}");
     }
 }
@@ -68,14 +86,27 @@ fn rekeying_loses_no_packet() {
 fn rekeying_over_a_bad_network_loses_no_more_than_the_network() {
     let mut world = network(2, 2 * SECOND);
     let delay = Duration::from_millis(20);
-    world.network.conditions = Conditions { delay, loss: 100, duplication: 50, ..Conditions::GOOD };
+    world.network.conditions = Conditions {
+        delay,
+        loss: 100,
+        duplication: 50,
+        ..Conditions::GOOD
+    };
     for _ in 0..6000 {
         world.send(0, 1, Family::V4);
         world.run_for(Duration::from_millis(10)).unwrap();
     }
     world.run_for(SECOND).unwrap();
-    let arrived = world.ledger().packets().iter().filter(|packet| packet.arrived.is_some()).count();
-    assert!(arrived > 5_250, "{arrived} of 6000 where 90 % and some duplicates get through");
+    let arrived = world
+        .ledger()
+        .packets()
+        .iter()
+        .filter(|packet| packet.arrived.is_some())
+        .count();
+    assert!(
+        arrived > 5_250,
+        "{arrived} of 6000 where 90 % and some duplicates get through"
+    );
 }
 
 #[test]
@@ -96,13 +127,20 @@ fn state_that_could_not_be_written_is_learnt_again() {
     world.machine_mut(1).disk.failure = 1000;
     let wish = "10.77.0.99".parse().unwrap();
     let id = world.machines()[1].id().to_string();
-    world.command(0, |node, now| node.assign(&id, wish, now)).unwrap().unwrap();
+    world
+        .command(0, |node, now| node.assign(&id, wish, now))
+        .unwrap()
+        .unwrap();
     world.run_for(SECOND).unwrap();
     assert_eq!(world.mesh_address(1, Family::V4), Some(wish));
     world.kill(1);
     world.machine_mut(1).disk.failure = 0;
     world.start(1);
-    assert_ne!(world.mesh_address(1, Family::V4), Some(wish), "the new credentials were not written");
+    assert_ne!(
+        world.mesh_address(1, Family::V4),
+        Some(wish),
+        "the new credentials were not written"
+    );
     come_together(&mut world, 10 * SECOND);
     assert_eq!(world.mesh_address(1, Family::V4), Some(wish));
 }
@@ -122,10 +160,14 @@ fn a_peers_new_address_is_tried_at_once() {
         world.network.heal();
         // Block the initiations from 1 to 2 for now.
         world.network.blocked.insert((1, 2));
-        let is_connected = |other| move |world: &World| state(world, 2, other) == Some(PeerState::Connected);
+        let is_connected =
+            |other| move |world: &World| state(world, 2, other) == Some(PeerState::Connected);
         assert!(world.run_until(40 * SECOND, is_connected(0)).unwrap());
         world.network.heal();
-        assert!(world.run_until(2 * SECOND, is_connected(1)).unwrap(), "after {cut_s} s");
+        assert!(
+            world.run_until(2 * SECOND, is_connected(1)).unwrap(),
+            "after {cut_s} s"
+        );
     }
 }
 
@@ -138,9 +180,15 @@ fn a_hop_that_is_no_longer_a_member_is_abandoned() {
     // Packets reveal the dead path.
     reaches(&mut world, 0, 1, Family::V4);
     world.run_for(10 * SECOND).unwrap();
-    assert!(reaches(&mut world, 0, 1, Family::V4), "the packet must arrive via machine 3");
+    assert!(
+        reaches(&mut world, 0, 1, Family::V4),
+        "the packet must arrive via machine 3"
+    );
     let hop = world.machines()[3].id().to_string();
-    world.command(0, |node, now| node.revoke(&hop, now)).unwrap().unwrap();
+    world
+        .command(0, |node, now| node.revoke(&hop, now))
+        .unwrap()
+        .unwrap();
     // A packet without a path must not keep the machine busy.
     assert!(!reaches(&mut world, 0, 1, Family::V4));
     world.network.heal();

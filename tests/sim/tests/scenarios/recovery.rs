@@ -71,9 +71,20 @@ fn traffic_continues_when_a_machine_wakes() {
 #[test]
 fn traffic_continues_when_a_router_reboots_or_moves() {
     for seed in 0..SEEDS {
-        for (moves, is_peer_public) in [(false, false), (false, true), (true, false), (true, true)] {
-            let Scene { mut world, home, machine, public, neighbour } = scene(seed);
-            let (peer, limit) = if is_peer_public { (public, RESUMED) } else { (neighbour, REPLACED) };
+        for (moves, is_peer_public) in [(false, false), (false, true), (true, false), (true, true)]
+        {
+            let Scene {
+                mut world,
+                home,
+                machine,
+                public,
+                neighbour,
+            } = scene(seed);
+            let (peer, limit) = if is_peer_public {
+                (public, RESUMED)
+            } else {
+                (neighbour, REPLACED)
+            };
             converse(&mut world, machine, peer, 3 * SECOND);
             for _ in 0..2 {
                 let wan = world.new_public_address();
@@ -84,7 +95,10 @@ fn traffic_continues_when_a_router_reboots_or_moves() {
                     router.restart();
                 }
                 let stall = converse(&mut world, machine, peer, 5 * SECOND);
-                assert!(stall <= limit, "seed {seed}, moves: {moves}, peer {peer}: {stall:?}");
+                assert!(
+                    stall <= limit,
+                    "seed {seed}, moves: {moves}, peer {peer}: {stall:?}"
+                );
             }
         }
     }
@@ -93,7 +107,12 @@ fn traffic_continues_when_a_router_reboots_or_moves() {
 #[test]
 fn traffic_continues_when_a_public_machine_gets_another_address() {
     for seed in 0..SEEDS {
-        let Scene { mut world, machine, public, .. } = scene(seed);
+        let Scene {
+            mut world,
+            machine,
+            public,
+            ..
+        } = scene(seed);
         for (from, to) in [(public, machine), (machine, public)] {
             converse(&mut world, from, to, 3 * SECOND);
             let address = SocketAddr::new(world.new_public_address(), 41641);
@@ -107,7 +126,12 @@ fn traffic_continues_when_a_public_machine_gets_another_address() {
 #[test]
 fn traffic_continues_when_a_machine_moves_to_another_home() {
     for seed in 0..SEEDS {
-        let kinds = [(Kind::Open, 1), (Kind::PortRestricted, 1), (Kind::FullCone, 1), (Kind::SymRandom, 0)];
+        let kinds = [
+            (Kind::Open, 1),
+            (Kind::PortRestricted, 1),
+            (Kind::FullCone, 1),
+            (Kind::SymRandom, 0),
+        ];
         let (mut world, homes) = settle(seed, &kinds);
         let [laptop, peer] = [1, 2].map(|home| homes[home].machines[0]);
         converse(&mut world, laptop, peer, 3 * SECOND);
@@ -130,14 +154,19 @@ fn traffic_continues_when_a_hop_fails() {
     ];
     for seed in 0..SEEDS {
         for (number, fail) in failures.into_iter().enumerate() {
-            let (mut world, homes) =
-                settle(seed, &[(Kind::Open, 3), (Kind::SymRandom, 1), (Kind::SymRandom, 1)]);
+            let (mut world, homes) = settle(
+                seed,
+                &[(Kind::Open, 3), (Kind::SymRandom, 1), (Kind::SymRandom, 1)],
+            );
             let [a, b] = [1, 2].map(|home| homes[home].machines[0]);
             converse(&mut world, a, b, 3 * SECOND);
             let hop = last_hop(&world, a, b);
             fail(&mut world, hop, b);
             let stall = converse(&mut world, a, b, 6 * SECOND);
-            assert!(stall <= HOP_REPLACED, "seed {seed}, failure {number}: {stall:?}");
+            assert!(
+                stall <= HOP_REPLACED,
+                "seed {seed}, failure {number}: {stall:?}"
+            );
             assert_ne!(last_hop(&world, a, b), hop);
         }
     }
@@ -147,19 +176,39 @@ fn traffic_continues_when_a_hop_fails() {
 /// to it. `outage` gets the machine, and the sender and the receiver of that traffic.
 fn after_each_outage(outage: fn(&mut World, usize, [usize; 2])) {
     for seed in 0..SEEDS {
-        let Scene { mut world, machine, public, neighbour, .. } = scene(seed);
-        for [from, to] in [[machine, public], [public, machine], [machine, neighbour], [neighbour, machine]] {
+        let Scene {
+            mut world,
+            machine,
+            public,
+            neighbour,
+            ..
+        } = scene(seed);
+        for [from, to] in [
+            [machine, public],
+            [public, machine],
+            [machine, neighbour],
+            [neighbour, machine],
+        ] {
             converse(&mut world, from, to, 3 * SECOND);
             outage(&mut world, machine, [from, to]);
             let stall = converse(&mut world, from, to, 4 * SECOND);
-            assert!(stall <= RESUMED, "seed {seed}, from {from} to {to}: {stall:?}");
+            assert!(
+                stall <= RESUMED,
+                "seed {seed}, from {from} to {to}: {stall:?}"
+            );
         }
     }
 }
 
 fn scene(seed: u64) -> Scene {
-    let (world, mut homes) =
-        settle(seed, &[(Kind::Open, 2), (Kind::PortRestrictedX, 1), (Kind::PortRestricted, 1)]);
+    let (world, mut homes) = settle(
+        seed,
+        &[
+            (Kind::Open, 2),
+            (Kind::PortRestrictedX, 1),
+            (Kind::PortRestricted, 1),
+        ],
+    );
     let home = homes.pop().unwrap();
     Scene {
         world,
@@ -194,7 +243,15 @@ fn send_in_vain(world: &mut World, from: usize, to: usize, duration: Duration) {
 /// The relay from which `to` receives the packets of `from`.
 fn last_hop(world: &World, from: usize, to: usize) -> usize {
     let id = world.machines()[to].id();
-    let peer = world.view(from).unwrap().peers.into_iter().find(|peer| peer.node == id).unwrap();
-    let PathView::Via { hops, .. } = peer.path else { panic!("the path is not relayed") };
+    let peer = world
+        .view(from)
+        .unwrap()
+        .peers
+        .into_iter()
+        .find(|peer| peer.node == id)
+        .unwrap();
+    let PathView::Via { hops, .. } = peer.path else {
+        panic!("the path is not relayed")
+    };
     world.machine_of(&hops.last().unwrap().0).unwrap()
 }

@@ -18,12 +18,20 @@ fn web() -> Name {
 /// The machines whose healthy instances of `web` a machine sees, best first.
 fn seen(world: &World, at: usize) -> Vec<usize> {
     let zone = world.zone(at).unwrap();
-    let instances = zone.services.get(&web()).into_iter().flat_map(|service| service.healthy());
-    instances.map(|instance| world.machine_of(&instance.node).unwrap()).collect()
+    let instances = zone
+        .services
+        .get(&web())
+        .into_iter()
+        .flat_map(|service| service.healthy());
+    instances
+        .map(|instance| world.machine_of(&instance.node).unwrap())
+        .collect()
 }
 
 fn all_see(world: &World, instances: &[usize]) -> bool {
-    (0..world.machines().len()).filter(|at| world.is_up(*at)).all(|at| seen(world, at) == instances)
+    (0..world.machines().len())
+        .filter(|at| world.is_up(*at))
+        .all(|at| seen(world, at) == instances)
 }
 
 fn publish(world: &mut World, machine: usize, published: PublishedService) {
@@ -34,47 +42,92 @@ fn publish(world: &mut World, machine: usize, published: PublishedService) {
 fn service_changes_reach_all_nodes_soon() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[1]))
+            .unwrap()
+    );
     world.report_health(1, &web(), false);
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[])).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[]))
+            .unwrap()
+    );
     world.report_health(1, &web(), true);
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[1]))
+            .unwrap()
+    );
     world.unpublish(1, &web(), None).unwrap().unwrap();
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[])).unwrap());
-    assert!((0..4).all(|at| world.zone(at).unwrap().services.is_empty()), "the name must have no owner");
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[]))
+            .unwrap()
+    );
+    assert!(
+        (0..4).all(|at| world.zone(at).unwrap().services.is_empty()),
+        "the name must have no owner"
+    );
 }
 
 #[test]
 fn lost_messages_do_not_prolong_a_lease() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[1]))
+            .unwrap()
+    );
     // The isolated node reports that it is unhealthy, which no other node receives. All learn of it after the partition
     // has healed.
     world.network.groups = vec![0, 1];
     world.report_health(1, &web(), false);
     world.run_for(5 * SECOND).unwrap();
     world.network.heal();
-    assert!(world.run_until(15 * SECOND, |world| all_see(world, &[])).unwrap());
+    assert!(
+        world
+            .run_until(15 * SECOND, |world| all_see(world, &[]))
+            .unwrap()
+    );
 }
 
 #[test]
 fn a_crashed_publishers_service_expires_and_returns_after_its_restart() {
     let mut world = network(4, 120 * SECOND);
-    publish(&mut world, 1, PublishedService { ttl_s: 20, ..numbered("web", 1, Sharing::Owner) });
+    publish(
+        &mut world,
+        1,
+        PublishedService {
+            ttl_s: 20,
+            ..numbered("web", 1, Sharing::Owner)
+        },
+    );
     world.run_for(60 * SECOND).unwrap();
     world.kill(1);
     world.run_for(9 * SECOND).unwrap();
-    assert!(all_see(&world, &[1]), "the instance must remain until its lease ends");
-    assert!(world.run_until(13 * SECOND, |world| all_see(world, &[])).unwrap());
+    assert!(
+        all_see(&world, &[1]),
+        "the instance must remain until its lease ends"
+    );
+    assert!(
+        world
+            .run_until(13 * SECOND, |world| all_see(world, &[]))
+            .unwrap()
+    );
     world.start(1);
     assert!(
-        world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap(),
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[1]))
+            .unwrap(),
         "the service must be restored from disk"
     );
     world.stop(1);
     assert!(
-        world.run_until(SECOND, |world| all_see(world, &[])).unwrap(),
+        world
+            .run_until(SECOND, |world| all_see(world, &[]))
+            .unwrap(),
         "a clean shutdown must withdraw the service"
     );
 }
@@ -84,20 +137,36 @@ fn the_instance_in_use_stays_first_while_healthy_and_fails_over_to_the_nearest()
     let mut world = network(4, 120 * SECOND);
     let shared = |number| numbered("web", number, Sharing::Members);
     publish(&mut world, 1, shared(1));
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[1]))
+            .unwrap()
+    );
     world.run_for(10 * SECOND).unwrap();
     publish(&mut world, 2, shared(2));
     publish(&mut world, 3, shared(3));
     world.run_for(10 * SECOND).unwrap();
     assert_eq!(seen(&world, 0)[0], 1);
-    assert_eq!(seen(&world, 3)[0], 1, "the instance in use must stay first despite a nearer one");
+    assert_eq!(
+        seen(&world, 3)[0],
+        1,
+        "the instance in use must stay first despite a nearer one"
+    );
     world.report_health(1, &web(), false);
     world.run_for(SECOND).unwrap();
     assert_eq!(seen(&world, 3), [3, 2]);
     world.report_health(1, &web(), true);
     world.run_for(SECOND).unwrap();
-    assert_eq!(seen(&world, 3)[0], 3, "the order must not change without a reason");
-    assert_ne!(seen(&world, 1)[0], 1, "the recovered machine must not switch back either");
+    assert_eq!(
+        seen(&world, 3)[0],
+        3,
+        "the order must not change without a reason"
+    );
+    assert_ne!(
+        seen(&world, 1)[0],
+        1,
+        "the recovered machine must not switch back either"
+    );
 }
 
 /// Two machines claim the same name during a partition. Returns how long it takes until all agree after it has healed.
@@ -129,18 +198,23 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     }
     let healed = world.at();
     let settled = |world: &World| {
-        let holders =
-            [first, second].map(|machine| world.name_status(machine, &web()) == Some(NameStatus::Held));
+        let holders = [first, second]
+            .map(|machine| world.name_status(machine, &web()) == Some(NameStatus::Held));
         all_agree(world) && holders.iter().filter(|holds| **holds).count() == 1
     };
     if !world.run_until(10 * SECOND, settled)? {
-        let pictures: Vec<_> = (0..machines).map(|machine| picture(&world, machine)).collect();
+        let pictures: Vec<_> = (0..machines)
+            .map(|machine| picture(&world, machine))
+            .collect();
         return Err(Violation(format!("10 s after healing: {pictures:#?}")));
     }
     let took = world.at() - healed;
     let owner = |world: &World| -> NodeId { world.zone(0).unwrap().services[&web()].owner };
-    let (holder, loser) =
-        if owner(&world) == world.machines()[first].id() { (first, second) } else { (second, first) };
+    let (holder, loser) = if owner(&world) == world.machines()[first].id() {
+        (first, second)
+    } else {
+        (second, first)
+    };
     // The result is stable until the holder withdraws the name.
     world.run_for(40 * SECOND)?;
     if owner(&world) != world.machines()[holder].id() || !settled(&world) {
@@ -152,23 +226,30 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
             let zone = world.zone(at).unwrap();
             zone.services.get(&web()).is_some_and(|service| {
                 let is_kept = service.owner == world.machines()[holder].id();
-                let instances = service.instances.iter().filter(|i| i.node == world.machines()[loser].id());
+                let instances = service
+                    .instances
+                    .iter()
+                    .filter(|i| i.node == world.machines()[loser].id());
                 // If the name was shared with the loser, the holder keeps it as long as the loser's instance exists.
                 (is_kept || service.owner == world.machines()[loser].id()) && instances.count() == 1
             })
         })
     };
     if !world.run_until(5 * SECOND, passes_on)? {
-        let pictures: Vec<_> = (0..machines).map(|machine| picture(&world, machine)).collect();
-        return Err(Violation(format!("the loser does not get the name: {pictures:#?}")));
+        let pictures: Vec<_> = (0..machines)
+            .map(|machine| picture(&world, machine))
+            .collect();
+        return Err(Violation(format!(
+            "the loser does not get the name: {pictures:#?}"
+        )));
     }
     Ok(took)
 }
 
 #[test]
 fn conflicting_claims_converge_on_all_nodes_after_a_partition() {
-    let outcomes =
-        (0..ROUNDS).map(|seed| claim_apart(seed).map_err(|violation| format!("seed {seed}: {violation}")));
+    let outcomes = (0..ROUNDS)
+        .map(|seed| claim_apart(seed).map_err(|violation| format!("seed {seed}: {violation}")));
     let took = outcomes.collect::<Result<Vec<Duration>, String>>().unwrap();
     assert_eq!(took.len(), ROUNDS as usize);
 }
@@ -182,20 +263,35 @@ fn attempt_takeover(seed: u64) -> Result<(), Violation> {
     let holder = world.machines()[2].id();
     let held = |world: &World, at: usize| {
         let zone = world.zone(at).unwrap();
-        zone.services.get(&web()).is_some_and(|service| service.owner == holder)
+        zone.services
+            .get(&web())
+            .is_some_and(|service| service.owner == holder)
     };
-    let all_up = |world: &World| (0..machines).filter(|at| world.is_up(*at)).collect::<Vec<_>>();
+    let all_up = |world: &World| {
+        (0..machines)
+            .filter(|at| world.is_up(*at))
+            .collect::<Vec<_>>()
+    };
     world.run_for(10 * SECOND)?;
     if random.per_mille(500) {
         world.kill(0);
     }
-    let groups = [vec![0, 0, 0, 0], vec![0, 1, 0, 0], vec![1, 1, 0, 0], vec![0, 1, 0, 1], vec![1, 1, 0, 1]];
+    let groups = [
+        vec![0, 0, 0, 0],
+        vec![0, 1, 0, 0],
+        vec![1, 1, 0, 0],
+        vec![0, 1, 0, 1],
+        vec![1, 1, 0, 1],
+    ];
     world.network.groups = groups[random.below(groups.len())].clone();
     world.squat(1, numbered("web", 2, Sharing::Owner));
     for _ in 0..random.below(200) {
         world.run_for(SECOND / 10)?;
         // The malicious machine itself learns the truth only from its peers.
-        if all_up(&world).into_iter().any(|at| at != 1 && !held(&world, at)) {
+        if all_up(&world)
+            .into_iter()
+            .any(|at| at != 1 && !held(&world, at))
+        {
             return Err(Violation("somebody believed it".to_owned()));
         }
     }
@@ -218,7 +314,9 @@ fn attempt_takeover(seed: u64) -> Result<(), Violation> {
 #[test]
 fn nobody_takes_over_a_name_that_an_admin_has_attested() {
     for seed in 0..TAKEOVER_ROUNDS {
-        attempt_takeover(seed).map_err(|violation| format!("seed {seed}: {violation}")).unwrap();
+        attempt_takeover(seed)
+            .map_err(|violation| format!("seed {seed}: {violation}"))
+            .unwrap();
     }
 }
 
@@ -230,9 +328,21 @@ fn an_old_disk_does_not_revive_a_name_on_up_to_date_nodes() {
     world.run_for(40 * SECOND).unwrap();
     let old = world.machines()[2].disk.files().clone();
     world.unpublish(1, &web(), None).unwrap().unwrap();
-    assert!(world.run_until(3 * SECOND, |world| world.zone(0).unwrap().services.is_empty()).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| world
+                .zone(0)
+                .unwrap()
+                .services
+                .is_empty())
+            .unwrap()
+    );
     publish(&mut world, 0, numbered("web", 2, Sharing::Owner));
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[0])).unwrap());
+    assert!(
+        world
+            .run_until(3 * SECOND, |world| all_see(world, &[0]))
+            .unwrap()
+    );
     world.kill(2);
     world.machine_mut(2).disk.restore(old);
     world.start(2);

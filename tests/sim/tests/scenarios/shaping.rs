@@ -9,7 +9,14 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 fn with_link(machines: usize, conditions: Conditions) -> World {
     let mut world = World::new(9);
     world.network.conditions.delay = 8 * MILLISECOND;
-    world.network.set_link(0, 1, Conditions { loss: 0, ..conditions });
+    world.network.set_link(
+        0,
+        1,
+        Conditions {
+            loss: 0,
+            ..conditions
+        },
+    );
     world.shapes = true;
     let founder = add(&mut world);
     world.found(founder, "10.77.0.0/24");
@@ -22,12 +29,21 @@ fn with_link(machines: usize, conditions: Conditions) -> World {
 }
 
 fn delayed(milliseconds: u32) -> Conditions {
-    Conditions { delay: milliseconds * MILLISECOND, ..Conditions::GOOD }
+    Conditions {
+        delay: milliseconds * MILLISECOND,
+        ..Conditions::GOOD
+    }
 }
 
 fn view(world: &World, at: usize, of: usize) -> PeerView {
     let id = world.machines()[of].id();
-    world.view(at).unwrap().peers.into_iter().find(|peer| peer.node == id).unwrap()
+    world
+        .view(at)
+        .unwrap()
+        .peers
+        .into_iter()
+        .find(|peer| peer.node == id)
+        .unwrap()
 }
 
 /// Sends 20 packets a second in both directions between the first two machines. Returns the number of changes of the
@@ -36,13 +52,15 @@ fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
     let mut paths = vec![view(world, 0, 1).path];
     let mut numbers = vec![];
     for _ in 0..20 * seconds {
-        numbers.extend([(0, 1), (1, 0)].map(|(from, to)| world.send(from, to, Family::V4).unwrap()));
+        numbers
+            .extend([(0, 1), (1, 0)].map(|(from, to)| world.send(from, to, Family::V4).unwrap()));
         world.run_for(50 * MILLISECOND).unwrap();
         paths.push(view(world, 0, 1).path);
     }
     world.run_for(SECOND / 2).unwrap();
     paths.dedup();
-    let delay = |number| Some(world.ledger().packet(number).arrived? - world.ledger().packet(number).at);
+    let delay =
+        |number| Some(world.ledger().packet(number).arrived? - world.ledger().packet(number).at);
     (paths.len() - 1, numbers.into_iter().map(delay).collect())
 }
 
@@ -50,9 +68,15 @@ fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
 fn both_directions_leave_a_slow_path_and_return_when_it_improves() {
     let mut world = with_link(3, delayed(100));
     assert_eq!(exchange(&mut world, 30).0, 1);
-    assert_eq!(view(&world, 0, 1).shaping.diversion, Some(Diversion::Delay(200 * MILLISECOND)));
+    assert_eq!(
+        view(&world, 0, 1).shaping.diversion,
+        Some(Diversion::Delay(200 * MILLISECOND))
+    );
     let (changes, delays) = exchange(&mut world, 60);
-    assert_eq!((changes, delays.iter().max()), (0, Some(&Some(16 * MILLISECOND))));
+    assert_eq!(
+        (changes, delays.iter().max()),
+        (0, Some(&Some(16 * MILLISECOND)))
+    );
     world.network.set_link(0, 1, delayed(10));
     assert_eq!(exchange(&mut world, 30).0, 1);
     assert!(matches!(view(&world, 1, 0).path, PathView::Direct { .. }));
@@ -60,23 +84,50 @@ fn both_directions_leave_a_slow_path_and_return_when_it_improves() {
 
 #[test]
 fn a_lossy_path_is_left_and_does_not_flap() {
-    let mut world = with_link(3, Conditions { loss: 100, ..delayed(10) });
+    let mut world = with_link(
+        3,
+        Conditions {
+            loss: 100,
+            ..delayed(10)
+        },
+    );
     exchange(&mut world, 60);
-    assert!(matches!(view(&world, 0, 1).shaping.diversion, Some(Diversion::Loss(_))));
+    assert!(matches!(
+        view(&world, 0, 1).shaping.diversion,
+        Some(Diversion::Loss(_))
+    ));
     let (changes, delays) = exchange(&mut world, 300);
-    assert_eq!((changes, delays.iter().filter(|delay| delay.is_none()).count()), (0, 0));
+    assert_eq!(
+        (
+            changes,
+            delays.iter().filter(|delay| delay.is_none()).count()
+        ),
+        (0, 0)
+    );
 }
 
 #[test]
 fn a_lossy_path_does_not_alternate_between_ipv4_and_ipv6() {
-    let mut world = with_link(2, Conditions { loss: 100, ..delayed(10) });
+    let mut world = with_link(
+        2,
+        Conditions {
+            loss: 100,
+            ..delayed(10)
+        },
+    );
     exchange(&mut world, 60);
     assert_eq!(exchange(&mut world, 120).0, 0);
 }
 
 #[test]
 fn a_detour_that_is_only_a_little_better_is_not_taken() {
-    let mut world = with_link(3, Conditions { jitter: 10 * MILLISECOND, ..delayed(22) });
+    let mut world = with_link(
+        3,
+        Conditions {
+            jitter: 10 * MILLISECOND,
+            ..delayed(22)
+        },
+    );
     assert_eq!(exchange(&mut world, 120).0, 0);
 }
 
@@ -88,12 +139,20 @@ fn the_failure_of_a_detour_costs_less_than_half_a_second() {
     world.network.groups = vec![0, 0, 1];
     let (changes, delays) = exchange(&mut world, 20);
     let lost = delays.iter().filter(|delay| delay.is_none()).count();
-    assert!(changes == 1 && lost <= 2 * 8, "{changes} changes, {lost} lost");
+    assert!(
+        changes == 1 && lost <= 2 * 8,
+        "{changes} changes, {lost} lost"
+    );
 }
 
 #[test]
 fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
-    let conditions = Conditions { loss: 100, duplication: 100, damage: 50, ..delayed(20) };
+    let conditions = Conditions {
+        loss: 100,
+        duplication: 100,
+        damage: 50,
+        ..delayed(20)
+    };
     let mut world = with_link(2, conditions);
     // Segments in flight during a rekey are not repaired, and the first session is soon replaced by a post-quantum one.
     world.run_for(5 * SECOND).unwrap();
@@ -106,11 +165,15 @@ fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
     }
     world.run_for(2 * SECOND).unwrap();
     let packet = |number: &usize| world.ledger().packet(*number);
-    let arrivals: Option<Vec<Duration>> = segments.iter().map(|number| packet(number).arrived).collect();
+    let arrivals: Option<Vec<Duration>> = segments
+        .iter()
+        .map(|number| packet(number).arrived)
+        .collect();
     assert!(arrivals.expect("every segment must arrive").is_sorted());
-    assert!(
-        others.iter().map(packet).all(|sent| sent.arrived.is_none_or(|at| at - sent.at == conditions.delay))
-    );
+    assert!(others.iter().map(packet).all(|sent| {
+        sent.arrived
+            .is_none_or(|at| at - sent.at == conditions.delay)
+    }));
 }
 
 #[test]
@@ -118,7 +181,14 @@ fn shaping_sleeps_on_a_local_network_and_wakes_when_that_loses_packets() {
     let mut world = with_link(2, Conditions::LAN);
     exchange(&mut world, 10);
     assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::Asleep);
-    world.network.set_link(0, 1, Conditions { loss: 100, ..Conditions::LAN });
+    world.network.set_link(
+        0,
+        1,
+        Conditions {
+            loss: 100,
+            ..Conditions::LAN
+        },
+    );
     exchange(&mut world, 40);
     assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
 }

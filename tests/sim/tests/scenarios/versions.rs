@@ -28,13 +28,24 @@ fn early(seed: u64) -> World {
     for machine in 1..MACHINES {
         let invite = world.invite(0, &any_member()).unwrap();
         world.join(machine, &invite);
-        assert!(world.run_until(5 * SECOND, |world| world.is_up(machine)).unwrap());
+        assert!(
+            world
+                .run_until(5 * SECOND, |world| world.is_up(machine))
+                .unwrap()
+        );
     }
     come_together(&mut world, 5 * SECOND);
     for machine in 0..MACHINES {
         let name = format!("phone-{machine}").parse().unwrap();
-        let guest = GuestRequest { name, key: GuestKey([machine as u8 + 1; 32]), address: None };
-        world.command(machine, |node, now| node.naming_mut().add_guest(guest, now)).unwrap().unwrap();
+        let guest = GuestRequest {
+            name,
+            key: GuestKey([machine as u8 + 1; 32]),
+            address: None,
+        };
+        world
+            .command(machine, |node, now| node.naming_mut().add_guest(guest, now))
+            .unwrap()
+            .unwrap();
         offer(&mut world, machine);
     }
     world
@@ -43,7 +54,11 @@ fn early(seed: u64) -> World {
 /// Advertises a subnet route, as the daemon does after each start.
 fn offer(world: &mut World, machine: usize) {
     let prefix = format!("192.168.{machine}.0/24").parse().unwrap();
-    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
+    let offers = vec![AdvertisedRoute {
+        prefix,
+        behind: None,
+        is_masqueraded: true,
+    }];
     let told = world.command(machine, |node, now| {
         node.naming_mut().handle_offers(offers, now);
         Ok(())
@@ -69,9 +84,16 @@ fn install(world: &mut World, machine: usize, highest: Revision, random: &mut Ra
 fn known(world: &World, machine: usize) -> [BTreeSet<NodeId>; 2] {
     let node = world.machines()[machine].node().unwrap();
     let routes = node.naming().routes();
-    let routers = routes.iter().flat_map(|route| &route.routers).filter(|router| router.offer.is_some());
+    let routers = routes
+        .iter()
+        .flat_map(|route| &route.routers)
+        .filter(|router| router.offer.is_some());
     [
-        node.naming().guests().iter().map(|guest| guest.host).collect(),
+        node.naming()
+            .guests()
+            .iter()
+            .map(|guest| guest.host)
+            .collect(),
         routers.map(|router| router.node).collect(),
     ]
 }
@@ -80,7 +102,11 @@ fn known(world: &World, machine: usize) -> [BTreeSet<NodeId>; 2] {
 /// it, and none with an older revision.
 fn knows_its_share(world: &World, machine: usize, ever: &BTreeSet<NodeId>) -> bool {
     let nothing = BTreeSet::new();
-    let expected = if is_new(world, machine) { ever } else { &nothing };
+    let expected = if is_new(world, machine) {
+        ever
+    } else {
+        &nothing
+    };
     known(world, machine).iter().all(|known| known == expected)
 }
 
@@ -89,25 +115,44 @@ fn compared(world: &World) -> u64 {
     let kinds = ["have", "want", "digests", "record", "gossip"];
     let nodes = world.machines().iter().filter_map(|machine| machine.node());
     let sent = nodes.flat_map(|node| node.peering().sent().iter());
-    sent.filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
+    sent.filter(|(kind, _)| kinds.contains(kind))
+        .map(|(_, tally)| tally.datagrams)
+        .sum()
 }
 
 /// Waits until all machines are connected and have the right records, and checks that they then stop comparing records.
 fn settle(world: &mut World, ever: &BTreeSet<NodeId>, what: &str) {
-    let has_all = |world: &World| (0..MACHINES).all(|machine| knows_its_share(world, machine, ever));
-    let done = world.run_until(120 * SECOND, |world| is_together(world) && has_all(world)).unwrap();
-    let seen: Vec<_> = (0..MACHINES).map(|machine| known(world, machine).map(|known| known.len())).collect();
-    assert!(done, "{what}: {:?}, guests and routers {seen:?} of {}", apart(world), ever.len());
+    let has_all =
+        |world: &World| (0..MACHINES).all(|machine| knows_its_share(world, machine, ever));
+    let done = world
+        .run_until(120 * SECOND, |world| is_together(world) && has_all(world))
+        .unwrap();
+    let seen: Vec<_> = (0..MACHINES)
+        .map(|machine| known(world, machine).map(|known| known.len()))
+        .collect();
+    assert!(
+        done,
+        "{what}: {:?}, guests and routers {seen:?} of {}",
+        apart(world),
+        ever.len()
+    );
     world.run_for(60 * SECOND).unwrap();
     let before = compared(world);
     world.run_for(120 * SECOND).unwrap();
     assert_eq!(compared(world), before, "{what}: anti-entropy must be idle");
     for machine in 0..MACHINES {
         let node = world.machines()[machine].node().unwrap();
-        assert_eq!(node.drops().of(DropReason::Record), 0, "{what}: at {machine}");
+        assert_eq!(
+            node.drops().of(DropReason::Record),
+            0,
+            "{what}: at {machine}"
+        );
     }
     for to in 1..MACHINES {
-        assert!(reaches(world, 0, to, Family::V4) && reaches(world, to, 0, Family::V6), "{what}: {to}");
+        assert!(
+            reaches(world, 0, to, Family::V4) && reaches(world, to, 0, Family::V6),
+            "{what}: {to}"
+        );
     }
 }
 
@@ -123,14 +168,21 @@ fn rolling_upgrades_and_downgrades_keep_the_expected_records() {
             let mut left: Vec<usize> = (0..MACHINES).collect();
             while !left.is_empty() {
                 let machine = left.remove(random.below(left.len()));
-                world.network.conditions = Conditions { loss, ..Conditions::GOOD };
+                world.network.conditions = Conditions {
+                    loss,
+                    ..Conditions::GOOD
+                };
                 install(&mut world, machine, highest, &mut random);
                 if highest == Revision::CURRENT {
                     ever.insert(world.machines()[machine].id());
                 }
                 world.network.conditions = Conditions::GOOD;
                 if left.len().is_multiple_of(3) {
-                    settle(&mut world, &ever, &format!("seed {seed}, {machine} is of revision {highest}"));
+                    settle(
+                        &mut world,
+                        &ever,
+                        &format!("seed {seed}, {machine} is of revision {highest}"),
+                    );
                 }
             }
         }

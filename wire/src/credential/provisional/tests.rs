@@ -30,7 +30,10 @@ fn setup() -> Setup {
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin: true, ..Roles::default() },
+        roles: Roles {
+            admin: true,
+            ..Roles::default()
+        },
         serial: 7,
         not_before_s: 1,
         expires_s: EXPIRES_S,
@@ -70,8 +73,19 @@ fn setup() -> Setup {
         serial: (EXPIRES_S - 1) << SERIAL_BITS,
         has_left: false,
     };
-    let maker = Chain::of_root(claims, KeyBinding::sign(&network, &noise_key, &admin), &root);
-    Setup { admin, maker, invite, terms, joiner, place }
+    let maker = Chain::of_root(
+        claims,
+        KeyBinding::sign(&network, &noise_key, &admin),
+        &root,
+    );
+    Setup {
+        admin,
+        maker,
+        invite,
+        terms,
+        joiner,
+        place,
+    }
 }
 
 fn name(text: &str) -> Name {
@@ -85,7 +99,13 @@ impl Setup {
 
     fn chain(&self) -> Result<Chain, CredentialError> {
         let proof = InviteProof::sign(&self.invite, &self.place.node, &self.place.noise_key);
-        Chain::provisional(&self.maker, &self.signed_terms(), proof, &self.place, &self.joiner)
+        Chain::provisional(
+            &self.maker,
+            &self.signed_terms(),
+            proof,
+            &self.place,
+            &self.joiner,
+        )
     }
 }
 
@@ -93,15 +113,40 @@ impl Setup {
 fn a_provisional_chain_has_exactly_the_terms_and_ranks_last() {
     let setup = setup();
     let chain = setup.chain().unwrap();
-    assert_eq!(Chain::verify(&chain.encode(), &setup.invite.network).as_ref(), Ok(&chain));
-    assert_eq!(Chain::verify_under(&chain.encode_without_root(), chain.root()).as_ref(), Ok(&chain));
+    assert_eq!(
+        Chain::verify(&chain.encode(), &setup.invite.network).as_ref(),
+        Ok(&chain)
+    );
+    assert_eq!(
+        Chain::verify_under(&chain.encode_without_root(), chain.root()).as_ref(),
+        Ok(&chain)
+    );
     let claims = chain.claims();
-    assert_eq!((&claims.tags, &claims.services), (&setup.terms.tags, &setup.terms.services));
-    assert_eq!(claims.roles, Roles { is_provisional: true, ..Roles::default() });
+    assert_eq!(
+        (&claims.tags, &claims.services),
+        (&setup.terms.tags, &setup.terms.services)
+    );
+    assert_eq!(
+        claims.roles,
+        Roles {
+            is_provisional: true,
+            ..Roles::default()
+        }
+    );
     assert_eq!(chain.revision(), Revision::SIXTH);
-    let confirmed = setup.maker.extend(claims.clone(), chain.binding(), &setup.admin).unwrap();
+    let confirmed = setup
+        .maker
+        .extend(claims.clone(), chain.binding(), &setup.admin)
+        .unwrap();
     assert!(!confirmed.claims().roles.is_provisional);
-    assert!(confirmed.claims().precedence() < Claims { serial: 0, ..claims.clone() }.precedence());
+    assert!(
+        confirmed.claims().precedence()
+            < Claims {
+                serial: 0,
+                ..claims.clone()
+            }
+            .precedence()
+    );
     assert!(chain.departure(&setup.joiner).unwrap().is_departure());
 }
 
@@ -133,28 +178,59 @@ fn every_changed_byte_invalidates_a_provisional_chain() {
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();
         changed[at] ^= 1;
-        assert!(Chain::verify(&changed, &setup.invite.network).is_err(), "byte {at}");
+        assert!(
+            Chain::verify(&changed, &setup.invite.network).is_err(),
+            "byte {at}"
+        );
     }
 }
 
 #[test]
 fn records_of_invites_round_trip_and_only_the_maker_publishes_the_terms() {
     let setup = setup();
-    let read = |content: &Content, key| content.sign(1, 2, key, None).unwrap().content(&setup.invite.network);
-    let made = MadeInvite { maker: setup.maker.clone(), terms: setup.signed_terms() };
+    let read = |content: &Content, key| {
+        content
+            .sign(1, 2, key, None)
+            .unwrap()
+            .content(&setup.invite.network)
+    };
+    let made = MadeInvite {
+        maker: setup.maker.clone(),
+        terms: setup.signed_terms(),
+    };
     let contents = [
         InviteFact::Made(Box::new(made)),
         InviteFact::MacKey([1; 32].into()),
-        InviteFact::Status(InviteStatus { count: 2, closed_s: Some(3) }),
-        InviteFact::Used { node: setup.place.node, at_s: 4 },
+        InviteFact::Status(InviteStatus {
+            count: 2,
+            closed_s: Some(3),
+        }),
+        InviteFact::Used {
+            node: setup.place.node,
+            at_s: 4,
+        },
         InviteFact::Provisional(Box::new(setup.chain().unwrap())),
     ]
-    .map(|fact| Content::Invite { by: setup.invite.issuer, invite: setup.invite.id, fact });
+    .map(|fact| Content::Invite {
+        by: setup.invite.issuer,
+        invite: setup.invite.id,
+        fact,
+    });
     for content in &contents {
         assert_eq!(read(content, &setup.admin).as_ref(), Ok(content));
     }
-    assert_eq!(read(&contents[0], &setup.joiner), Err(RecordError::Authority));
+    assert_eq!(
+        read(&contents[0], &setup.joiner),
+        Err(RecordError::Authority)
+    );
     let by = Box::new(setup.chain().unwrap());
-    let revocation = Content::Revocation { node: setup.place.node, by, by_root: false };
-    assert_eq!(read(&revocation, &setup.joiner), Err(RecordError::Authority));
+    let revocation = Content::Revocation {
+        node: setup.place.node,
+        by,
+        by_root: false,
+    };
+    assert_eq!(
+        read(&revocation, &setup.joiner),
+        Err(RecordError::Authority)
+    );
 }

@@ -5,14 +5,23 @@ use mqtt_protocol_core::mqtt::result_code::ConnectReasonCode;
 
 use super::{Client, Owner};
 use crate::context::Receiver;
-use crate::limits::{DEVICE_SESSIONS_MAX, NAME_MAX, OWNER_SESSIONS_MAX, SECOND, SESSIONS_MAX, Time};
+use crate::limits::{
+    DEVICE_SESSIONS_MAX, NAME_MAX, OWNER_SESSIONS_MAX, SECOND, SESSIONS_MAX, Time,
+};
 use crate::packet::{Connect, Packet, Reason};
 use crate::session::{Record, Session, SessionId};
 use crate::{Broker, system};
 
 impl Broker {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "only CONNECT may come first")]
-    pub(super) fn handle_first_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "only CONNECT may come first"
+    )]
+    pub(super) fn handle_first_packet(
+        &mut self,
+        client: &mut Client,
+        packet: Packet,
+    ) -> Result<(), Reason> {
         let mut detail = String::new();
         let result = match packet {
             Packet::Connect(connect) => {
@@ -29,30 +38,59 @@ impl Broker {
         };
         result.map_err(|reason| {
             self.context.report_refusal(&client.owner, reason, detail);
-            client.dialect.refuse(self.context.buffer(client.id), reason);
+            client
+                .dialect
+                .refuse(self.context.buffer(client.id), reason);
             Reason::NormalDisconnection
         })
     }
 
-    fn connect(&mut self, client: &mut Client, mut connect: Connect) -> Result<(), ConnectReasonCode> {
+    fn connect(
+        &mut self,
+        client: &mut Client,
+        mut connect: Connect,
+    ) -> Result<(), ConnectReasonCode> {
         client.dialect = connect.dialect;
-        connect.will.take_if(|will| system::is_bridge_state(&will.message.topic));
+        connect
+            .will
+            .take_if(|will| system::is_bridge_state(&will.message.topic));
         self.admit(client, &connect)?;
         self.make_room_for_device(&client.owner, &connect.client_id)?;
         let serial = self.context.next_serial();
-        let assigned_id = connect.client_id.is_empty().then(|| format!("auto-{:x}-{serial}", self.seed));
+        let assigned_id = connect
+            .client_id
+            .is_empty()
+            .then(|| format!("auto-{:x}-{serial}", self.seed));
         let client_id = assigned_id.clone().unwrap_or(connect.client_id);
         let present = self.take_over(&client.owner, &client_id, connect.is_clean);
         let id = present.unwrap_or(serial);
-        self.owners.entry(client.owner.clone()).or_default().sessions.insert(client_id.clone(), id);
+        self.owners
+            .entry(client.owner.clone())
+            .or_default()
+            .sessions
+            .insert(client_id.clone(), id);
 
         let owner = client.owner.clone();
         let grants = client.grants.clone();
         let expiry_s = connect.expiry_s;
         let session = self.sessions.entry(id).or_insert_with(|| {
-            Session::new(id, Record { owner: owner.clone(), ..Record::default() }, expiry_s > 0)
+            Session::new(
+                id,
+                Record {
+                    owner: owner.clone(),
+                    ..Record::default()
+                },
+                expiry_s > 0,
+            )
         });
-        let record = Record { owner, client_id, grants, expiry_s, will: None, disconnected: None };
+        let record = Record {
+            owner,
+            client_id,
+            grants,
+            expiry_s,
+            will: None,
+            disconnected: None,
+        };
         let earlier = std::mem::replace(&mut session.record, record);
         session.connection = Some((client.id, client.dialect));
         earlier.will.iter().for_each(|will| self.cancel_will(will));
@@ -64,7 +102,12 @@ impl Broker {
         client.timeout = Time::from(connect.keepalive_s) * SECOND * 3 / 2;
         let size_limit = self.context.settings.size_limit;
         let buffer = self.context.buffer(client.id);
-        client.dialect.accept(buffer, present.is_some(), assigned_id.as_deref(), size_limit);
+        client.dialect.accept(
+            buffer,
+            present.is_some(),
+            assigned_id.as_deref(),
+            size_limit,
+        );
         self.context.wake_after(client.timeout);
         self.context.sockets.entry(client.id).or_default().receiver = Some(Receiver::Session(id));
         self.context.ready.insert(Receiver::Session(id));
@@ -73,11 +116,19 @@ impl Broker {
     }
 
     /// Ends the session that a device has abandoned first, if it has too many.
-    fn make_room_for_device(&mut self, owner: &str, client_id: &str) -> Result<(), ConnectReasonCode> {
+    fn make_room_for_device(
+        &mut self,
+        owner: &str,
+        client_id: &str,
+    ) -> Result<(), ConnectReasonCode> {
         let is_full = |device: &&Owner| {
             device.sessions.len() >= DEVICE_SESSIONS_MAX && !device.sessions.contains_key(client_id)
         };
-        let Some(device) = self.owners.get(owner).filter(|_| owner.starts_with(DEVICE)).filter(is_full)
+        let Some(device) = self
+            .owners
+            .get(owner)
+            .filter(|_| owner.starts_with(DEVICE))
+            .filter(is_full)
         else {
             return Ok(());
         };
@@ -91,7 +142,10 @@ impl Broker {
     }
 
     fn admit(&self, client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
-        let owned = self.owners.get(&client.owner).map_or(0, |owner| owner.sessions.len());
+        let owned = self
+            .owners
+            .get(&client.owner)
+            .map_or(0, |owner| owner.sessions.len());
         let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
         let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
         let will = connect.will.as_ref().map(|will| &will.message);
@@ -116,7 +170,12 @@ impl Broker {
     }
 
     /// Disconnects an earlier client with the same ID. Returns that client's session if it is resumed.
-    pub(super) fn take_over(&mut self, owner: &str, client_id: &str, is_clean: bool) -> Option<SessionId> {
+    pub(super) fn take_over(
+        &mut self,
+        owner: &str,
+        client_id: &str,
+        is_clean: bool,
+    ) -> Option<SessionId> {
         let id = self.find_session(owner, client_id)?;
         if let Some((earlier, _)) = self.sessions[&id].connection {
             self.close_client(earlier, Reason::SessionTakenOver);

@@ -65,11 +65,19 @@ impl Entry {
 
     pub(crate) fn compare(&self, held: &Self) -> Ordering {
         let is_repeated = self.origin == held.origin && self.version == held.version;
-        if is_repeated { Ordering::Equal } else { self.rank().cmp(&held.rank()) }
+        if is_repeated {
+            Ordering::Equal
+        } else {
+            self.rank().cmp(&held.rank())
+        }
     }
 
     pub(crate) fn provenance(&self) -> Provenance {
-        Provenance { origin: self.origin.clone(), clock: self.clock, is_presumed: self.is_presumed }
+        Provenance {
+            origin: self.origin.clone(),
+            clock: self.clock,
+            is_presumed: self.is_presumed,
+        }
     }
 
     /// Whether this hub has published or supplied the message.

@@ -15,9 +15,16 @@ impl Retained {
         }
         if !self.entries.contains_key(&topic) {
             // Searches walk the real entries, so the topic needs one. This tombstone loses to any other.
-            let empty = Message::new(Content { topic: topic.clone(), retain: true, ..Content::default() });
+            let empty = Message::new(Content {
+                topic: topic.clone(),
+                retain: true,
+                ..Content::default()
+            });
             if !self.insert(
-                Entry { supplier: will.supplier.clone(), ..Entry::new(empty, &will.origin, 0) },
+                Entry {
+                    supplier: will.supplier.clone(),
+                    ..Entry::new(empty, &will.origin, 0)
+                },
                 context,
             ) {
                 return false;
@@ -40,7 +47,9 @@ impl Retained {
     pub(crate) fn withdraw(&mut self, origin: &str, context: &mut Context) -> Vec<Message> {
         let wills = self.presumed.values().filter(|will| will.origin == origin);
         let wills: Vec<_> = wills.map(|will| will.message.clone()).collect();
-        wills.iter().for_each(|will| self.remove_presumed(&will.topic, context));
+        wills
+            .iter()
+            .for_each(|will| self.remove_presumed(&will.topic, context));
         wills
     }
 

@@ -43,12 +43,36 @@ struct Case {
 }
 
 const CASES: [Case; 6] = [
-    Case { machines: 1, qos: 0, is_persistent: false },
-    Case { machines: 1, qos: 1, is_persistent: false },
-    Case { machines: 1, qos: 1, is_persistent: true },
-    Case { machines: 2, qos: 0, is_persistent: false },
-    Case { machines: 2, qos: 1, is_persistent: false },
-    Case { machines: 2, qos: 1, is_persistent: true },
+    Case {
+        machines: 1,
+        qos: 0,
+        is_persistent: false,
+    },
+    Case {
+        machines: 1,
+        qos: 1,
+        is_persistent: false,
+    },
+    Case {
+        machines: 1,
+        qos: 1,
+        is_persistent: true,
+    },
+    Case {
+        machines: 2,
+        qos: 0,
+        is_persistent: false,
+    },
+    Case {
+        machines: 2,
+        qos: 1,
+        is_persistent: false,
+    },
+    Case {
+        machines: 2,
+        qos: 1,
+        is_persistent: true,
+    },
 ];
 
 fn main() -> ExitCode {
@@ -66,16 +90,19 @@ fn measure(arguments: &Options) -> Result<(), String> {
     let idle_mb = rss_kib(hubs[0].pid()) as f64 * 1024.0 / 1e6;
     let bridged = MOSQUITTO.map(|(port, is_nodelay)| {
         let settings = format!("{SETTINGS}\nset_tcp_nodelay {is_nodelay}\nlistener {port}\n");
-        let bridge =
-            format!("{settings}connection b\naddress {}:{port}\ntopic 2 out 1\ntopic 4 out 1\n", joined.v4);
+        let bridge = format!(
+            "{settings}connection b\naddress {}:{port}\ntopic 2 out 1\ntopic 4 out 1\n",
+            joined.v4
+        );
         let brokers = [Hub::mosquitto(&b, &settings), Hub::mosquitto(&a, &bridge)];
         brokers[0]
             .wait_stderr(DEADLINE, |log| log.find("New bridge connected"))
             .expect("the bridge connects");
         (port, brokers)
     });
-    let [first, second] =
-        bridged.each_ref().map(|(port, brokers)| (*port, brokers.each_ref().map(Process::pid)));
+    let [first, second] = bridged
+        .each_ref()
+        .map(|(port, brokers)| (*port, brokers.each_ref().map(Process::pid)));
     let contenders = [(HUB_PORT, hubs.each_ref().map(Hub::pid)), first, second];
 
     let mut text =
@@ -84,16 +111,34 @@ fn measure(arguments: &Options) -> Result<(), String> {
     for case in CASES {
         let to = [&a, &b][case.machines - 1];
         let duration = Duration::from_secs(arguments.seconds.into());
-        let round =
-            |_| contenders.map(|(port, pids)| Flow::open([&a, to], port, case).measure(pids, duration));
+        let round = |_| {
+            contenders.map(|(port, pids)| Flow::open([&a, to], port, case).measure(pids, duration))
+        };
         let rounds: Vec<[Figures; 3]> = (0..arguments.rounds).map(round).collect();
-        let session = if case.is_persistent { "persistent" } else { "clean" };
+        let session = if case.is_persistent {
+            "persistent"
+        } else {
+            "clean"
+        };
         text += &format!("| {} | {} | {session} |", case.machines, case.qos);
         for (figure, digits) in [0, 0, 0, 1].into_iter().enumerate() {
-            let [hub, first, second] = [0, 1, 2]
-                .map(|which| median(&rounds.iter().map(|round| round[which][figure]).collect::<Vec<_>>()));
-            let other = if figure == 0 { first.max(second) } else { first.min(second) };
-            text += &format!(" {hub:.digits$} / {other:.digits$} (× {:.2}) |", hub / other);
+            let [hub, first, second] = [0, 1, 2].map(|which| {
+                median(
+                    &rounds
+                        .iter()
+                        .map(|round| round[which][figure])
+                        .collect::<Vec<_>>(),
+                )
+            });
+            let other = if figure == 0 {
+                first.max(second)
+            } else {
+                first.min(second)
+            };
+            text += &format!(
+                " {hub:.digits$} / {other:.digits$} (× {:.2}) |",
+                hub / other
+            );
         }
         text += "\n";
     }
@@ -103,7 +148,11 @@ fn measure(arguments: &Options) -> Result<(), String> {
         host::machine()
     );
     println!("{text}");
-    if arguments.writes { page::write("topics", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("topics", &text)
+    } else {
+        Ok(())
+    }
 }
 
 /// A publisher and a subscriber of one topic.
@@ -124,7 +173,13 @@ impl Flow {
         let mut subscriber = Client::connect(machines[1], port, case.is_persistent);
         subscriber.queue(SUBSCRIBE, &[&[0, 1, 0, 1, topic, qos]]);
         subscriber.read();
-        Self { publisher, subscriber, topic, qos, last_id: 0 }
+        Self {
+            publisher,
+            subscriber,
+            topic,
+            qos,
+            last_id: 0,
+        }
     }
 
     fn measure(mut self, pids: [u32; 2], duration: Duration) -> Figures {
@@ -135,8 +190,10 @@ impl Flow {
             began.elapsed().as_secs_f64() * 1e6
         };
         let until = Instant::now() + duration;
-        let latencies: Vec<f64> =
-            (0..LATENCY_SAMPLES).take_while(|_| Instant::now() < until).map(one).collect();
+        let latencies: Vec<f64> = (0..LATENCY_SAMPLES)
+            .take_while(|_| Instant::now() < until)
+            .map(one)
+            .collect();
         let cpu = || pids.map(cpu_seconds_exact).iter().sum::<f64>();
         let began = Instant::now();
         let cpu_before = cpu();
@@ -160,7 +217,10 @@ impl Flow {
         for _ in 0..count {
             self.last_id = self.last_id % u16::MAX + 1;
             let id = &self.last_id.to_be_bytes()[..2 * usize::from(self.qos)];
-            self.publisher.queue(PUBLISH | self.qos << 1, &[&[0, 1, self.topic], id, &PAYLOAD]);
+            self.publisher.queue(
+                PUBLISH | self.qos << 1,
+                &[&[0, 1, self.topic], id, &PAYLOAD],
+            );
         }
         self.publisher.flush();
     }
@@ -187,27 +247,42 @@ struct Client {
 impl Client {
     fn connect(machine: &Machine, port: u16, is_persistent: bool) -> Self {
         let stream = wait_until("the broker listens", DEADLINE, || {
-            machine.enter(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port))).ok()
+            machine
+                .enter(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port)))
+                .ok()
         });
         stream
             .set_nodelay(true)
             .and_then(|()| stream.set_read_timeout(Some(DEADLINE)))
             .expect("the socket must accept the option");
-        let mut client = Self { stream: BufReader::with_capacity(1 << 16, stream), queued: vec![] };
+        let mut client = Self {
+            stream: BufReader::with_capacity(1 << 16, stream),
+            queued: vec![],
+        };
         // The flags, no keepalive, and the client ID.
-        let session: &[u8] = if is_persistent { b"\0\0\0\0\x01p" } else { b"\x02\0\0\0\0" };
+        let session: &[u8] = if is_persistent {
+            b"\0\0\0\0\x01p"
+        } else {
+            b"\x02\0\0\0\0"
+        };
         client.queue(CONNECT, &[b"\0\x04MQTT\x04", session]);
         assert_eq!(client.read()[1], 0, "the broker has refused the client");
         client
     }
 
     fn queue(&mut self, first: u8, parts: &[&[u8]]) {
-        self.queued.extend([first, parts.iter().map(|part| part.len() as u8).sum()]);
-        parts.iter().for_each(|part| self.queued.extend_from_slice(part));
+        self.queued
+            .extend([first, parts.iter().map(|part| part.len() as u8).sum()]);
+        parts
+            .iter()
+            .for_each(|part| self.queued.extend_from_slice(part));
     }
 
     fn flush(&mut self) {
-        self.stream.get_mut().write_all(&self.queued).expect("the write to the broker must succeed");
+        self.stream
+            .get_mut()
+            .write_all(&self.queued)
+            .expect("the write to the broker must succeed");
         self.queued.clear();
     }
 
@@ -217,9 +292,13 @@ impl Client {
             self.flush();
         }
         let mut header = [0; 2];
-        self.stream.read_exact(&mut header).expect("no message is lost");
+        self.stream
+            .read_exact(&mut header)
+            .expect("no message is lost");
         let mut body = vec![0; header[1].into()];
-        self.stream.read_exact(&mut body).expect("the packet is complete");
+        self.stream
+            .read_exact(&mut body)
+            .expect("the packet is complete");
         body
     }
 }

@@ -35,7 +35,9 @@ fn a_retained_value_outlives_its_machine_and_a_will_follows_its_hubs_return() {
         });
     };
     await_retained(&other, 2);
-    laptop.shell("mosquitto_pub -r -q 1 -t house/door -m lock; mosquitto_pub -r -q 1 -t house/old -n");
+    laptop.shell(
+        "mosquitto_pub -r -q 1 -t house/door -m lock; mosquitto_pub -r -q 1 -t house/old -n",
+    );
     await_retained(&hub, 1);
     // The SUBACK at the server follows the laptop's messages, and thus the server's commit.
     drop(subscribe(&server, "-t barrier"));
@@ -50,7 +52,10 @@ fn a_retained_value_outlives_its_machine_and_a_will_follows_its_hubs_return() {
     other.kill();
     drop(sensor);
     other.restart();
-    assert_eq!(server.shell("exec mosquitto_sub -c -i watcher -q 1 -t sensor -C 1"), "gone\n");
+    assert_eq!(
+        server.shell("exec mosquitto_sub -c -i watcher -q 1 -t sensor -C 1"),
+        "gone\n"
+    );
 }
 
 #[test]
@@ -61,55 +66,111 @@ fn a_message_is_not_acknowledged_if_the_disk_fails() {
     let hub = AddOn::start(&a, &[], &["hub", "run"]);
     a.shell("mosquitto_sub -c -i logger -q 1 -t meter -E; mosquitto_pub -q 1 -t meter -m stored");
     let pid = hub.process.pid().to_string();
-    let faults =
-        a.start(&["strace", "-f", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO", "-p", &pid]);
-    assert!(faults.wait_stderr(DEADLINE, |log| log.find("attached")).is_some(), "{}", faults.stderr());
-    let published = a.run(&["mosquitto_pub", "-d", "-q", "1", "-t", "meter", "-m", "lost"]);
-    assert!(published.code != Some(0) && !published.stdout.contains("PUBACK"), "{published:?}");
-    let advice = hub.process.wait_stderr(DEADLINE, |log| log.find("check the free space"));
+    let faults = a.start(&[
+        "strace",
+        "-f",
+        "-e",
+        "trace=fdatasync",
+        "-e",
+        "inject=fdatasync:error=EIO",
+        "-p",
+        &pid,
+    ]);
+    assert!(
+        faults
+            .wait_stderr(DEADLINE, |log| log.find("attached"))
+            .is_some(),
+        "{}",
+        faults.stderr()
+    );
+    let published = a.run(&[
+        "mosquitto_pub",
+        "-d",
+        "-q",
+        "1",
+        "-t",
+        "meter",
+        "-m",
+        "lost",
+    ]);
+    assert!(
+        published.code != Some(0) && !published.stdout.contains("PUBACK"),
+        "{published:?}"
+    );
+    let advice = hub
+        .process
+        .wait_stderr(DEADLINE, |log| log.find("check the free space"));
     assert!(advice.is_some(), "{}", hub.process.stderr());
     drop(faults.done(DEADLINE));
 
     let _hub = Hub::start(&a);
-    assert_eq!(a.shell("exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"), "stored\n");
+    assert_eq!(
+        a.shell("exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"),
+        "stored\n"
+    );
 }
 
 /// Starts a node and a hub with a disk of this size. The topics `bulk` and `other` each get an absent subscriber.
 fn start_on_disk(machine: &Machine, mebibytes: u32) -> AddOn<'_> {
     machine.up();
     // The arguments are `hopmesh --state-dir DIRECTORY …`.
-    const MOUNT: &str =
-        r#"mkdir -p "$2/hub" && mount -t tmpfs -o size=8m,mode=700 none "$2/hub" && exec "$0" "$@""#;
-    let hub = AddOn::start(machine, &["unshare", "--mount", "sh", "-c", MOUNT], &["hub", "run"]);
-    let resize = format!("mount -o remount,size={mebibytes}m {}/hub", machine.state_dir().display());
-    machine.shell(&format!("nsenter --mount --target {} {resize}", hub.process.pid()));
+    const MOUNT: &str = r#"mkdir -p "$2/hub" && mount -t tmpfs -o size=8m,mode=700 none "$2/hub" && exec "$0" "$@""#;
+    let hub = AddOn::start(
+        machine,
+        &["unshare", "--mount", "sh", "-c", MOUNT],
+        &["hub", "run"],
+    );
+    let resize = format!(
+        "mount -o remount,size={mebibytes}m {}/hub",
+        machine.state_dir().display()
+    );
+    machine.shell(&format!(
+        "nsenter --mount --target {} {resize}",
+        hub.process.pid()
+    ));
     machine.shell("for topic in bulk other; do mosquitto_sub -c -i $topic -q 1 -t $topic -E; done");
     hub
 }
 
 fn statistic(machine: &Machine, name: &str) -> u64 {
-    machine.json(&["hub", "status"])["topics"][name].as_u64().unwrap_or(0)
+    machine.json(&["hub", "status"])["topics"][name]
+        .as_u64()
+        .unwrap_or(0)
 }
 
 /// Publishes messages of 17 kB, and returns how many of them the hub has kept.
 fn publish(machine: &Machine, topic: &str, count: u64) -> u64 {
     let dropped = || statistic(machine, "dropped_disk_limit");
     let before = dropped();
-    machine.shell(&format!("head -c 17000 /dev/zero | mosquitto_pub -t {topic} -q 1 -s --repeat {count}"));
+    machine.shell(&format!(
+        "head -c 17000 /dev/zero | mosquitto_pub -t {topic} -q 1 -s --repeat {count}"
+    ));
     count - (dropped() - before)
 }
 
 /// Receives this number of messages from `bulk`, until only `rest` bytes are queued. With `-C`, mosquitto would exit
 /// before its last acknowledgements have arrived.
 fn drain(machine: &Machine, count: u64, rest: u64) {
-    let subscriber =
-        machine.start(&["mosquitto_sub", "-c", "-i", "bulk", "-q", "1", "-t", "bulk", "-F", "%l"]);
+    let subscriber = machine.start(&[
+        "mosquitto_sub",
+        "-c",
+        "-i",
+        "bulk",
+        "-q",
+        "1",
+        "-t",
+        "bulk",
+        "-F",
+        "%l",
+    ]);
     wait_until("the queue is empty", DEADLINE, || {
         let received = subscriber.stdout().lines().count() as u64;
         (received == count && statistic(machine, "queued_bytes") == rest).then_some(())
     });
     drop(subscriber);
-    wait_until("the subscriber is gone", DEADLINE, || (statistic(machine, "clients") == 0).then_some(()));
+    wait_until("the subscriber is gone", DEADLINE, || {
+        (statistic(machine, "clients") == 0).then_some(())
+    });
 }
 
 #[test]
@@ -125,7 +186,10 @@ fn a_small_disk_limits_the_queues_and_lets_them_drain() {
         let rest = statistic(&a, "queued_bytes");
         for round in 0..2 {
             let kept = publish(&a, "bulk", 400);
-            assert!((10..400).contains(&kept), "{size} MiB, round {round}: {kept}");
+            assert!(
+                (10..400).contains(&kept),
+                "{size} MiB, round {round}: {kept}"
+            );
             drain(&a, kept, rest);
         }
         assert!(hub.process.stderr().contains("free disk space"));

@@ -27,13 +27,20 @@ fn device(lab: &Lab, name: &str, hub: &Machine) -> Machine {
 
 /// Publishes a reading to the hub's LAN address, and returns the client's errors.
 fn publish(device: &Machine, options: &str) -> String {
-    device.shell(&format!("mosquitto_pub -h {HOST} -q 1 -m 17 {options} 2>&1 || true"))
+    device.shell(&format!(
+        "mosquitto_pub -h {HOST} -q 1 -m 17 {options} 2>&1 || true"
+    ))
 }
 
 fn await_problem(hub: &Hub, words: &str) {
-    wait_until(&format!("the status and the log name {words:?}"), DEADLINE, || {
-        (hub.status()["problems"].to_string().contains(words) && hub.log().contains(words)).then_some(())
-    });
+    wait_until(
+        &format!("the status and the log name {words:?}"),
+        DEADLINE,
+        || {
+            (hub.status()["problems"].to_string().contains(words) && hub.log().contains(words))
+                .then_some(())
+        },
+    );
 }
 
 #[test]
@@ -42,7 +49,10 @@ fn a_device_needs_its_password_and_stays_within_its_topics() {
     let (a, _, b, _) = lab.pair();
     let plug = device(&lab, "plug", &a);
     let [mut hub, _other] = Hub::linked([&a, &b]);
-    assert!(publish(&plug, "-t tele/plug/power").contains("Connection refused"), "the port must be closed");
+    assert!(
+        publish(&plug, "-t tele/plug/power").contains("Connection refused"),
+        "the port must be closed"
+    );
 
     let settings = a.json(&["hub", "device", "add", "plug"]);
     assert_eq!(
@@ -56,22 +66,47 @@ fn a_device_needs_its_password_and_stays_within_its_topics() {
     let subscriber = subscribe(&b, "-t '#' -F '> %t' -C 3");
     for wrong in ["", "-u plug -P guess", "-V 5 -u other -P guess"] {
         let refusal = publish(&plug, &format!("{wrong} -t tele/plug/forged"));
-        assert!(refusal.to_lowercase().contains("bad user name or password"), "{refusal}");
+        assert!(
+            refusal.to_lowercase().contains("bad user name or password"),
+            "{refusal}"
+        );
     }
     // More strangers than may wait at once.
-    plug.ip(&(10..20).map(|host| format!("addr add 192.168.9.{host}/24 dev eth0\n")).collect::<String>());
+    plug.ip(&(10..20)
+        .map(|host| format!("addr add 192.168.9.{host}/24 dev eth0\n"))
+        .collect::<String>());
     let idle = plug.start(&["/usr/bin/python3", "-uc", IDLE_STRANGERS, HOST]);
-    assert!(idle.wait_stdout(DEADLINE, |text| text.find("connected")).is_some(), "{}", idle.stderr());
+    assert!(
+        idle.wait_stdout(DEADLINE, |text| text.find("connected"))
+            .is_some(),
+        "{}",
+        idle.stderr()
+    );
     await_problem(&hub, "refused the device plug: the password is wrong");
     assert!(publish(&plug, &format!("{login} -V 5 -t door/open")).contains("Not authorized"));
     for version in ["31", "311", "5"] {
-        assert_eq!(publish(&plug, &format!("{login} -V {version} -t tele/plug/{version}")), "");
+        assert_eq!(
+            publish(
+                &plug,
+                &format!("{login} -V {version} -t tele/plug/{version}")
+            ),
+            ""
+        );
     }
-    assert_eq!(payloads(subscriber), ["tele/plug/31", "tele/plug/311", "tele/plug/5"]);
+    assert_eq!(
+        payloads(subscriber),
+        ["tele/plug/31", "tele/plug/311", "tele/plug/5"]
+    );
 
     let listening = subscribe(&plug, &format!("-h {HOST} {login} -c -i plug -q 1 -t '#'"));
-    b.shell("mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t cmnd/plug/power -m on");
-    assert!(listening.wait_stdout(DEADLINE, |text| text.find("> on")).is_some());
+    b.shell(
+        "mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t cmnd/plug/power -m on",
+    );
+    assert!(
+        listening
+            .wait_stdout(DEADLINE, |text| text.find("> on"))
+            .is_some()
+    );
     assert!(!listening.stdout().contains("secret"));
     a.json(&["hub", "device", "remove", "plug"]);
     assert_eq!(hub.status()["topics"]["sessions"], 0);
@@ -85,7 +120,16 @@ fn a_device_with_tls_verifies_the_hub_and_cannot_connect_without_it() {
     let door = device(&lab, "door", &a);
     a.up();
     let mut hub = Hub::start(&a);
-    let add = ["hub", "device", "add", "door", "--tls", "--publish", "door/state", "--password-stdin"];
+    let add = [
+        "hub",
+        "device",
+        "add",
+        "door",
+        "--tls",
+        "--publish",
+        "door/state",
+        "--password-stdin",
+    ];
     let settings: Value =
         serde_json::from_str(&a.launch(&[], &add, Some(b"example\n")).done(DEADLINE).ok()).unwrap();
     assert_eq!(settings["port"], 8883);
@@ -114,7 +158,10 @@ fn a_mosquitto_bridge_with_default_settings_has_no_echoes() {
     let bridge = "listener 1884 127.0.0.1\nconnection mesh\naddress 127.0.0.1:1883\ntopic # both 1";
     let _mosquitto = Hub::mosquitto(&a, bridge);
     wait_until("the bridge has subscribed", DEADLINE, || {
-        b.json(&["topic", "list"])["topics"].as_array()?.first().map(drop)
+        b.json(&["topic", "list"])["topics"]
+            .as_array()?
+            .first()
+            .map(drop)
     });
     let local = subscribe(&a, "-p 1884 -t 'lamp/#' -q 1 -C 2");
     let remote = subscribe(&b, "-t lamp/toggle -q 1 -C 1");
@@ -123,7 +170,10 @@ fn a_mosquitto_bridge_with_default_settings_has_no_echoes() {
     // An echo would arrive before this message.
     b.shell("mosquitto_pub -r -q 1 -t lamp/state -m on");
     assert_eq!(payloads(local), ["press", "on"]);
-    assert_eq!(payloads(subscribe(&a, "-p 1884 -t lamp/state -C 1")), ["on"]);
+    assert_eq!(
+        payloads(subscribe(&a, "-p 1884 -t lamp/state -C 1")),
+        ["on"]
+    );
     assert_eq!(hubs[0].status()["problems"], json!([]));
 }
 
@@ -146,8 +196,20 @@ fn a_large_message_crosses_or_is_refused_with_the_reason() {
     hubs.iter().for_each(|hub| hub.await_links(1));
     let publish = "head -c 1200000 /dev/zero | mosquitto_pub -i zigbee -r -q 1 -t devices -s";
     a.shell(publish);
-    assert_eq!(payloads(subscribe(&b, "-t devices -F '> %l' -C 1")), ["1200000"]);
+    assert_eq!(
+        payloads(subscribe(&b, "-t devices -F '> %l' -C 1")),
+        ["1200000"]
+    );
     b.shell(&format!("! ({publish})"));
-    await_problem(&hubs[1], "larger than the size limit of 1048576 bytes; raise HOPMESH_HUB_SIZE_LIMIT");
-    assert_eq!(payloads(subscribe(&b, "-t '$SYS/broker/retained messages/count' -C 1")), ["1"]);
+    await_problem(
+        &hubs[1],
+        "larger than the size limit of 1048576 bytes; raise HOPMESH_HUB_SIZE_LIMIT",
+    );
+    assert_eq!(
+        payloads(subscribe(
+            &b,
+            "-t '$SYS/broker/retained messages/count' -C 1"
+        )),
+        ["1"]
+    );
 }

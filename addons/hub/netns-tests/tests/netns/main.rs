@@ -13,5 +13,7 @@ use std::path::PathBuf;
 /// Returns the folder with the npm packages that the programs in `clients/` need.
 fn node_modules() -> PathBuf {
     let folder = netns_tests::npm("hub", include_str!("../../clients/hub.package.json"));
-    folder.expect("the packages must install").join("node_modules")
+    folder
+        .expect("the packages must install")
+        .join("node_modules")
 }

@@ -10,10 +10,19 @@ pub(super) fn python(machine: &Machine, script: &str) {
 
 /// Starts `mosquitto_sub` and waits for its SUBACK.
 pub(super) fn subscribe(machine: &Machine, options: &str) -> Process {
-    let process =
-        machine.start(&["sh", "-c", &format!("exec stdbuf -oL mosquitto_sub -d -F '> %p' {options}")]);
-    let is_subscribed = process.wait_stdout(DEADLINE, |text| text.contains("Subscribed").then_some(()));
-    assert!(is_subscribed.is_some(), "{}{}", process.stdout(), process.stderr());
+    let process = machine.start(&[
+        "sh",
+        "-c",
+        &format!("exec stdbuf -oL mosquitto_sub -d -F '> %p' {options}"),
+    ]);
+    let is_subscribed =
+        process.wait_stdout(DEADLINE, |text| text.contains("Subscribed").then_some(()));
+    assert!(
+        is_subscribed.is_some(),
+        "{}{}",
+        process.stdout(),
+        process.stderr()
+    );
     process
 }
 

@@ -12,16 +12,24 @@ fn the_hub_is_installed_runs_and_is_purged() {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }
     install(&ada, "hopmesh.deb");
-    ada.shell("mkdir -p /etc/hopmesh && echo HOPMESH_HUB_WEBSOCKET_PORT=8099 > /etc/hopmesh/hub-home.env");
+    ada.shell(
+        "mkdir -p /etc/hopmesh && echo HOPMESH_HUB_WEBSOCKET_PORT=8099 > /etc/hopmesh/hub-home.env",
+    );
     ada.shell("hopmesh up --node-name ada && systemctl stop hopmesh@home");
     let before = snapshot(&ada);
     ada.shell("systemctl start hopmesh@home");
     install(&ada, "hopmesh-hub.deb");
-    assert_eq!(ada.shell("systemctl list-units --all --plain --no-legend 'hopmesh-hub*'"), "");
+    assert_eq!(
+        ada.shell("systemctl list-units --all --plain --no-legend 'hopmesh-hub*'"),
+        ""
+    );
 
     ada.shell("systemctl enable --now hopmesh-hub@home");
     ada.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");
-    assert!(ada.shell("hopmesh hub token server").contains("ws://127.0.0.1:8099/"));
+    assert!(
+        ada.shell("hopmesh hub token server")
+            .contains("ws://127.0.0.1:8099/")
+    );
     ada.reboot();
     let retained = ada.shell("runuser -u nobody -- hopmesh topic subscribe 'garden/#' --count 1");
     assert!(retained.contains("21.5"), "{retained}");
@@ -29,7 +37,16 @@ fn the_hub_is_installed_runs_and_is_purged() {
     the_hub_outlives_the_node_and_knows_local_users(&ada);
 
     let _command = ada
-        .spawn(&["runuser", "-u", "nobody", "--", "hopmesh", "topic", "subscribe", "garden/#"])
+        .spawn(&[
+            "runuser",
+            "-u",
+            "nobody",
+            "--",
+            "hopmesh",
+            "topic",
+            "subscribe",
+            "garden/#",
+        ])
         .inspect(|command| {
             command
                 .wait_stdout(DEADLINE, |text| text.find("21.5"))
@@ -41,10 +58,22 @@ fn the_hub_is_installed_runs_and_is_purged() {
 
 /// The node and the hub run as different users, each in its sandbox.
 fn the_node_reports_on_the_hub(machine: &Booted) {
-    assert!(machine.shell("hopmesh metrics").contains("\nhopmesh_hub_topics_retained 1\n"));
+    assert!(
+        machine
+            .shell("hopmesh metrics")
+            .contains("\nhopmesh_hub_topics_retained 1\n")
+    );
     machine.shell("systemctl stop hopmesh-hub@home");
-    assert!(machine.shell("hopmesh metrics").contains("\nhopmesh_add_on_up{program=\"hub\"} 0\n"));
-    assert!(machine.shell("hopmesh status").contains("! hub: the service is enabled, but not running"));
+    assert!(
+        machine
+            .shell("hopmesh metrics")
+            .contains("\nhopmesh_add_on_up{program=\"hub\"} 0\n")
+    );
+    assert!(
+        machine
+            .shell("hopmesh status")
+            .contains("! hub: the service is enabled, but not running")
+    );
     machine.shell("systemctl start hopmesh-hub@home");
 }
 

@@ -8,7 +8,11 @@ use netns_tests::{DEADLINE, Lab, Machine, wait_until};
 use serde_json::json;
 
 fn retain(machine: &Machine, topic: &str, message: &str) {
-    drop(machine.hopmesh(&["topic", "publish", topic, message, "--retain"]).ok());
+    drop(
+        machine
+            .hopmesh(&["topic", "publish", topic, message, "--retain"])
+            .ok(),
+    );
 }
 
 fn first_message(machine: &Machine, filter: &str) -> serde_json::Value {
@@ -17,7 +21,10 @@ fn first_message(machine: &Machine, filter: &str) -> serde_json::Value {
 
 fn assert_fails(machine: &Machine, command: &[&str], words: &str) {
     let done = machine.hopmesh(command);
-    assert!(done.code == Some(1) && done.stderr.contains(words), "{done:?}");
+    assert!(
+        done.code == Some(1) && done.stderr.contains(words),
+        "{done:?}"
+    );
 }
 
 #[test]
@@ -29,16 +36,34 @@ fn scripts_publish_subscribe_and_list_across_machines() {
     let retained = json!({ "name": "garden/temperature", "retained_bytes": 4, "subscribers": 0 });
     assert_eq!(b.json(&["topic", "list"])["topics"], json!([retained]));
 
-    let subscriber = b.launch(&[], &["topic", "subscribe", "garden/#", "--count", "7"], None);
-    assert!(subscriber.wait_stdout(DEADLINE, |text| text.find("-1.5")).is_some());
+    let subscriber = b.launch(
+        &[],
+        &["topic", "subscribe", "garden/#", "--count", "7"],
+        None,
+    );
+    assert!(
+        subscriber
+            .wait_stdout(DEADLINE, |text| text.find("-1.5"))
+            .is_some()
+    );
     let subscribed = json!({ "name": "garden/#", "retained_bytes": null, "subscribers": 1 });
-    assert_eq!(a.json(&["topic", "list"])["topics"], json!([subscribed, retained]));
+    assert_eq!(
+        a.json(&["topic", "list"])["topics"],
+        json!([subscribed, retained])
+    );
     for qos in ["0", "1", "2"] {
         let publish = ["topic", "publish", "garden/rain", "--lines", "--qos", qos];
-        drop(a.launch(&[], &publish, Some(b"some\nmuch\n")).done(DEADLINE).ok());
+        drop(
+            a.launch(&[], &publish, Some(b"some\nmuch\n"))
+                .done(DEADLINE)
+                .ok(),
+        );
     }
     let received = subscriber.done(DEADLINE).ok();
-    assert_eq!(["\"some\"", "\"much\""].map(|payload| received.matches(payload).count()), [3, 3]);
+    assert_eq!(
+        ["\"some\"", "\"much\""].map(|payload| received.matches(payload).count()),
+        [3, 3]
+    );
 }
 
 #[test]
@@ -46,19 +71,29 @@ fn mistakes_get_an_error_with_the_solution() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.up();
-    assert_fails(&a, &["topic", "list"], "systemctl enable --now hopmesh-hub@home");
+    assert_fails(
+        &a,
+        &["topic", "list"],
+        "systemctl enable --now hopmesh-hub@home",
+    );
     let other_broker = a.enter(|| TcpListener::bind("0.0.0.0:1883")).unwrap();
     assert_fails(&a, &["hub", "run"], "HOPMESH_HUB_MQTT_PORT");
     drop(other_broker);
     let hub = Hub::start(&a);
     assert_fails(&a, &["hub", "run"], "already running");
     assert_fails(&a, &["topic", "publish", "a/#", "x"], "without + or #");
-    assert_fails(&a, &["topic", "publish", "a\tb", "x", "--qos", "0"], "control characters");
+    assert_fails(
+        &a,
+        &["topic", "publish", "a\tb", "x", "--qos", "0"],
+        "control characters",
+    );
     assert_fails(&a, &["topic", "subscribe", "a/#/b"], "must be the last");
     assert_fails(&a, &["hub", "token", "two words"], "letters, digits");
     assert_fails(&a, &["hub", "device", "remove", "plug"], "hub device list");
     assert_fails(&a, &["hub", "revoke", "shop"], "no token");
-    let large = a.launch(&[], &["topic", "publish", "a"], Some(&vec![0; 5 << 20])).done(DEADLINE);
+    let large = a
+        .launch(&[], &["topic", "publish", "a"], Some(&vec![0; 5 << 20]))
+        .done(DEADLINE);
     assert!(large.stderr.contains("HOPMESH_HUB_SIZE_LIMIT"), "{large:?}");
 
     let url = hub.token("shop");
@@ -75,7 +110,10 @@ fn a_hub_says_that_it_waits_for_its_node() {
     drop(a.stop());
     let _hub = a.launch(&[], &["hub", "run"], None);
     wait_until("the hub answers", 2 * DEADLINE, || {
-        a.launch(&[], &["hub", "status"], None).done(2 * DEADLINE).stderr.find("waiting for the node")
+        a.launch(&[], &["hub", "status"], None)
+            .done(2 * DEADLINE)
+            .stderr
+            .find("waiting for the node")
     });
 }
 
@@ -92,7 +130,18 @@ fn hubs_follow_a_restart_of_the_daemon_and_a_new_mesh_address() {
 
     let address = std::net::Ipv4Addr::from_bits(up.v4.to_bits() + 50).to_string();
     a.json(&["assign", "b", &address]);
-    let publish = ["mosquitto_pub", "-h", &address, "-t", "moved", "-m", "3", "-r", "-q", "1"];
+    let publish = [
+        "mosquitto_pub",
+        "-h",
+        &address,
+        "-t",
+        "moved",
+        "-m",
+        "3",
+        "-r",
+        "-q",
+        "1",
+    ];
     wait_until("the hub listens on its new address", DEADLINE, || {
         (a.run(&publish).code == Some(0)).then_some(())
     });
@@ -109,8 +158,14 @@ fn another_program_cannot_act_as_its_machines_hub() {
     let (a, up, b, _) = lab.pair();
     let _hubs = Hub::linked([&a, &b]);
     let mut link = b.enter(|| TcpStream::connect((up.v4, 7883))).unwrap();
-    link.set_read_timeout(Some(DEADLINE)).and_then(|()| link.write_all(&[0; 16])).unwrap();
-    assert_eq!(link.read(&mut [0]).unwrap(), 0, "the hub must not answer a false proof");
+    link.set_read_timeout(Some(DEADLINE))
+        .and_then(|()| link.write_all(&[0; 16]))
+        .unwrap();
+    assert_eq!(
+        link.read(&mut [0]).unwrap(),
+        0,
+        "the hub must not answer a false proof"
+    );
 }
 
 #[test]

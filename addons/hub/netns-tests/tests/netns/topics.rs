@@ -11,13 +11,17 @@ use super::mosquitto::{CLIENTS, payloads, python, subscribe};
 
 /// Denies everything but these rules, and waits until `other` has them.
 fn allow(admin: &Machine, other: &Machine, rules: &[(&str, &[&str])]) {
-    let rules: Vec<_> =
-        rules.iter().map(|(from, to)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n")).collect();
+    let rules: Vec<_> = rules
+        .iter()
+        .map(|(from, to)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n"))
+        .collect();
     let path = admin.folder().join("policy.toml");
     fs::write(&path, format!("default = 'deny'\n{}", rules.concat())).unwrap();
     admin.json(&["policy", "set", path.to_str().unwrap()]);
     let log = |machine: &Machine| machine.json(&["policy", "log"]);
-    wait_until("the policy has arrived", 3 * DEADLINE, || (log(other) == log(admin)).then_some(()));
+    wait_until("the policy has arrived", 3 * DEADLINE, || {
+        (log(other) == log(admin)).then_some(())
+    });
 }
 
 #[test]
@@ -35,7 +39,10 @@ fn mosquitto_and_mqtt_js_reach_another_machine() {
     }
     let urls = format!("ws://127.0.0.1:8083/mqtt ws://{}:8083/mqtt", up.v4);
     assert_eq!(
-        a.shell(&format!("NODE_PATH={modules:?} exec node '{CLIENTS}/mqtt.cjs' {urls}")).trim(),
+        a.shell(&format!(
+            "NODE_PATH={modules:?} exec node '{CLIENTS}/mqtt.cjs' {urls}"
+        ))
+        .trim(),
         "done"
     );
 }
@@ -70,17 +77,29 @@ fn a_partition_loses_no_qos_1_message_and_retained_messages_converge() {
     b.shell(&format!("{session} -E"));
     b.unplug();
     a.shell("seq 100 | mosquitto_pub -t log -q 1 -l");
-    for (machine, topic, value) in [(&a, "x", "old"), (&b, "x", "new"), (&b, "y", "old"), (&a, "y", "new")] {
-        machine.shell(&format!("mosquitto_pub -r -q 1 -t state/{topic} -m {value}"));
+    for (machine, topic, value) in [
+        (&a, "x", "old"),
+        (&b, "x", "new"),
+        (&b, "y", "old"),
+        (&a, "y", "new"),
+    ] {
+        machine.shell(&format!(
+            "mosquitto_pub -r -q 1 -t state/{topic} -m {value}"
+        ));
     }
     // The restart ends the TCP connection, so the hub itself has to resend.
     other.restart();
     b.plug();
-    assert_eq!(b.shell(&format!("exec {session} -C 100")), b.shell("seq 100"));
+    assert_eq!(
+        b.shell(&format!("exec {session} -C 100")),
+        b.shell("seq 100")
+    );
     hub.await_links(1);
     for machine in [&a, &b] {
         let has_converged = || payloads(subscribe(machine, "-t state/+ -C 2")) == ["new"; 2];
-        wait_until("retained messages converge", DEADLINE, || has_converged().then_some(()));
+        wait_until("retained messages converge", DEADLINE, || {
+            has_converged().then_some(())
+        });
     }
 }
 
@@ -98,8 +117,14 @@ fn a_stopped_subscriber_affects_nobody_else() {
         assert_eq!(payloads(other), ["50000"; 100]);
     }
     let topics = &hub.status()["topics"];
-    assert!(topics["dropped_queue_full"].as_u64() > Some(100), "{topics}");
-    assert!(topics["queued_bytes"].as_u64().unwrap() < 10 << 20, "{topics}");
+    assert!(
+        topics["dropped_queue_full"].as_u64() > Some(100),
+        "{topics}"
+    );
+    assert!(
+        topics["queued_bytes"].as_u64().unwrap() < 10 << 20,
+        "{topics}"
+    );
 }
 
 #[test]
@@ -108,7 +133,14 @@ fn the_policy_decides_who_publishes_and_subscribes() {
     let (a, _, b, _) = lab.pair();
     let _hubs = Hub::linked([&a, &b]);
     let subscriber = subscribe(&b, "-t '#' -q 1 -C 1");
-    allow(&a, &b, &[("node:a uid/0", &["topic:#"]), ("node:b", &["subscribe:garden/#"])]);
+    allow(
+        &a,
+        &b,
+        &[
+            ("node:a uid/0", &["topic:#"]),
+            ("node:b", &["subscribe:garden/#"]),
+        ],
+    );
     let is_denied = |machine: &Machine, user| {
         let line = format!("setpriv --reuid {user} mosquitto_pub -V 5 -q 1 -t '$probe' -m x 2>&1");
         machine.shell(&line).contains("Not authorized")
@@ -116,7 +148,10 @@ fn the_policy_decides_who_publishes_and_subscribes() {
     wait_until("both hubs apply the policy", DEADLINE, || {
         (is_denied(&a, 1000) && is_denied(&b, 0)).then_some(())
     });
-    assert!(b.shell("mosquitto_sub -t door/code 2>&1").contains("denied"));
+    assert!(
+        b.shell("mosquitto_sub -t door/code 2>&1")
+            .contains("denied")
+    );
     b.shell("mosquitto_pub -q 1 -t garden/t -m forged");
     a.shell("mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t garden/t -m 21.5");
     assert_eq!(payloads(subscriber), ["21.5"]);

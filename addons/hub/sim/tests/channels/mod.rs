@@ -23,7 +23,8 @@ fn messages_arrive_once_and_in_order_despite_crashes_partitions_and_stalls() {
         world.mesh.delay = Duration::from_millis([1, 30, 300][seed as usize % 3]);
         world.mesh.disk_delay = Duration::from_millis([0, 10, 60, 300][seed as usize / 10]);
         let ends = world.pair("ana", if seed % 4 == 0 { "amy" } else { "bob" });
-        ends.iter().for_each(|end| world.programs[*end].unsent = numbers(200).into());
+        ends.iter()
+            .for_each(|end| world.programs[*end].unsent = numbers(200).into());
         for _ in 0..40 {
             let victim = world.mesh.below(2);
             let duration = world.mesh.below(250) as u64;
@@ -51,8 +52,18 @@ fn a_channel_that_only_one_end_creates_is_reported_with_its_name() {
     let [_, bob] = world.pair("ana", "bob");
     world.programs[bob].peer = "nobody".into();
     world.run(5000);
-    let problems: Vec<_> = world.mesh.reports(1).iter().filter(|report| report.is_problem).collect();
-    assert!(problems[0].text.contains("\"bob\" has not created the channel"), "{problems:?}");
+    let problems: Vec<_> = world
+        .mesh
+        .reports(1)
+        .iter()
+        .filter(|report| report.is_problem)
+        .collect();
+    assert!(
+        problems[0]
+            .text
+            .contains("\"bob\" has not created the channel"),
+        "{problems:?}"
+    );
 
     let mut world = World::new(0);
     world.open("ana", "bob");
@@ -84,7 +95,10 @@ fn identical_messages_arrive_at_any_interval() {
             world.run(interval);
         }
         world.run(3000);
-        assert_eq!(world.programs[bob].received, ["ping"; 10], "every {interval} ms");
+        assert_eq!(
+            world.programs[bob].received, ["ping"; 10],
+            "every {interval} ms"
+        );
     }
 }
 
@@ -112,7 +126,9 @@ fn a_stuck_channel_slows_only_its_sender_and_loses_nothing() {
         let mut world = World::new(0);
         let [ana, bob] = world.open("ana", "bob");
         let [amy, ben] = world.open("amy", "ben");
-        let messages: Vec<_> = (0..count).map(|number| format!("{number:width$}")).collect();
+        let messages: Vec<_> = (0..count)
+            .map(|number| format!("{number:width$}"))
+            .collect();
         world.programs[bob].stalled_until = world.now_ms + 14_000;
         world.programs[ana].unsent = messages.clone().into();
         world.run(12_000);
@@ -135,7 +151,13 @@ fn a_congested_program_misses_broadcasts_but_no_messages() {
     world.programs[bob].stalled_until = 0;
     world.run(1000);
     assert_eq!(world.programs[bob].received, ["1", "2"]);
-    assert_eq!((world.programs[bob].broadcasts.len(), world.counter(1, "dropped_broadcasts")), (35, 15));
+    assert_eq!(
+        (
+            world.programs[bob].broadcasts.len(),
+            world.counter(1, "dropped_broadcasts")
+        ),
+        (35, 15)
+    );
 }
 
 #[test]
@@ -147,7 +169,10 @@ fn links_are_silent_when_idle_and_abandoned_messages_expire() {
     let before = world.mesh.link_bytes();
     world.mesh.run(Duration::from_hours(74));
     assert_eq!(world.mesh.link_bytes(), before);
-    assert_eq!(["dropped_undeliverable", "channels"].map(|name| world.counter(0, name)), [1, 0]);
+    assert_eq!(
+        ["dropped_undeliverable", "channels"].map(|name| world.counter(0, name)),
+        [1, 0]
+    );
     world.heal();
     world.send(ana, &["arrives"]);
     assert_eq!(world.programs[bob].received, ["arrives"]);
@@ -170,8 +195,13 @@ fn one_permission_opens_a_channel_and_both_hubs_check_it() {
         world.grant(ana, program);
         world.mesh.set_grants(0, hub);
         let message = world.now_ms.to_string();
-        [ana, bob].iter().for_each(|end| world.send(*end, &[&message]));
-        assert_eq!([ana, bob].map(|end| world.programs[end].received.len()), [count; 2]);
+        [ana, bob]
+            .iter()
+            .for_each(|end| world.send(*end, &[&message]));
+        assert_eq!(
+            [ana, bob].map(|end| world.programs[end].received.len()),
+            [count; 2]
+        );
     }
 }
 
@@ -180,12 +210,17 @@ fn a_broadcast_reaches_each_permitted_listener_once() {
     let mut world = World::new(0);
     let all @ [ana, _, _, ben, cat] = NAMES.map(|(name, _)| world.start(name, "nobody"));
     world.grant(ben, &Grants::default());
-    world.mesh.set_grants(2, &Grants(vec![(Action::Subscribe, "webmesh/c".into())]));
+    world
+        .mesh
+        .set_grants(2, &Grants(vec![(Action::Subscribe, "webmesh/c".into())]));
     world.run(100);
     for (program, name) in [(ana, "ana"), (ben, "ben"), (cat, "cat")] {
         world.broadcast(program, name, name);
     }
-    assert_eq!(all.map(|program| world.programs[program].broadcasts.concat()), ["", "ana", "ana", "", "ana"]);
+    assert_eq!(
+        all.map(|program| world.programs[program].broadcasts.concat()),
+        ["", "ana", "ana", "", "ana"]
+    );
 }
 
 #[test]
@@ -196,12 +231,19 @@ fn no_program_or_hub_can_take_the_name_of_another() {
     let twin = world.start("bob", "ana");
     world.broadcast(bob, "worker", "genuine");
     assert!(world.mesh.is_closed(world.connection(twin)));
-    ["worker", "bob", "ben", "ws"].iter().for_each(|name| world.broadcast(cat, name, "forged"));
+    ["worker", "bob", "ben", "ws"]
+        .iter()
+        .for_each(|name| world.broadcast(cat, name, "forged"));
     // A hostile hub ignores the other owners.
     world.mesh.with(2, |switch, now| {
-        switch.handle_owners([("cat".into(), node(2)), ("ana".into(), node(0))].into(), now)
+        switch.handle_owners(
+            [("cat".into(), node(2)), ("ana".into(), node(0))].into(),
+            now,
+        )
     });
-    ["worker", "bob", "ben"].iter().for_each(|name| world.broadcast(cat, name, "forged"));
+    ["worker", "bob", "ben"]
+        .iter()
+        .for_each(|name| world.broadcast(cat, name, "forged"));
     assert_eq!(world.programs[ana].broadcasts, ["genuine"]);
     assert_eq!(world.counter(0, "dropped_foreign_name"), 3);
     world.programs[ana].emit("NetworkTopologyRequest", &[]);
@@ -217,9 +259,13 @@ fn no_program_or_hub_can_take_the_name_of_another() {
         "ws"
     ]));
 
-    numbers(40).iter().for_each(|name| world.broadcast(ana, name, name));
+    numbers(40)
+        .iter()
+        .for_each(|name| world.broadcast(ana, name, name));
     assert_eq!(world.programs[bob].broadcasts, numbers(31));
-    world.mesh.with(1, |switch, now| switch.handle_owners([("bob".into(), node(2))].into(), now));
+    world.mesh.with(1, |switch, now| {
+        switch.handle_owners([("bob".into(), node(2))].into(), now)
+    });
     world.mesh.run(Duration::ZERO);
     assert!(world.mesh.is_closed(world.connection(bob)));
 }
@@ -231,8 +277,13 @@ fn the_next_owner_of_a_name_gets_no_earlier_messages() {
     world.mesh.cut(0, 1);
     world.send(ana, &["private"]);
     let owners = [("ana".into(), node(0)), ("bob".into(), node(2))];
-    world.mesh.with(0, |switch, now| switch.handle_owners(owners.into(), now));
-    assert_eq!(["dropped_undeliverable", "queued_bytes"].map(|name| world.counter(0, name)), [1, 0]);
+    world
+        .mesh
+        .with(0, |switch, now| switch.handle_owners(owners.into(), now));
+    assert_eq!(
+        ["dropped_undeliverable", "queued_bytes"].map(|name| world.counter(0, name)),
+        [1, 0]
+    );
 }
 
 #[test]
@@ -246,7 +297,8 @@ fn damaged_frames_and_link_messages_do_not_affect_a_channel() {
         let frame = world.programs[cat].output.remove(0);
         // `Data` from ana to bob, which this hub may not send.
         let forged =
-            b"\x82\x02\x83\x83\x63bob\x63ana\x61c\xf5\x82\x01\x83\x82\x01\x01\x00\x44\xda\x00\x01x".to_vec();
+            b"\x82\x02\x83\x83\x63bob\x63ana\x61c\xf5\x82\x01\x83\x82\x01\x01\x00\x44\xda\x00\x01x"
+                .to_vec();
         for (id, mut bytes) in [(world.connection(cat), frame), (link, forged)] {
             let index = world.mesh.below(bytes.len());
             bytes[index] = world.mesh.below(256) as u8;
@@ -255,7 +307,9 @@ fn damaged_frames_and_link_messages_do_not_affect_a_channel() {
     }
     world.send(ana, &["intact"]);
     assert_eq!(world.programs[bob].received, ["intact"]);
-    assert!(world.counter(1, "dropped_malformed") > 0 && world.counter(1, "dropped_foreign_name") > 0);
+    assert!(
+        world.counter(1, "dropped_malformed") > 0 && world.counter(1, "dropped_foreign_name") > 0
+    );
     assert!(world.counter(2, "channels") <= 256);
 }
 
@@ -266,15 +320,23 @@ struct World {
 }
 
 impl World {
-    #[expect(clippy::disallowed_methods, reason = "virtual time needs a starting point")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "virtual time needs a starting point"
+    )]
     fn new(seed: u64) -> Self {
         let create = |start, now| {
-            let owners: BTreeMap<String, NodeId> = NAMES.map(|(name, hub)| (name.into(), node(hub))).into();
+            let owners: BTreeMap<String, NodeId> =
+                NAMES.map(|(name, hub)| (name.into(), node(hub))).into();
             let mut switch = Switch::new(start, now);
             switch.handle_owners(owners, now);
             switch
         };
-        Self { mesh: Mesh::new(3, seed, create, Instant::now()), programs: vec![], now_ms: 0 }
+        Self {
+            mesh: Mesh::new(3, seed, create, Instant::now()),
+            programs: vec![],
+            now_ms: 0,
+        }
     }
 
     fn start(&mut self, name: &str, peer: &str) -> usize {
@@ -320,28 +382,43 @@ impl World {
 
     fn grant(&mut self, program: usize, grants: &Grants) {
         let id = self.connection(program);
-        self.mesh
-            .with(self.programs[program].hub, |switch, now| switch.handle_grants(id, grants.clone(), now));
+        self.mesh.with(self.programs[program].hub, |switch, now| {
+            switch.handle_grants(id, grants.clone(), now)
+        });
     }
 
     fn send(&mut self, program: usize, messages: &[&str]) {
-        self.programs[program].unsent.extend(messages.iter().map(ToString::to_string));
+        self.programs[program]
+            .unsent
+            .extend(messages.iter().map(ToString::to_string));
         self.run(1000);
     }
 
     fn broadcast(&mut self, program: usize, source: &str, payload: &str) {
-        self.programs[program].emit("BroadcastChannelPacket", &[("source", source), ("payload", payload)]);
+        self.programs[program].emit(
+            "BroadcastChannelPacket",
+            &[("source", source), ("payload", payload)],
+        );
         self.run(100);
     }
 
     /// Runs the simulation. Frames take one step in each direction, so a closing connection loses some.
     fn run(&mut self, duration_ms: u64) {
         for _ in 0..duration_ms / STEP_MS {
-            for program in self.programs.iter_mut().filter(|program| program.stalled_until <= self.now_ms) {
+            for program in self
+                .programs
+                .iter_mut()
+                .filter(|program| program.stalled_until <= self.now_ms)
+            {
                 if let Some(id) = program.connection.filter(|id| !self.mesh.is_closed(*id)) {
                     let frames = self.mesh.receive(id);
-                    program.output.drain(..).for_each(|frame| self.mesh.send(id, frame));
-                    frames.iter().for_each(|frame| program.handle(frame, self.now_ms));
+                    program
+                        .output
+                        .drain(..)
+                        .for_each(|frame| self.mesh.send(id, frame));
+                    frames
+                        .iter()
+                        .for_each(|frame| program.handle(frame, self.now_ms));
                 }
                 program.run_timers(self.now_ms);
             }
@@ -351,7 +428,9 @@ impl World {
     }
 
     fn counter(&mut self, hub: usize, name: &str) -> u64 {
-        self.mesh.with(hub, |switch, _| switch.statistics().get(name).copied().unwrap_or(0))
+        self.mesh.with(hub, |switch, _| {
+            switch.statistics().get(name).copied().unwrap_or(0)
+        })
     }
 }
 

@@ -30,18 +30,28 @@ pub(crate) struct Program {
 
 impl Program {
     pub(crate) fn greet(&mut self) {
-        self.output = vec![map(&[("_tag", text("WSEdgeInit")), ("from", text(&self.name))])];
+        self.output = vec![map(&[
+            ("_tag", text("WSEdgeInit")),
+            ("from", text(&self.name)),
+        ])];
         self.emit("NetworkEdgeAdded", &[]);
     }
 
     pub(crate) fn handle(&mut self, mut frame: &[u8], now_ms: u64) {
         let mut packet = Packet::new();
         read(&mut frame, &mut packet);
-        let Some(id) = packet.get("id").filter(|id| self.seen.insert((*id).clone())) else { return };
+        let Some(id) = packet
+            .get("id")
+            .filter(|id| self.seen.insert((*id).clone()))
+        else {
+            return;
+        };
         let candidate = self.candidate.clone();
         let answer = [("reqId", id.as_str()), ("channelIdCandidate", &candidate)];
         match packet["_tag"].as_str() {
-            "NetworkEdgeAdded" if self.combined.is_none() => self.emit("ProxyChannelRequest", &answer),
+            "NetworkEdgeAdded" if self.combined.is_none() => {
+                self.emit("ProxyChannelRequest", &answer)
+            }
             "NetworkEdgeAdded" | "NetworkTopologyRequest" => {}
             "NetworkTopologyResponse" => drop(self.topology.insert(packet["nodeName"].clone())),
             "DirectChannelRequest" => self.emit("DirectChannelResponseNoTransferables", &answer),
@@ -51,7 +61,10 @@ impl Program {
             "ProxyChannelResponseSuccess" => {
                 let mut halves = [candidate.as_str(), &packet["channelIdCandidate"]];
                 halves.sort_unstable();
-                assert_eq!(*self.combined.get_or_insert(halves.join("_")), packet["combinedChannelId"]);
+                assert_eq!(
+                    *self.combined.get_or_insert(halves.join("_")),
+                    packet["combinedChannelId"]
+                );
             }
             "ProxyChannelPayload" => {
                 assert_eq!(self.combined.as_ref(), Some(&packet["combinedChannelId"]));
@@ -59,7 +72,10 @@ impl Program {
                 self.emit("ProxyChannelPayloadAck", &answer);
             }
             "ProxyChannelPayloadAck" => {
-                if self.attempt.take_if(|(id, at, _)| *id == packet["reqId"] && now_ms < *at + 100).is_some()
+                if self
+                    .attempt
+                    .take_if(|(id, at, _)| *id == packet["reqId"] && now_ms < *at + 100)
+                    .is_some()
                 {
                     self.unsent.pop_front();
                 }
@@ -74,8 +90,13 @@ impl Program {
             Some((_, _, number)) => number + 1,
             None => 0,
         };
-        if let (Some(combined), Some(message)) = (self.combined.clone(), self.unsent.front().cloned()) {
-            self.emit("ProxyChannelPayload", &[("combinedChannelId", &combined), ("payload", &message)]);
+        if let (Some(combined), Some(message)) =
+            (self.combined.clone(), self.unsent.front().cloned())
+        {
+            self.emit(
+                "ProxyChannelPayload",
+                &[("combinedChannelId", &combined), ("payload", &message)],
+            );
             self.attempt = Some((self.serial.to_string(), now_ms, number));
         }
     }
@@ -91,27 +112,42 @@ impl Program {
             ("target", &self.peer),
             ("channelName", "c"),
         ];
-        let fields: BTreeMap<_, _> =
-            defaults.iter().chain(fields).map(|(name, value)| (*name, text(value))).collect();
+        let fields: BTreeMap<_, _> = defaults
+            .iter()
+            .chain(fields)
+            .map(|(name, value)| (*name, text(value)))
+            .collect();
         let fields: Vec<_> = fields.into_iter().chain([("hops", vec![0x90])]).collect();
-        self.output.push(map(&[("_tag", text("WSEdgePayload")), ("payload", map(&fields))]));
+        self.output.push(map(&[
+            ("_tag", text("WSEdgePayload")),
+            ("payload", map(&fields)),
+        ]));
     }
 }
 
 fn text(text: &str) -> Vec<u8> {
-    [&[0xda], &(text.len() as u16).to_be_bytes()[..], text.as_bytes()].concat()
+    [
+        &[0xda],
+        &(text.len() as u16).to_be_bytes()[..],
+        text.as_bytes(),
+    ]
+    .concat()
 }
 
 fn map(fields: &[(&str, Vec<u8>)]) -> Vec<u8> {
-    fields.iter().fold(vec![0x80 + fields.len() as u8], |bytes, (name, value)| {
-        [&bytes[..], &text(name), value].concat()
-    })
+    fields
+        .iter()
+        .fold(vec![0x80 + fields.len() as u8], |bytes, (name, value)| {
+            [&bytes[..], &text(name), value].concat()
+        })
 }
 
 /// Reads a value, and collects the strings of all nested maps.
 fn read(input: &mut &[u8], packet: &mut Packet) -> Option<String> {
     let marker = *input.split_off_first().filter(|marker| **marker != 0)?;
-    let length = usize::from(u16::from_be_bytes(input.split_off(..2)?.try_into().unwrap()));
+    let length = usize::from(u16::from_be_bytes(
+        input.split_off(..2)?.try_into().unwrap(),
+    ));
     if marker == 0xda {
         return Some(String::from_utf8_lossy(input.split_off(..length).unwrap()).into());
     }

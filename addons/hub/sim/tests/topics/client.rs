@@ -10,7 +10,10 @@ pub(crate) type Mesh = hub_sim::Mesh<Broker>;
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const NOTHING: [&str; 0] = [];
 
-#[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "virtual time counts from any instant"
+)]
 pub(crate) fn beginning() -> Instant {
     Instant::now()
 }
@@ -20,7 +23,12 @@ pub(crate) fn mesh(hubs: usize, seed: u64) -> Mesh {
 }
 
 pub(crate) fn mesh_with(hubs: usize, seed: u64, settings: Settings) -> Mesh {
-    let mut mesh = Mesh::new(hubs, seed, move |start, now| Broker::new(start, settings, now), beginning());
+    let mut mesh = Mesh::new(
+        hubs,
+        seed,
+        move |start, now| Broker::new(start, settings, now),
+        beginning(),
+    );
     mesh.run(5 * SECOND);
     mesh
 }
@@ -44,7 +52,9 @@ pub(crate) fn fetch(mesh: &mut Mesh, hub: usize) -> Vec<String> {
 }
 
 pub(crate) fn counter(mesh: &mut Mesh, hub: usize, name: &str) -> u64 {
-    mesh.with(hub, |broker, _| broker.statistics().get(name).copied().unwrap_or(0))
+    mesh.with(hub, |broker, _| {
+        broker.statistics().get(name).copied().unwrap_or(0)
+    })
 }
 
 pub(crate) fn numbers(count: usize) -> Vec<String> {
@@ -79,7 +89,14 @@ impl Client {
         let id = mesh.connect(hub, owner, Grants::all());
         mesh.send(
             id,
-            packet(0x10, &[b"\0\x04MQTT\x04", &[2 * u8::from(client_id.is_empty()), 0, 0], &text(client_id)]),
+            packet(
+                0x10,
+                &[
+                    b"\0\x04MQTT\x04",
+                    &[2 * u8::from(client_id.is_empty()), 0, 0],
+                    &text(client_id),
+                ],
+            ),
         );
         Self(id)
     }
@@ -92,9 +109,25 @@ impl Client {
     }
 
     /// A clean session with a will. `flags` has the will's QoS and retain flag, as in the header of a PUBLISH.
-    pub(crate) fn with_will(mesh: &mut Mesh, hub: usize, topic: &str, payload: &str, flags: u8) -> Self {
+    pub(crate) fn with_will(
+        mesh: &mut Mesh,
+        hub: usize,
+        topic: &str,
+        payload: &str,
+        flags: u8,
+    ) -> Self {
         let flags = 0x06 | ((flags & 6) << 2) | ((flags & 1) << 5);
-        Self::open(mesh, hub, &[b"\0\x04MQTT\x04", &[flags, 0, 0], &text(""), &text(topic), &text(payload)])
+        Self::open(
+            mesh,
+            hub,
+            &[
+                b"\0\x04MQTT\x04",
+                &[flags, 0, 0],
+                &text(""),
+                &text(topic),
+                &text(payload),
+            ],
+        )
     }
 
     pub(crate) fn request(self, mesh: &mut Mesh, filter: &str) -> Self {
@@ -110,14 +143,20 @@ impl Client {
 
     pub(crate) fn publish(self, mesh: &mut Mesh, topic: &str, payload: &str, qos: u8) {
         let id: &[u8] = if qos > 0 { &[0, 1] } else { &[] };
-        mesh.send(self.0, packet(0x30 | (qos << 1), &[&text(topic), id, payload.as_bytes()]));
+        mesh.send(
+            self.0,
+            packet(0x30 | (qos << 1), &[&text(topic), id, payload.as_bytes()]),
+        );
         if qos == 2 {
             mesh.send(self.0, packet(0x62, &[id]));
         }
     }
 
     pub(crate) fn retain(self, mesh: &mut Mesh, topic: &str, payload: &str) {
-        mesh.send(self.0, packet(0x33, &[&text(topic), &[0, 1], payload.as_bytes()]));
+        mesh.send(
+            self.0,
+            packet(0x33, &[&text(topic), &[0, 1], payload.as_bytes()]),
+        );
     }
 
     /// Reads packets without acknowledging them.
@@ -126,8 +165,11 @@ impl Client {
         let mut packets = vec![];
         let mut stream = &bytes[..];
         while let [header, rest @ ..] = stream {
-            let (length, rest) = rest.split_at(1 + rest.iter().take_while(|byte| **byte > 127).count());
-            let length = length.iter().rfold(0, |length, byte| length * 128 + usize::from(byte & 127));
+            let (length, rest) =
+                rest.split_at(1 + rest.iter().take_while(|byte| **byte > 127).count());
+            let length = length
+                .iter()
+                .rfold(0, |length, byte| length * 128 + usize::from(byte & 127));
             packets.push((*header, rest[..length].to_vec()));
             stream = &rest[length..];
         }

@@ -3,7 +3,9 @@
 use hub_broker::Settings;
 use hub_engine::{Engine, Grants};
 
-use super::client::{Client, NOTHING, SECOND, counter, mesh, mesh_with, numbers, packet, reported, text};
+use super::client::{
+    Client, NOTHING, SECOND, counter, mesh, mesh_with, numbers, packet, reported, text,
+};
 
 #[test]
 fn links_carry_only_subscribed_messages() {
@@ -45,13 +47,21 @@ fn messages_arrive_once_and_in_order_while_links_fail_and_the_receiving_hub_rest
         mesh.heal();
         received.extend(subscriber.collect(mesh));
         assert_eq!(received, numbers(300), "seed {seed}");
-        assert_eq!([0, 1].map(|hub| counter(mesh, hub, "queued_bytes")), [0, 0], "seed {seed}");
+        assert_eq!(
+            [0, 1].map(|hub| counter(mesh, hub, "queued_bytes")),
+            [0, 0],
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
 fn messages_for_a_clean_session_wait_ten_minutes_for_its_hub() {
-    for (seconds, expected) in [(599, &["during", "after"][..]), (601, &["after"]), (9999, &["after"])] {
+    for (seconds, expected) in [
+        (599, &["during", "after"][..]),
+        (601, &["after"]),
+        (9999, &["after"]),
+    ] {
         let mesh = &mut mesh(2, 0);
         let publisher = Client::clean(mesh, 0);
         let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
@@ -62,8 +72,14 @@ fn messages_for_a_clean_session_wait_ten_minutes_for_its_hub() {
         mesh.run(SECOND);
         publisher.publish(mesh, "t", "after", 1);
         assert_eq!(subscriber.collect(mesh), expected);
-        assert_eq!(counter(mesh, 0, "dropped_hub_unreachable"), 2 - expected.len() as u64);
-        assert_eq!(reported(mesh, 0, "dropped a message for the hub of node1"), 2 - expected.len());
+        assert_eq!(
+            counter(mesh, 0, "dropped_hub_unreachable"),
+            2 - expected.len() as u64
+        );
+        assert_eq!(
+            reported(mesh, 0, "dropped a message for the hub of node1"),
+            2 - expected.len()
+        );
     }
 }
 
@@ -75,7 +91,9 @@ fn an_outage_and_a_restart_of_the_publishing_hub_lose_nothing() {
         // The link stays open, but nothing arrives.
         mesh.delay = 60 * SECOND;
         let publisher = Client::clean(mesh, 0);
-        numbers(20).iter().for_each(|number| publisher.publish(mesh, "t", number, qos));
+        numbers(20)
+            .iter()
+            .for_each(|number| publisher.publish(mesh, "t", number, qos));
         mesh.crash(0);
         mesh.delay = SECOND / 100;
         mesh.heal();
@@ -101,16 +119,32 @@ fn messages_wait_for_a_machine_as_long_as_its_session_lasts() {
         mesh.run(hours * 3600 * SECOND);
         mesh.power_on(1);
         mesh.heal();
-        assert_eq!(Client::open(mesh, 1, &for_two_hours).collect(mesh).len(), expected);
-        assert_eq!(counter(mesh, 0, "dropped_hub_unreachable"), 64 - expected as u64);
-        assert_eq!(reported(mesh, 0, "longer than its subscribers' sessions last"), 64 - expected);
+        assert_eq!(
+            Client::open(mesh, 1, &for_two_hours).collect(mesh).len(),
+            expected
+        );
+        assert_eq!(
+            counter(mesh, 0, "dropped_hub_unreachable"),
+            64 - expected as u64
+        );
+        assert_eq!(
+            reported(mesh, 0, "longer than its subscribers' sessions last"),
+            64 - expected
+        );
     }
 }
 
 #[test]
 fn stored_messages_may_fill_most_of_the_disk_limit_and_the_rest_are_reported() {
     for hub in [0, 1] {
-        let mesh = &mut mesh_with(2, 0, Settings { disk_limit: 20 << 20, ..Settings::default() });
+        let mesh = &mut mesh_with(
+            2,
+            0,
+            Settings {
+                disk_limit: 20 << 20,
+                ..Settings::default()
+            },
+        );
         let subscriber = Client::connect(mesh, hub, "uid:0", "s").subscribe(mesh, "t");
         mesh.close(subscriber.0);
         mesh.cut(0, 1);
@@ -121,7 +155,12 @@ fn stored_messages_may_fill_most_of_the_disk_limit_and_the_rest_are_reported() {
         assert!((16 << 20..20 << 20).contains(&counter(mesh, 0, "queued_bytes")));
         mesh.heal();
         let subscriber = Client::connect(mesh, hub, "uid:0", "s");
-        assert_eq!((0..9).map(|_| subscriber.collect(mesh).len()).sum::<usize>(), 300 - lost);
+        assert_eq!(
+            (0..9)
+                .map(|_| subscriber.collect(mesh).len())
+                .sum::<usize>(),
+            300 - lost
+        );
     }
 }
 
@@ -154,12 +193,18 @@ fn sending_a_stored_message_does_not_write_it_again() {
 
         let subscriber = Client::connect(mesh, 0, "uid:0", "s");
         mesh.run(2 * SECOND);
-        let changed = mesh.disk(0).iter().filter(|(key, value)| before.get(*key) != Some(value));
+        let changed = mesh
+            .disk(0)
+            .iter()
+            .filter(|(key, value)| before.get(*key) != Some(value));
         assert!(changed.map(|(_, value)| value.len()).sum::<usize>() < 1000);
 
         assert_eq!(subscriber.collect(mesh).len(), 1);
         mesh.run(2 * SECOND);
-        assert!(mesh.disk(0).keys().all(|key| before.contains_key(key)), "the packet ID must be deleted");
+        assert!(
+            mesh.disk(0).keys().all(|key| before.contains_key(key)),
+            "the packet ID must be deleted"
+        );
     }
 }
 
@@ -171,7 +216,12 @@ fn a_removed_hub_frees_its_queue_and_gets_no_new_one() {
     let publisher = Client::clean(mesh, 0);
     publisher.publish(mesh, "t", "queued", 1);
     mesh.run(86_400 * SECOND);
-    mesh.with(0, |broker, now| broker.absent_hubs().iter().for_each(|node| broker.remove_hub(node, now)));
+    mesh.with(0, |broker, now| {
+        broker
+            .absent_hubs()
+            .iter()
+            .for_each(|node| broker.remove_hub(node, now))
+    });
     publisher.publish(mesh, "t", "unwanted", 1);
     mesh.run(2 * SECOND);
     assert_eq!(reported(mesh, 0, "no longer a member"), 1);
@@ -188,7 +238,9 @@ fn a_hub_that_was_restored_from_a_backup_is_not_taken_for_a_repetition() {
             mesh.power_off(0);
             *mesh.disk(0) = backup.clone();
             mesh.power_on(0);
-            numbers(count).iter().for_each(|number| Client::clean(mesh, 0).publish(mesh, "t", number, 2));
+            numbers(count)
+                .iter()
+                .for_each(|number| Client::clean(mesh, 0).publish(mesh, "t", number, 2));
             mesh.heal();
             assert_eq!(subscriber.collect(mesh), numbers(count), "seed {seed}");
         }
@@ -212,7 +264,11 @@ fn a_suback_waits_for_other_hubs_until_a_timeout() {
     let mesh = &mut mesh(2, 0);
     let subscriber = Client::clean(mesh, 1);
     subscriber.read(mesh);
-    for (delay, expected_tenths) in [(SECOND / 2, 10..=15), (60 * SECOND, 30..=31), (60 * SECOND, 0..=0)] {
+    for (delay, expected_tenths) in [
+        (SECOND / 2, 10..=15),
+        (60 * SECOND, 30..=31),
+        (60 * SECOND, 0..=0),
+    ] {
         mesh.delay = delay;
         subscriber.request(mesh, "t");
         let mut tenths = 0;
@@ -232,7 +288,10 @@ fn a_burst_pauses_its_publisher_and_only_a_slow_subscriber_loses_messages() {
         let publisher = Client::clean(mesh, 0);
         (0..2000).for_each(|_| publisher.publish(mesh, "t", &"x".repeat(10_000), 1));
         assert!(mesh.is_paused(publisher.0));
-        assert_eq!((0..4).map(|_| fast.collect(mesh).len()).sum::<usize>(), 2000);
+        assert_eq!(
+            (0..4).map(|_| fast.collect(mesh).len()).sum::<usize>(),
+            2000
+        );
         assert!(!mesh.is_paused(publisher.0));
         assert!(counter(mesh, hub, "dropped_queue_full") > 1000);
         assert!(counter(mesh, hub, "queued_bytes") < 9 << 20);
@@ -244,7 +303,15 @@ fn silent_clients_are_disconnected_and_their_wills_cross_the_mesh() {
     let mesh = &mut mesh(2, 0);
     let subscriber = Client::clean(mesh, 1).subscribe(mesh, "will");
     let [mute, sleepy] = [(); 2].map(|()| mesh.connect(0, "uid:0", Grants::all()));
-    for byte in packet(0x10, &[b"\0\x04MQTT\x04\x06\0\x14", &text(""), &text("will"), &text("gone")]) {
+    for byte in packet(
+        0x10,
+        &[
+            b"\0\x04MQTT\x04\x06\0\x14",
+            &text(""),
+            &text("will"),
+            &text("gone"),
+        ],
+    ) {
         mesh.send(sleepy, vec![byte]);
     }
     mesh.run(28 * SECOND);
@@ -293,8 +360,14 @@ fn a_packet_id_is_released_when_its_message_is_no_longer_allowed() {
     Client::clean(mesh, 0).publish(mesh, "t", "secret", 2);
     mesh.close(subscriber.0);
     let denied = Client(mesh.connect(0, "uid:0", Grants::default()));
-    mesh.send(denied.0, packet(0x10, &[b"\0\x04MQTT\x04\0\0\0", &text("s")]));
-    assert_eq!(denied.packets(mesh), [(0x20, vec![1, 0]), (0x62, vec![0, 1])]);
+    mesh.send(
+        denied.0,
+        packet(0x10, &[b"\0\x04MQTT\x04\0\0\0", &text("s")]),
+    );
+    assert_eq!(
+        denied.packets(mesh),
+        [(0x20, vec![1, 0]), (0x62, vec![0, 1])]
+    );
 }
 
 #[test]
@@ -315,7 +388,11 @@ fn a_clock_that_is_corrected_between_two_runs_ends_no_session() {
     mesh.power_on(1);
     mesh.heal();
     mesh.run(SECOND);
-    let subscriber = Client::open(mesh, 1, &[b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")]);
+    let subscriber = Client::open(
+        mesh,
+        1,
+        &[b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")],
+    );
     mesh.close(subscriber.0);
     mesh.run(SECOND);
     mesh.power_off(1);
@@ -332,10 +409,18 @@ fn a_qos_2_message_keeps_its_packet_id_after_a_crash() {
     // The message waits for room among the 256 in flight, so it is sent in a round without any other sync.
     (0..257).for_each(|_| publisher.publish(mesh, "t", "earlier", 1));
     publisher.publish(mesh, "t", "once", 2);
-    [1, 2].into_iter().for_each(|id| mesh.send(subscriber.0, packet(0x40, &[&[0, id]])));
-    let (_, before) = subscriber.packets(mesh).pop().expect("the message was sent");
+    [1, 2]
+        .into_iter()
+        .for_each(|id| mesh.send(subscriber.0, packet(0x40, &[&[0, id]])));
+    let (_, before) = subscriber
+        .packets(mesh)
+        .pop()
+        .expect("the message was sent");
     mesh.crash(0);
-    let (_, after) = Client::connect(mesh, 0, "uid:0", "s").packets(mesh).pop().expect("it is sent again");
+    let (_, after) = Client::connect(mesh, 0, "uid:0", "s")
+        .packets(mesh)
+        .pop()
+        .expect("it is sent again");
     assert!(before.ends_with(b"once"));
     assert_eq!(before, after);
 }
@@ -345,7 +430,11 @@ fn time_passes_between_runs_although_the_mesh_clock_is_far_ahead() {
     let mesh = &mut mesh(1, 0);
     mesh.set_clock(0, hub_sim::UNIX + 30 * 86_400 * SECOND);
     mesh.set_clock(0, hub_sim::UNIX);
-    let subscriber = Client::open(mesh, 0, &[b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")]);
+    let subscriber = Client::open(
+        mesh,
+        0,
+        &[b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")],
+    );
     mesh.close(subscriber.0);
     for sessions in [1, 0] {
         mesh.run(2000 * SECOND);

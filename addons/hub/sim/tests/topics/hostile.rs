@@ -5,19 +5,30 @@ use hub_engine::{Action, Engine, Grants};
 use super::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, packet, text};
 
 fn limited() -> Grants {
-    Grants(vec![(Action::Publish, "out/#".into()), (Action::Subscribe, "in/#".into())])
+    Grants(vec![
+        (Action::Publish, "out/#".into()),
+        (Action::Subscribe, "in/#".into()),
+    ])
 }
 
 #[test]
 fn grants_limit_clients_and_hubs_in_both_directions() {
     let restrictions: [fn(&mut Mesh, Client); 2] = [
-        |mesh, client| mesh.with(1, |broker, now| broker.handle_grants(client.0, limited(), now)),
+        |mesh, client| {
+            mesh.with(1, |broker, now| {
+                broker.handle_grants(client.0, limited(), now)
+            })
+        },
         |mesh, _| mesh.set_grants(1, &limited()),
     ];
     for restrict in restrictions {
         let mesh = &mut mesh(2, 0);
-        let trusted = Client::clean(mesh, 0).subscribe(mesh, "+/up").subscribe(mesh, "$share/g/+/up");
-        let suspect = Client::clean(mesh, 1).subscribe(mesh, "+/down").subscribe(mesh, "$share/g/+/down");
+        let trusted = Client::clean(mesh, 0)
+            .subscribe(mesh, "+/up")
+            .subscribe(mesh, "$share/g/+/up");
+        let suspect = Client::clean(mesh, 1)
+            .subscribe(mesh, "+/down")
+            .subscribe(mesh, "$share/g/+/down");
         restrict(mesh, suspect);
         for level in ["in", "out"] {
             trusted.retain(mesh, &format!("{level}/down"), level);
@@ -32,18 +43,27 @@ fn grants_limit_clients_and_hubs_in_both_directions() {
 #[test]
 fn a_change_of_grants_applies_to_retained_and_queued_messages() {
     let mesh = &mut mesh(2, 0);
-    let [first, second] =
-        [(0, "up"), (1, "down")].map(|(hub, filter)| Client::clean(mesh, hub).subscribe(mesh, filter));
+    let [first, second] = [(0, "up"), (1, "down")]
+        .map(|(hub, filter)| Client::clean(mesh, hub).subscribe(mesh, filter));
     mesh.cut(0, 1);
     first.retain(mesh, "down", "down");
     second.retain(mesh, "up", "up");
     mesh.set_grants(1, &limited());
     mesh.heal();
-    assert_eq!([first.collect(mesh), second.collect(mesh)].concat(), NOTHING);
+    assert_eq!(
+        [first.collect(mesh), second.collect(mesh)].concat(),
+        NOTHING
+    );
     mesh.set_grants(1, &Grants::all());
-    assert_eq!([first.collect(mesh), second.collect(mesh)].concat(), ["up", "down"]);
+    assert_eq!(
+        [first.collect(mesh), second.collect(mesh)].concat(),
+        ["up", "down"]
+    );
     mesh.set_grants(1, &limited());
-    assert_eq!(Client::clean(mesh, 0).subscribe(mesh, "up").collect(mesh), NOTHING);
+    assert_eq!(
+        Client::clean(mesh, 0).subscribe(mesh, "up").collect(mesh),
+        NOTHING
+    );
 }
 
 #[test]
@@ -94,7 +114,11 @@ fn damaged_input_harms_only_its_sender() {
         }
         mesh.run(120 * SECOND);
         Client::clean(mesh, 2).retain(mesh, "a", "honest");
-        assert_eq!(bystander.collect(mesh).pop().as_deref(), Some("honest"), "seed {seed}");
+        assert_eq!(
+            bystander.collect(mesh).pop().as_deref(),
+            Some("honest"),
+            "seed {seed}"
+        );
     }
 }
 
@@ -102,6 +126,9 @@ fn damaged_input_harms_only_its_sender() {
 fn a_flood_of_greetings_ends_the_link() {
     let mesh = &mut mesh(2, 0);
     let link = mesh.link(0, 1).expect("a new mesh has all links");
-    mesh.send(link, [&b"\0"[..], &b"\x82\0\x82\x01\x01".repeat(100)].concat());
+    mesh.send(
+        link,
+        [&b"\0"[..], &b"\x82\0\x82\x01\x01".repeat(100)].concat(),
+    );
     assert!(mesh.is_closed(link));
 }

@@ -74,7 +74,11 @@ impl World {
             .map(|hub| Session::new(&mut mesh, hub, &["data/#", "state", "$share/g/jobs"]))
             .collect();
         mesh.run(10 * SECOND);
-        Self { mesh, sessions, model: Model::default() }
+        Self {
+            mesh,
+            sessions,
+            model: Model::default(),
+        }
     }
 
     fn step(&mut self) {
@@ -87,8 +91,10 @@ impl World {
             6 => mesh.heal(),
             7 => mesh.power_off(hub),
             8..12 => mesh.power_on(hub),
-            12 => mesh
-                .set_clock(hub, [UNIX, SECOND, UNIX + 30 * SECOND, UNIX + 86_400 * SECOND][other + hub % 2]),
+            12 => mesh.set_clock(
+                hub,
+                [UNIX, SECOND, UNIX + 30 * SECOND, UNIX + 86_400 * SECOND][other + hub % 2],
+            ),
             13 => {
                 let seconds = [2, 70, 700][other];
                 mesh.run(seconds * SECOND);
@@ -129,7 +135,11 @@ impl World {
 
     fn retain(&mut self, hub: usize, is_deletion: bool) {
         let seen = self.retained(hub);
-        let length = if is_deletion { 0 } else { self.model.writes.len() + 1 };
+        let length = if is_deletion {
+            0
+        } else {
+            self.model.writes.len() + 1
+        };
         let client = Client::clean(&mut self.mesh, hub);
         client.retain(&mut self.mesh, "state", &"x".repeat(length));
         self.mesh.run(self.mesh.disk_delay);
@@ -139,13 +149,23 @@ impl World {
             write.is_superseded |=
                 (write.hub == hub && write.is_acknowledged) || (seen > 0 && write.length == seen);
         }
-        self.model.writes.push(Write { hub, length, is_acknowledged, is_superseded: false });
+        self.model.writes.push(Write {
+            hub,
+            length,
+            is_acknowledged,
+            is_superseded: false,
+        });
     }
 
     /// The length of a hub's retained message.
     fn retained(&mut self, hub: usize) -> usize {
-        let topics = self.mesh.with(hub, |broker, _| broker.topics("state", &Grants::all()));
-        topics.first().and_then(|topic| topic.retained_bytes).unwrap_or(0)
+        let topics = self
+            .mesh
+            .with(hub, |broker, _| broker.topics("state", &Grants::all()));
+        topics
+            .first()
+            .and_then(|topic| topic.retained_bytes)
+            .unwrap_or(0)
     }
 
     /// Ends the clients with wills, repairs everything, and lets the sessions finish.
@@ -153,7 +173,9 @@ impl World {
         (0..HUBS).for_each(|hub| self.mesh.crash(hub));
         self.mesh.heal();
         for _ in 0..60 {
-            self.sessions.iter_mut().for_each(|session| session.exchange(&mut self.mesh));
+            self.sessions
+                .iter_mut()
+                .for_each(|session| session.exchange(&mut self.mesh));
             self.mesh.run(SECOND);
         }
     }
@@ -161,15 +183,26 @@ impl World {
     /// QoS 2 arrives exactly once, and QoS 1 at least once, both in order. So do all wills, and one member gets each job.
     fn check_messages(&mut self) {
         for (hub, session) in self.sessions.iter().enumerate() {
-            assert!(session.is_idle(), "hub {hub} has not acknowledged all messages");
-            for (topic, expected) in self.model.published.iter().filter(|(topic, _)| *topic != "jobs") {
+            assert!(
+                session.is_idle(),
+                "hub {hub} has not acknowledged all messages"
+            );
+            for (topic, expected) in self
+                .model
+                .published
+                .iter()
+                .filter(|(topic, _)| *topic != "jobs")
+            {
                 let mut received = session.received(topic);
                 let mut seen = BTreeSet::new();
                 received.retain(|payload| topic.ends_with('2') || seen.insert(payload.clone()));
                 assert_eq!(received, *expected, "{topic} at hub {hub}");
             }
             let wills = session.received("data/will");
-            assert!(self.model.wills.iter().all(|will| wills.contains(will)), "hub {hub} lacks a will");
+            assert!(
+                self.model.wills.iter().all(|will| wills.contains(will)),
+                "hub {hub} lacks a will"
+            );
             for (name, value) in self.mesh.with(hub, |broker, _| broker.statistics()) {
                 assert!(
                     value == 0 || !(name.starts_with("dropped_") || name == "queued_bytes"),
@@ -177,19 +210,35 @@ impl World {
                 );
             }
         }
-        let done: BTreeSet<_> = self.sessions.iter().flat_map(|session| session.received("jobs")).collect();
-        assert_eq!(done.len(), self.model.published.get("jobs").map_or(0, Vec::len), "a job is lost");
+        let done: BTreeSet<_> = self
+            .sessions
+            .iter()
+            .flat_map(|session| session.received("jobs"))
+            .collect();
+        assert_eq!(
+            done.len(),
+            self.model.published.get("jobs").map_or(0, Vec::len),
+            "a job is lost"
+        );
     }
 
     /// All hubs and their subscribers have the same value, no later one has replaced it, and each hub keeps it without the others.
     fn check_retained(&mut self) {
         let value = self.retained(0);
         let writes = &self.model.writes;
-        let is_newest = writes.iter().any(|write| write.length == value && !write.is_superseded);
+        let is_newest = writes
+            .iter()
+            .any(|write| write.length == value && !write.is_superseded);
         let is_initial = value == 0 && writes.iter().all(|write| !write.is_acknowledged);
-        assert!(is_newest || is_initial, "the outdated value {value} has won");
+        assert!(
+            is_newest || is_initial,
+            "the outdated value {value} has won"
+        );
         for hub in 0..HUBS {
-            let last = self.sessions[hub].received("state").pop().unwrap_or_default();
+            let last = self.sessions[hub]
+                .received("state")
+                .pop()
+                .unwrap_or_default();
             assert_eq!(last.len(), value, "the subscriber at hub {hub}");
             self.mesh.crash(hub);
             self.mesh.run(3600 * SECOND);

@@ -48,7 +48,16 @@ fn an_old_hub_gets_only_messages_that_it_can_read() {
     mesh.close(sensor.0);
     mesh.run(SECOND);
     // Hello, Barrier, Retained, Confirm and Publish.
-    assert_eq!(variants(mesh, link), [(0, None), (2, None), (3, Some(1)), (3, Some(2)), (3, Some(0))]);
+    assert_eq!(
+        variants(mesh, link),
+        [
+            (0, None),
+            (2, None),
+            (3, Some(1)),
+            (3, Some(2)),
+            (3, Some(0))
+        ]
+    );
     assert_eq!(reported(mesh, 0, "update hopmesh-hub there"), 1);
     assert_eq!(super::client::counter(mesh, 0, "queued_bytes"), 0);
 }
@@ -59,7 +68,10 @@ fn the_later_value_of_an_old_hub_wins_although_its_clock_is_behind() {
     Client::clean(mesh, 0).retain(mesh, "t", "earlier");
     mesh.run(SECOND);
     let link = link(mesh);
-    mesh.send(link, &b"\x18\x64\x82\x03\x82\x02\x82\0\x82\x85\x61t\x45later\x40\x01\xf5\x18\x64"[..]);
+    mesh.send(
+        link,
+        &b"\x18\x64\x82\x03\x82\x02\x82\0\x82\x85\x61t\x45later\x40\x01\xf5\x18\x64"[..],
+    );
     assert_eq!(fetch(mesh, 0), ["later"]);
 }
 
@@ -71,7 +83,8 @@ fn a_jump_of_the_mesh_clock_does_not_renew_the_value_of_an_old_hub() {
     mesh.set_clock(0, hub_sim::UNIX);
     let link = link(mesh);
     // The clock reads 100 s, and the value is from 0 s.
-    let scanned = b"\x1a\x05\xf5\xe1\0\x82\x03\x82\x02\x82\x01\x82\x85\x61t\x46unlock\x40\x01\xf5\0";
+    let scanned =
+        b"\x1a\x05\xf5\xe1\0\x82\x03\x82\x02\x82\x01\x82\x85\x61t\x46unlock\x40\x01\xf5\0";
     mesh.send(link, &scanned[..]);
     assert_eq!(fetch(mesh, 0), ["lock"]);
 }

@@ -11,7 +11,10 @@ fn a_client_of_mqtt_3_1_resumes_its_session_and_may_repeat_any_packet() {
     for _ in 0..2 {
         let client = Client::open(mesh, 0, &[b"\0\x06MQIsdp\x03\0\0\0", &text("old")]);
         mesh.send(client.0, packet(0x8a, &[&[0, 1], &text("t"), &[1]]));
-        assert_eq!(client.packets(mesh), [(0x20, vec![0, 0]), (0x90, vec![0, 1, 1])]);
+        assert_eq!(
+            client.packets(mesh),
+            [(0x20, vec![0, 0]), (0x90, vec![0, 1, 1])]
+        );
         client.publish(mesh, "t", "hello", 1);
         assert_eq!(client.read(mesh), ["hello"]);
     }
@@ -21,7 +24,16 @@ fn a_client_of_mqtt_3_1_resumes_its_session_and_may_repeat_any_packet() {
 fn a_bridge_gets_no_echo_and_sees_the_retain_flag() {
     let mesh = &mut mesh(2, 0);
     let state = "$SYS/broker/connection/lan/state";
-    let bridge = Client::open(mesh, 0, &[b"\0\x04MQTT\x84\x2c\0\0", &text("lan"), &text(state), &text("0")]);
+    let bridge = Client::open(
+        mesh,
+        0,
+        &[
+            b"\0\x04MQTT\x84\x2c\0\0",
+            &text("lan"),
+            &text(state),
+            &text("0"),
+        ],
+    );
     bridge.subscribe(mesh, "#").retain(mesh, state, "1");
     bridge.publish(mesh, "lamp", "press", 1);
     assert_eq!(bridge.collect(mesh), NOTHING);
@@ -55,11 +67,21 @@ fn the_size_limit_applies_to_local_clients_and_is_reported() {
     Client::clean(mesh, 0).retain(mesh, "devices", &large);
     assert_eq!(fetch(mesh, 1), [&large[..]]);
 
-    let mesh = &mut mesh_with(1, 0, Settings { size_limit: 1 << 20, ..Settings::default() });
+    let mesh = &mut mesh_with(
+        1,
+        0,
+        Settings {
+            size_limit: 1 << 20,
+            ..Settings::default()
+        },
+    );
     let client = Client::connect(mesh, 0, "uid:0", "zigbee");
     client.retain(mesh, "devices", &large);
     assert!(mesh.is_closed(client.0));
-    assert_eq!(reported(mesh, 0, "uid:0: its message is larger than the size limit"), 1);
+    assert_eq!(
+        reported(mesh, 0, "uid:0: its message is larger than the size limit"),
+        1
+    );
 }
 
 #[test]
@@ -88,10 +110,16 @@ fn a_violation_closes_the_connection_and_is_reported() {
     for (header, parts) in violations {
         let mesh = &mut mesh(1, 0);
         let client = Client::clean(mesh, 0).subscribe(mesh, "t");
-        [1, 2].into_iter().for_each(|qos| Client::clean(mesh, 0).publish(mesh, "t", "x", qos));
+        [1, 2]
+            .into_iter()
+            .for_each(|qos| Client::clean(mesh, 0).publish(mesh, "t", "x", qos));
         mesh.send(client.0, packet(header, parts));
         assert!(mesh.is_closed(client.0), "{header:x} {parts:?}");
-        assert_eq!(reported(mesh, 0, "violates the MQTT protocol"), 1, "{header:x} {parts:?}");
+        assert_eq!(
+            reported(mesh, 0, "violates the MQTT protocol"),
+            1,
+            "{header:x} {parts:?}"
+        );
     }
 }
 
@@ -108,10 +136,23 @@ fn only_a_connect_gets_a_connack() {
 
 #[test]
 fn a_login_needs_a_whole_connect_of_limited_size() {
-    let connect = packet(0x10, &[b"\0\x04MQTT\x04\xc2\0\0\0\0", &text("plug"), &text("secret")]);
+    let connect = packet(
+        0x10,
+        &[
+            b"\0\x04MQTT\x04\xc2\0\0\0\0",
+            &text("plug"),
+            &text("secret"),
+        ],
+    );
     assert!((0..connect.len()).all(|length| matches!(Login::parse(&connect[..length]), Ok(None))));
-    let login = Login::parse(&connect).ok().flatten().expect("the packet is complete");
-    assert_eq!((&login.name[..], &login.password[..]), ("plug", &b"secret"[..]));
+    let login = Login::parse(&connect)
+        .ok()
+        .flatten()
+        .expect("the packet is complete");
+    assert_eq!(
+        (&login.name[..], &login.password[..]),
+        ("plug", &b"secret"[..])
+    );
     assert_eq!(login.refusal, [0x20, 2, 0, 4]);
     for start in [&b"\x16"[..], b"GET /", b"\x10\xff\xff\x01"] {
         assert_eq!(Login::parse(start).err(), Some(NotMqtt));

@@ -22,15 +22,24 @@ fn retained_messages_converge_after_partitions_and_restarts() {
                 6 => drop(fetch(mesh, hub)),
                 7 => mesh.run(700 * SECOND),
                 _ => {
-                    last = if other == 0 { String::new() } else { step.to_string() };
+                    last = if other == 0 {
+                        String::new()
+                    } else {
+                        step.to_string()
+                    };
                     Client::clean(mesh, hub).retain(mesh, "t", &last);
                 }
             }
             mesh.run(SECOND / 200);
         }
         mesh.heal();
-        assert_eq!(watcher.collect(mesh).pop().unwrap_or_default(), last, "seed {seed}");
-        (0..4).for_each(|hub| assert_eq!(fetch(mesh, hub).concat(), last, "seed {seed}, hub {hub}"));
+        assert_eq!(
+            watcher.collect(mesh).pop().unwrap_or_default(),
+            last,
+            "seed {seed}"
+        );
+        (0..4)
+            .for_each(|hub| assert_eq!(fetch(mesh, hub).concat(), last, "seed {seed}, hub {hub}"));
     }
 }
 
@@ -112,8 +121,9 @@ fn a_hub_whose_clock_was_reset_still_replaces_the_value_that_it_holds() {
 fn a_new_subscriber_gets_retained_messages_beyond_the_queue_limit() {
     let mesh = &mut mesh(2, 0);
     let publishers = ["uid:1", "uid:2"].map(|owner| Client::connect(mesh, 0, owner, ""));
-    (0..6000)
-        .for_each(|number| publishers[number % 2].retain(mesh, &format!("t/{number}"), &"x".repeat(3000)));
+    (0..6000).for_each(|number| {
+        publishers[number % 2].retain(mesh, &format!("t/{number}"), &"x".repeat(3000))
+    });
     let kept = 6000 - counter(mesh, 0, "dropped_retained_full") as usize;
     assert!((5000..6000).contains(&kept), "{kept}");
     mesh.restart(0);
@@ -126,7 +136,12 @@ fn a_new_subscriber_gets_retained_messages_beyond_the_queue_limit() {
         mesh.power_on(1);
         mesh.heal();
         let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t/+");
-        assert_eq!((0..30).map(|_| subscriber.collect(mesh).len()).sum::<usize>(), kept);
+        assert_eq!(
+            (0..30)
+                .map(|_| subscriber.collect(mesh).len())
+                .sum::<usize>(),
+            kept
+        );
         mesh.close(subscriber.0);
     }
 }
@@ -134,28 +149,42 @@ fn a_new_subscriber_gets_retained_messages_beyond_the_queue_limit() {
 #[test]
 fn lists_retained_topics_and_the_filters_of_all_hubs() {
     let mesh = &mut mesh(2, 0);
-    Client::clean(mesh, 0).subscribe(mesh, "a/+").retain(mesh, "a/b", "12");
-    Client::clean(mesh, 1).subscribe(mesh, "a/+").subscribe(mesh, "other");
+    Client::clean(mesh, 0)
+        .subscribe(mesh, "a/+")
+        .retain(mesh, "a/b", "12");
+    Client::clean(mesh, 1)
+        .subscribe(mesh, "a/+")
+        .subscribe(mesh, "other");
     let topic = |name: &str, retained_bytes, subscribers| TopicSummary {
         name: name.into(),
         retained_bytes,
         subscribers,
     };
     mesh.with(0, |broker, _| {
-        assert_eq!(broker.topics("a/#", &Grants::all()), [topic("a/+", None, 2), topic("a/b", Some(2), 0)]);
+        assert_eq!(
+            broker.topics("a/#", &Grants::all()),
+            [topic("a/+", None, 2), topic("a/b", Some(2), 0)]
+        );
         assert_eq!(broker.topics("#", &Grants::default()), []);
     });
 }
 
 #[test]
 fn a_late_queue_of_values_ends_with_the_newest_one() {
-    for (newest, expected) in [(None, &["3", "1", "2", "3"][..]), (Some(""), &["3", "", "1", "2", "3", ""])] {
+    for (newest, expected) in [
+        (None, &["3", "1", "2", "3"][..]),
+        (Some(""), &["3", "", "1", "2", "3", ""]),
+    ] {
         let mesh = &mut mesh(3, 0);
         let subscriber = Client::clean(mesh, 2).subscribe(mesh, "t");
         mesh.cut(0, 2);
-        ["1", "2", "3"].iter().for_each(|value| Client::clean(mesh, 0).retain(mesh, "t", value));
+        ["1", "2", "3"]
+            .iter()
+            .for_each(|value| Client::clean(mesh, 0).retain(mesh, "t", value));
         mesh.run(11 * SECOND);
-        newest.iter().for_each(|value| Client::clean(mesh, 1).retain(mesh, "t", value));
+        newest
+            .iter()
+            .for_each(|value| Client::clean(mesh, 1).retain(mesh, "t", value));
         mesh.run(SECOND);
         mesh.heal();
         assert_eq!(subscriber.collect(mesh), expected);

@@ -45,7 +45,11 @@ fn unacknowledged_qos_1_messages_go_to_another_member() {
             assert_eq!(second.collect(mesh), NOTHING);
             fail(mesh, first);
             mesh.run(5 * SECOND);
-            assert_eq!(second.collect(mesh), ["open"], "failure {number}, {client_id:?}, hub {hub}");
+            assert_eq!(
+                second.collect(mesh),
+                ["open"],
+                "failure {number}, {client_id:?}, hub {hub}"
+            );
         }
     }
 }
@@ -58,8 +62,17 @@ fn a_persistent_member_holds_messages_for_the_next_member_that_connects() {
         mesh.close(member.0);
         Client::clean(mesh, 0).publish(mesh, "jobs", "job", 1);
         mesh.run(SECOND);
-        assert_eq!(Client::clean(mesh, next).subscribe(mesh, GROUP).collect(mesh), ["job"], "{away} {next}");
-        assert_eq!(Client::connect(mesh, away, "uid:0", "away").collect(mesh), NOTHING);
+        assert_eq!(
+            Client::clean(mesh, next)
+                .subscribe(mesh, GROUP)
+                .collect(mesh),
+            ["job"],
+            "{away} {next}"
+        );
+        assert_eq!(
+            Client::connect(mesh, away, "uid:0", "away").collect(mesh),
+            NOTHING
+        );
     }
 }
 

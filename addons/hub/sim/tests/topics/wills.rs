@@ -18,7 +18,11 @@ fn a_hub_publishes_the_wills_of_its_last_run() {
         mesh.crash(0);
         mesh.heal();
         assert_eq!(remote.collect(mesh), ["gone"], "{flags}");
-        assert_eq!(Client::connect(mesh, 0, "uid:0", "s").collect(mesh), ["gone"], "{flags}");
+        assert_eq!(
+            Client::connect(mesh, 0, "uid:0", "s").collect(mesh),
+            ["gone"],
+            "{flags}"
+        );
         mesh.run(600 * SECOND);
         assert_eq!(remote.collect(mesh), NOTHING);
     }
@@ -32,18 +36,26 @@ fn other_hubs_publish_a_will_once_after_a_minute_of_silence() {
         let sensor = Client::with_will(mesh, 0, "state", "offline", flags);
         mesh.run(3600 * SECOND);
         sensor.publish(mesh, "state", "online", 1);
-        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.collect(mesh), ["online"]));
+        subscribers
+            .iter()
+            .for_each(|subscriber| assert_eq!(subscriber.collect(mesh), ["online"]));
         mesh.power_off(0);
         mesh.run(55 * SECOND);
-        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.read(mesh), NOTHING));
+        subscribers
+            .iter()
+            .for_each(|subscriber| assert_eq!(subscriber.read(mesh), NOTHING));
         mesh.run(4 * SECOND);
-        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.read(mesh), ["offline"]));
+        subscribers
+            .iter()
+            .for_each(|subscriber| assert_eq!(subscriber.read(mesh), ["offline"]));
         mesh.run(60 * SECOND);
         assert_eq!(fetch(mesh, 1).len(), usize::from(flags & 1));
         mesh.power_on(0);
         mesh.heal();
         mesh.run(60 * SECOND);
-        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.read(mesh), NOTHING));
+        subscribers
+            .iter()
+            .for_each(|subscriber| assert_eq!(subscriber.read(mesh), NOTHING));
         assert_eq!(fetch(mesh, 1).len(), usize::from(flags & 1));
     }
 }
@@ -70,7 +82,11 @@ fn a_client_that_was_only_unreachable_is_online_again_afterwards() {
         if is_link_lost {
             mesh.cut(0, 1);
             mesh.run(80 * SECOND);
-            assert_eq!(fetch(mesh, 2), ["online"], "this hub still hears the sensor's hub");
+            assert_eq!(
+                fetch(mesh, 2),
+                ["online"],
+                "this hub still hears the sensor's hub"
+            );
         } else {
             mesh.delay = 70 * SECOND;
             mesh.run(65 * SECOND);
@@ -176,7 +192,16 @@ fn a_cancelled_will_is_never_published_and_ends_the_heartbeats() {
 /// A client whose retained will `offline` on `state` has a delay of 30 s.
 fn with_delayed_will(mesh: &mut Mesh) -> Client {
     let session = b"\0\x04MQTT\x05\x2c\0\0\x05\x11\0\0\x0e\x10\0\x01c";
-    Client::open(mesh, 0, &[session, b"\x05\x18\0\0\0\x1e", &text("state"), &text("offline")])
+    Client::open(
+        mesh,
+        0,
+        &[
+            session,
+            b"\x05\x18\0\0\0\x1e",
+            &text("state"),
+            &text("offline"),
+        ],
+    )
 }
 
 #[test]
@@ -221,7 +246,10 @@ fn a_disconnected_session_gets_the_message_after_a_will_even_with_qos_0() {
     Client::with_will(mesh, 0, "state", "offline", 0);
     (0..2).for_each(|_| mesh.crash(0));
     (0..3).for_each(|_| Client::clean(mesh, 0).publish(mesh, "state", "online", 0));
-    assert_eq!(Client::connect(mesh, 0, "uid:0", "s").read(mesh), ["offline", "online"]);
+    assert_eq!(
+        Client::connect(mesh, 0, "uid:0", "s").read(mesh),
+        ["offline", "online"]
+    );
 }
 
 #[test]

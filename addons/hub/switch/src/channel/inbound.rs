@@ -28,13 +28,18 @@ impl Channel {
     ) {
         if position.epoch != self.record.delivered.epoch {
             self.inbound = Inbound::default();
-            self.update(ports, |record| record.delivered = Position { number: 0, ..position });
+            self.update(ports, |record| {
+                record.delivered = Position {
+                    number: 0,
+                    ..position
+                }
+            });
         }
         if position.number <= self.record.delivered.number {
             return self.send(Event::Ack(self.record.delivered), ports);
         }
-        let is_next =
-            (previous..position.number).contains(&self.inbound.forwarded.max(self.record.delivered.number));
+        let is_next = (previous..position.number)
+            .contains(&self.inbound.forwarded.max(self.record.delivered.number));
         if !is_next || self.phase != Phase::Open || !ports.program_has_room(self.program()) {
             return;
         }
@@ -46,7 +51,9 @@ impl Channel {
         // Workers' messages and ignored messages are never acknowledged. The answer to the next packet serves
         // as their receipt.
         if self.belongs_to_worker() {
-            ports.send_frame(self.program(), |unique| frame::probe(&format!("{id}.{unique}")));
+            ports.send_frame(self.program(), |unique| {
+                frame::probe(&format!("{id}.{unique}"))
+            });
         } else if !self.inbound.has_caught_up {
             ports.send_frame(self.program(), |unique| {
                 frame::request(&format!("{id}.{unique}"), &self.address)
@@ -56,8 +63,12 @@ impl Channel {
 
     /// Handles the program's answer to the packet with this ID, which covers all earlier messages too.
     pub(crate) fn handle_receipt(&mut self, id: &str, ports: &mut Ports) {
-        let Some(suffix) = id.strip_prefix(&self.id_prefix()) else { return };
-        let Some(Ok(number)) = suffix.split('.').next().map(str::parse::<u64>) else { return };
+        let Some(suffix) = id.strip_prefix(&self.id_prefix()) else {
+            return;
+        };
+        let Some(Ok(number)) = suffix.split('.').next().map(str::parse::<u64>) else {
+            return;
+        };
         if number > self.inbound.forwarded {
             return;
         }
@@ -71,7 +82,11 @@ impl Channel {
     /// The prefix of packet IDs. It depends on the candidate, because a new channel acknowledges and discards
     /// the messages for its predecessor.
     fn id_prefix(&self) -> String {
-        let identity = encode((&self.address, &self.record.candidate, self.record.delivered.epoch));
+        let identity = encode((
+            &self.address,
+            &self.record.candidate,
+            self.record.delivered.epoch,
+        ));
         format!("{:x}.", digest(&identity))
     }
 }

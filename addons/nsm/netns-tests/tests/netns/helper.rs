@@ -31,15 +31,23 @@ fn start(machine: &Machine) -> AddOn<'_> {
 
 fn call(machine: &Machine, namespace: &str, plan: &Value) -> (String, Process) {
     let socket = machine.state_dir().join("wire-helper.sock");
-    let client =
-        machine.start(&["python3", "-c", CLIENT, &socket.to_string_lossy(), namespace, &plan.to_string()]);
+    let client = machine.start(&[
+        "python3",
+        "-c",
+        CLIENT,
+        &socket.to_string_lossy(),
+        namespace,
+        &plan.to_string(),
+    ]);
     let reply = client.wait_stdout(DEADLINE, |text| text.strip_suffix('\n').map(str::to_owned));
-    (reply.unwrap_or_else(|| panic!("{}", client.stderr())), client)
+    (
+        reply.unwrap_or_else(|| panic!("{}", client.stderr())),
+        client,
+    )
 }
 
 fn plan(name: &str, uid: u32) -> Value {
-    let routes =
-        json!([{ "prefix": "0.0.0.0/0", "via": "10.1.0.1" }, { "prefix": "fd02::/64", "via": "fd01::1" }]);
+    let routes = json!([{ "prefix": "0.0.0.0/0", "via": "10.1.0.1" }, { "prefix": "fd02::/64", "via": "fd01::1" }]);
     json!({
         "uid": uid, "name": name, "is_ethernet": true, "mtu": 1300, "mac": [2, 0, 0, 0, 0, 1],
         "addresses": ["10.1.0.2/32", "fd01::2/128"], "routes": routes, "neighbours": [["10.1.0.1", [2, 0, 0, 0, 0, 2]]],
@@ -64,11 +72,23 @@ fn a_device_follows_its_plan_and_ends_with_its_descriptor_or_its_namespace() {
     let host = lab.machine("a");
     let _helper = start(&host);
     let container = host.container("c");
-    let state =
-        || container.run(&["sh", "-c", "ip address; ip route; ip -6 route; ip neighbour; ip rule"]).ok();
+    let state = || {
+        container
+            .run(&[
+                "sh",
+                "-c",
+                "ip address; ip route; ip -6 route; ip neighbour; ip rule",
+            ])
+            .ok()
+    };
     let before = state();
     let clients = ["w0", "w1"].map(|name| call(&host, &path(&container), &plan(name, 0)));
-    assert!(clients.iter().all(|(reply, _)| reply.contains("Ok")), "{} {}", clients[0].0, clients[1].0);
+    assert!(
+        clients.iter().all(|(reply, _)| reply.contains("Ok")),
+        "{} {}",
+        clients[0].0,
+        clients[1].0
+    );
     for words in [
         "mtu 1300",
         "02:00:00:00:00:01",
@@ -79,16 +99,28 @@ fn a_device_follows_its_plan_and_ends_with_its_descriptor_or_its_namespace() {
     ] {
         assert!(state().contains(words), "{words}: {}", state());
     }
-    assert!(!state().contains("fe80::bad"), "the other end must not add routes: {}", state());
-    assert!(call(&host, &path(&container), &plan("w0", 0)).0.contains("choose another name"));
+    assert!(
+        !state().contains("fe80::bad"),
+        "the other end must not add routes: {}",
+        state()
+    );
+    assert!(
+        call(&host, &path(&container), &plan("w0", 0))
+            .0
+            .contains("choose another name")
+    );
     drop(clients);
     call(&host, &path(&container), &Value::Null);
     assert_eq!(state(), before);
 
     let (_, mut client) = call(&host, &path(&container), &lan_plan());
-    wait_until("a client on a LAN accepts its router", DEADLINE, || state().find("fe80::bad"));
+    wait_until("a client on a LAN accepts its router", DEADLINE, || {
+        state().find("fe80::bad")
+    });
     drop(container);
-    wait_until("the device has ended with the namespace", DEADLINE, || (!client.runs()).then_some(()));
+    wait_until("the device has ended with the namespace", DEADLINE, || {
+        (!client.runs()).then_some(())
+    });
 }
 
 #[test]
@@ -98,13 +130,19 @@ fn a_refused_plan_changes_nothing() {
     let _helper = start(&host);
     let container = host.container("c");
     container.ip("link set lo down\nlink add other type veth");
-    drop(container.run(&["sysctl", "net.ipv6.conf.default.disable_ipv6=1"]).ok());
+    drop(
+        container
+            .run(&["sysctl", "net.ipv6.conf.default.disable_ipv6=1"])
+            .ok(),
+    );
     let before = container.run(&["ip", "link"]).ok();
     let mut port = lan_plan();
     port["bridge"] = "other".into();
-    for (plan, reason) in
-        [(plan("default", 0), "reserved"), (plan("w0", 0), "IPv6 is off"), (port, "there is no bridge")]
-    {
+    for (plan, reason) in [
+        (plan("default", 0), "reserved"),
+        (plan("w0", 0), "IPv6 is off"),
+        (port, "there is no bridge"),
+    ] {
         let (reply, _) = call(&host, &path(&container), &plan);
         assert!(reply.contains(reason), "{reply}");
         assert_eq!(container.run(&["ip", "link"]).ok(), before);
@@ -116,16 +154,47 @@ fn a_user_gets_a_device_only_in_a_namespace_of_its_own() {
     let lab = Lab::new();
     let host = lab.machine("a");
     let _helper = start(&host);
-    assert!(call(&host, &path(&host), &plan("w0", 65534)).0.contains("does not own"));
-    assert!(call(&host, &path(&host), &json!({ "uid": 65534 })).0.contains("does not own"));
-    assert!(call(&host, "/dev/null", &plan("w0", 0)).0.contains("not a network namespace"));
-    assert!(call(&host, "/proc/self/ns/mnt", &plan("w0", 0)).0.contains("cannot enter"));
+    assert!(
+        call(&host, &path(&host), &plan("w0", 65534))
+            .0
+            .contains("does not own")
+    );
+    assert!(
+        call(&host, &path(&host), &json!({ "uid": 65534 }))
+            .0
+            .contains("does not own")
+    );
+    assert!(
+        call(&host, "/dev/null", &plan("w0", 0))
+            .0
+            .contains("not a network namespace")
+    );
+    assert!(
+        call(&host, "/proc/self/ns/mnt", &plan("w0", 0))
+            .0
+            .contains("cannot enter")
+    );
 
-    let rootless = host
-        .start(&[&as_nobody()[..], &["unshare", "-rn", "sh", "-c", "echo ready; exec sleep 600"]].concat());
-    assert!(rootless.wait_stdout(DEADLINE, |text| text.find("ready")).is_some(), "{}", rootless.stderr());
+    let rootless = host.start(
+        &[
+            &as_nobody()[..],
+            &["unshare", "-rn", "sh", "-c", "echo ready; exec sleep 600"],
+        ]
+        .concat(),
+    );
+    assert!(
+        rootless
+            .wait_stdout(DEADLINE, |text| text.find("ready"))
+            .is_some(),
+        "{}",
+        rootless.stderr()
+    );
     let namespace = format!("/proc/{}/ns/net", rootless.pid());
-    assert!(call(&host, &namespace, &plan("w0", 1)).0.contains("does not own"));
+    assert!(
+        call(&host, &namespace, &plan("w0", 1))
+            .0
+            .contains("does not own")
+    );
     for request in [plan("w0", 65534), json!({ "uid": 65534 })] {
         assert_eq!(call(&host, &namespace, &request).0, r#"{"Ok":null}"#);
     }

@@ -14,7 +14,9 @@ fn run(scenario: &str, sides: [(&Path, &Machine); 2]) {
     let script = format!("{}/clients/features.py", env!("CARGO_MANIFEST_DIR"));
     let mut words = vec![python.to_str().expect("UTF-8"), "-B", &script, scenario];
     words.extend(
-        sides.iter().flat_map(|(path, container)| [path.to_str().expect("UTF-8"), container.namespace()]),
+        sides
+            .iter()
+            .flat_map(|(path, container)| [path.to_str().expect("UTF-8"), container.namespace()]),
     );
     print!("{}", sides[0].1.start(&words).done(10 * DEADLINE).ok());
 }
@@ -22,7 +24,13 @@ fn run(scenario: &str, sides: [(&Path, &Machine); 2]) {
 fn on_two_machines(scenario: &str) {
     let (a, _, b, _) = Lab::new().pair_on(Underlay::V4);
     let _managers = [&a, &b].map(Nsm::start);
-    run(scenario, [(&a.state_dir(), &a.container("c")), (&b.state_dir(), &b.container("s"))]);
+    run(
+        scenario,
+        [
+            (&a.state_dir(), &a.container("c")),
+            (&b.state_dir(), &b.container("s")),
+        ],
+    );
 }
 
 fn agent<'m>(on: &'m Machine, inside: &Machine, line: &str) -> AddOn<'m> {
@@ -31,9 +39,16 @@ fn agent<'m>(on: &'m Machine, inside: &Machine, line: &str) -> AddOn<'m> {
 }
 
 fn await_no_wires(containers: [&Machine; 2]) {
-    let is_empty = |inside: &&Machine| inside.run(&["ip", "link", "show", "type", "tun"]).ok().is_empty();
+    let is_empty = |inside: &&Machine| {
+        inside
+            .run(&["ip", "link", "show", "type", "tun"])
+            .ok()
+            .is_empty()
+    };
     let began = Instant::now();
-    wait_until("all wires are gone", 4 * DEADLINE, || containers.iter().all(is_empty).then_some(()));
+    wait_until("all wires are gone", 4 * DEADLINE, || {
+        containers.iter().all(is_empty).then_some(())
+    });
     println!("the wires were gone after {:.1?}", began.elapsed());
 }
 
@@ -57,18 +72,32 @@ fn a_user_keeps_its_identity_and_limits_in_another_network() {
     let a = Lab::new().machine("a");
     a.up();
     let policy = a.folder().join("policy.toml");
-    let rules =
-        "[[allow]]\nfrom = 'node:a'\nto = 'offer:*'\n[[allow]]\nfrom = 'node:a uid/0'\nto = 'wire:db'";
+    let rules = "[[allow]]\nfrom = 'node:a'\nto = 'offer:*'\n[[allow]]\nfrom = 'node:a uid/0'\nto = 'wire:db'";
     let user = "[[allow]]\nfrom = 'node:a uid/65534'\nto = 'offer:granted'";
     std::fs::write(&policy, format!("default = 'deny'\n{rules}\n{user}\n")).unwrap();
     a.json(&["policy", "set", policy.to_str().unwrap()]);
     let _home = Nsm::start(&a);
     let _office = a.run_node_in("office", &["up", "--node-name", "a"]);
-    let programs = [a.launch_in("office", &["wire-helper"]), a.launch_in("office", &["nsm", "run"])];
+    let programs = [
+        a.launch_in("office", &["wire-helper"]),
+        a.launch_in("office", &["nsm", "run"]),
+    ];
     for program in &programs {
-        assert!(program.wait_stderr(DEADLINE, |log| log.find(" is ready")).is_some(), "{}", program.stderr());
+        assert!(
+            program
+                .wait_stderr(DEADLINE, |log| log.find(" is ready"))
+                .is_some(),
+            "{}",
+            program.stderr()
+        );
     }
-    run("users", [(&a.state_dir(), &a.container("c")), (&a.folder().join("office"), &a.container("s"))]);
+    run(
+        "users",
+        [
+            (&a.state_dir(), &a.container("c")),
+            (&a.folder().join("office"), &a.container("s")),
+        ],
+    );
 }
 
 #[test]
@@ -93,7 +122,12 @@ fn both_ends_vanish_with_the_other_machine_and_return_with_it() {
     await_no_wires([&client, &server]);
     assert_eq!(device(), before);
     b.plug();
-    let ping = || client.run(&["ping", "-c1", "-W0.2", "10.9.0.1"]).code.filter(|code| *code == 0);
+    let ping = || {
+        client
+            .run(&["ping", "-c1", "-W0.2", "10.9.0.1"])
+            .code
+            .filter(|code| *code == 0)
+    };
     wait_until("the wire is back", 2 * DEADLINE, ping);
 }
 
@@ -108,7 +142,10 @@ mod long {
         let client = a.container("c");
         let server = b.container("s");
         let _offer = agent(&b, &server, "offer db --addresses 10.9.0.0/20");
-        run("thousand", [(&a.state_dir(), &client), (&b.state_dir(), &server)]);
+        run(
+            "thousand",
+            [(&a.state_dir(), &client), (&b.state_dir(), &server)],
+        );
         await_no_wires([&client, &server]);
     }
 }

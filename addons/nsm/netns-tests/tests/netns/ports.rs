@@ -2,7 +2,9 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use netns_tests::{DEADLINE, Internet, Lab, Machine, NatKind, Process, hashed_transfer, peer, wait_until};
+use netns_tests::{
+    DEADLINE, Internet, Lab, Machine, NatKind, Process, hashed_transfer, peer, wait_until,
+};
 use nsm_netns_tests::Nsm;
 use rustix::process::Signal;
 
@@ -62,7 +64,11 @@ fn wired(from: &Machine, to: &Machine, test: impl FnOnce(&Machine, &Machine)) {
         "link add br0 up type bridge\naddress add 10.8.0.1/24 dev br0\naddress add fd08::1/64 dev br0 nodad",
     );
     let _agents = [
-        agent(to, &server, "offer db --addresses 10.9.0.0/24 --addresses fd09::/64"),
+        agent(
+            to,
+            &server,
+            "offer db --addresses 10.9.0.0/24 --addresses fd09::/64",
+        ),
         agent(to, &server, "offer lan --bridge br0"),
         agent(from, &client, "connect db --interface db"),
         agent(from, &client, "connect lan --interface lan"),
@@ -75,7 +81,10 @@ fn wired(from: &Machine, to: &Machine, test: impl FnOnce(&Machine, &Machine)) {
 fn transfers(client: &Machine, server: &Machine) {
     for address in SERVER {
         until(&format!("long pings reach {address}"), || {
-            client.run(&["ping", "-n", "-c", "1", "-W", "0.5", "-s", "3000", address]).code == Some(0)
+            client
+                .run(&["ping", "-n", "-c", "1", "-W", "0.5", "-s", "3000", address])
+                .code
+                == Some(0)
         });
         hashed_transfer(client, server, ip(address), 2_000_000);
     }
@@ -115,7 +124,9 @@ fn wires_keep_offload_and_nothing_is_readable_on_the_underlay() {
     wired(&a, &b, |client, server| {
         transfers(client, server);
         for (machine, direction) in [(client, "tx"), (server, "rx")] {
-            let links = machine.run(&["ip", "-j", "-s", "link", "show", "type", "tun"]).ok();
+            let links = machine
+                .run(&["ip", "-j", "-s", "link", "show", "type", "tun"])
+                .ok();
             let links: Vec<serde_json::Value> = serde_json::from_str(&links).unwrap();
             let is_offloaded = |link: &&serde_json::Value| {
                 let count = |key: &str| link["stats64"][direction][key].as_u64().unwrap_or(0);
@@ -127,14 +138,24 @@ fn wires_keep_offload_and_nothing_is_readable_on_the_underlay() {
         for address in SERVER.map(ip) {
             let inbox = server.enter(|| UdpSocket::bind((address, 7)).unwrap());
             inbox.set_read_timeout(Some(DEADLINE)).unwrap();
-            client.enter(|| UdpSocket::bind("[::]:0").unwrap()).send_to(SECRET, (address, 7)).unwrap();
+            client
+                .enter(|| UdpSocket::bind("[::]:0").unwrap())
+                .send_to(SECRET, (address, 7))
+                .unwrap();
             assert_eq!(inbox.recv(&mut [0; 100]).unwrap(), SECRET.len());
         }
         let captured = capture.stop();
         assert!(!captured.windows(SECRET.len()).any(|bytes| bytes == SECRET));
-        assert!(netns_tests::captured_udp(&captured).iter().any(|datagram| datagram.starts_with(&[0xa9, 2])));
+        assert!(
+            netns_tests::captured_udp(&captured)
+                .iter()
+                .any(|datagram| datagram.starts_with(&[0xa9, 2]))
+        );
         let group = &a.status()["wires"][0];
-        assert_eq!([&group["service"], &group["role"], &group["peer"]], ["db", "client", "b"]);
+        assert_eq!(
+            [&group["service"], &group["role"], &group["peer"]],
+            ["db", "client", "b"]
+        );
     });
 }
 
@@ -154,11 +175,16 @@ fn a_guest_on_a_wire_has_a_name_and_only_its_own_addresses_until_it_ends() {
         hashed_transfer(node, &web, address, 2_000_000);
     }
     web.ip(&format!("address add {} dev lo", at_b.v4));
-    web.enter(|| UdpSocket::bind((at_b.v4, 0)).unwrap()).send_to(b"forged", (at_a.v4, 7)).unwrap();
-    until("the forged packet is dropped", || b.status()["drops"]["foreign_source"].is_u64());
+    web.enter(|| UdpSocket::bind((at_b.v4, 0)).unwrap())
+        .send_to(b"forged", (at_a.v4, 7))
+        .unwrap();
+    until("the forged packet is dropped", || {
+        b.status()["drops"]["foreign_source"].is_u64()
+    });
     drop(web);
     until("the guest is gone", || {
-        a.status()["guests"] == serde_json::json!([]) && b.status()["wires"] == serde_json::json!([])
+        a.status()["guests"] == serde_json::json!([])
+            && b.status()["wires"] == serde_json::json!([])
     });
 }
 
@@ -171,13 +197,22 @@ fn a_packet_waits_for_the_session_of_a_restarted_node_and_down_leaves_nothing() 
         let _guest = agent(&b, client, "connect mesh --label name=web --interface mesh");
         client.await_ping(at_a.v4.into(), DEADLINE);
         transfers(client, server);
-        let addresses = || client.run(&["ip", "-o", "address", "show", "scope", "global"]).ok();
+        let addresses = || {
+            client
+                .run(&["ip", "-o", "address", "show", "scope", "global"])
+                .ok()
+        };
         let before = addresses();
         b.signal(Signal::USR1);
-        until("the node is dead", || b.hopmesh(&["status"]).code != Some(0));
+        until("the node is dead", || {
+            b.hopmesh(&["status"]).code != Some(0)
+        });
         let inbox = server.enter(|| UdpSocket::bind((SERVER[0], 7)).unwrap());
         inbox.set_read_timeout(Some(2 * DEADLINE)).unwrap();
-        client.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()).send_to(b"first", (SERVER[0], 7)).unwrap();
+        client
+            .enter(|| UdpSocket::bind("0.0.0.0:0").unwrap())
+            .send_to(b"first", (SERVER[0], 7))
+            .unwrap();
         b.signal(Signal::USR2);
         assert_eq!(inbox.recv(&mut [0; 100]).unwrap(), 5);
         transfers(client, server);

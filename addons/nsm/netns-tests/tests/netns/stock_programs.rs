@@ -28,7 +28,8 @@ struct Program(Process);
 
 fn behind_nats(test: impl FnOnce(Side<'_>, Side<'_>)) {
     let internet = Internet::new();
-    let routers = [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| internet.home(kind));
+    let routers =
+        [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| internet.home(kind));
     let [anchor] = internet.anchors(["anchor"]);
     let a = routers[0].machine("a");
     let b = routers[1].machine("b");
@@ -55,7 +56,8 @@ impl<'m> Side<'m> {
 
     fn endpoint(&self, variables: &[&str]) -> Program {
         let prefix = format!("NSM_CIDR_PREFIX={ENDPOINT}/31");
-        let endpoint = Program(self.start("nse", &[&["NSM_NAME=icmp-1", &prefix], variables].concat()));
+        let endpoint =
+            Program(self.start("nse", &[&["NSM_NAME=icmp-1", &prefix], variables].concat()));
         endpoint.await_log("registered", 2);
         endpoint
     }
@@ -63,31 +65,54 @@ impl<'m> Side<'m> {
     fn start(&self, script: &str, variables: &[&str]) -> Process {
         let python = crate::PYTHON.interpreter().unwrap();
         let script = format!("{}/clients/{script}.py", env!("CARGO_MANIFEST_DIR"));
-        let spiffe = format!("SPIFFE_ENDPOINT_SOCKET=unix://{}", self.nsm.spiffe_socket.display());
+        let spiffe = format!(
+            "SPIFFE_ENDPOINT_SOCKET=unix://{}",
+            self.nsm.spiffe_socket.display()
+        );
         let manager = format!("NSM_CONNECT_TO=unix://{}", self.nsm.socket.display());
         let folder = format!("TMPDIR={}", self.machine.folder().display());
         let command = [python.to_str().unwrap(), "-B", &script];
-        self.container.start(&[&["env", &spiffe, &manager, &folder], variables, &command].concat())
+        self.container
+            .start(&[&["env", &spiffe, &manager, &folder], variables, &command].concat())
     }
 
     /// The index and name of each wire in the container.
     fn interfaces(&self) -> Vec<String> {
-        let links = self.container.run(&["ip", "-o", "link", "show", "type", "tun"]).ok();
-        links.lines().filter_map(|line| Some(line.split_once(": <")?.0.to_owned())).collect()
+        let links = self
+            .container
+            .run(&["ip", "-o", "link", "show", "type", "tun"])
+            .ok();
+        links
+            .lines()
+            .filter_map(|line| Some(line.split_once(": <")?.0.to_owned()))
+            .collect()
     }
 
     fn await_ping(&self, address: &str) {
-        let ping = || self.container.run(&["ping", "-c1", "-W0.2", address]).code.filter(|code| *code == 0);
+        let ping = || {
+            self.container
+                .run(&["ping", "-c1", "-W0.2", address])
+                .code
+                .filter(|code| *code == 0)
+        };
         wait_until(&format!("{address} answers"), DEADLINE, ping);
     }
 
     /// The number of devices and namespaces that the daemon, the manager and the helper hold.
     fn descriptors(&self) -> usize {
-        let pids = [self.machine.pid(), self.nsm.manager.process.pid(), self.nsm.helper.process.pid()];
-        let entries = pids.iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap());
-        let targets =
-            entries.filter_map(|entry| Some(entry.ok()?.path().read_link().ok()?.display().to_string()));
-        targets.filter(|target| target == "/dev/net/tun" || target.starts_with("net:")).count()
+        let pids = [
+            self.machine.pid(),
+            self.nsm.manager.process.pid(),
+            self.nsm.helper.process.pid(),
+        ];
+        let entries = pids
+            .iter()
+            .flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap());
+        let targets = entries
+            .filter_map(|entry| Some(entry.ok()?.path().read_link().ok()?.display().to_string()));
+        targets
+            .filter(|target| target == "/dev/net/tun" || target.starts_with("net:"))
+            .count()
     }
 }
 
@@ -97,15 +122,22 @@ impl Program {
     }
 
     fn await_log(&self, words: &str, times: usize) {
-        let found = self.0.wait_stderr(DEADLINE, |log| log.matches(words).nth(times - 1).map(drop));
+        let found = self
+            .0
+            .wait_stderr(DEADLINE, |log| log.matches(words).nth(times - 1).map(drop));
         assert!(found.is_some(), "`{words}` was not logged {times} times");
     }
 
     fn stop(&mut self, signal: Signal) {
         assert!(self.0.runs());
         self.0.signal(signal);
-        wait_until("the program has ended", DEADLINE, || (!self.0.runs()).then_some(()));
-        assert_eq!(self.count("Traceback") + self.count("the path is refused"), 0);
+        wait_until("the program has ended", DEADLINE, || {
+            (!self.0.runs()).then_some(())
+        });
+        assert_eq!(
+            self.count("Traceback") + self.count("the path is refused"),
+            0
+        );
     }
 }
 
@@ -124,8 +156,17 @@ fn await_wires(after: &str, a: &Side<'_>, b: &Side<'_>, count: usize) {
         a.await_ping(ENDPOINT);
         b.await_ping(CLIENT);
     }
-    let is_settled = || [a, b].iter().all(|side| side.interfaces().len() == count).then_some(());
-    wait_until(&format!("{count} wires after {after}"), DEADLINE, is_settled);
+    let is_settled = || {
+        [a, b]
+            .iter()
+            .all(|side| side.interfaces().len() == count)
+            .then_some(())
+    };
+    wait_until(
+        &format!("{count} wires after {after}"),
+        DEADLINE,
+        is_settled,
+    );
     println!("{after}: {count} wires after {:.2?}", began.elapsed());
 }
 
@@ -172,7 +213,10 @@ fn a_restarted_client_keeps_its_wire() {
         client = a.client(&[PATIENT]);
         client.await_log("successfully connected", 1);
         assert_eq!([a.interfaces(), b.interfaces()], interfaces);
-        assert_eq!([endpoint.count("allocated"), endpoint.count("released")], [1, 0]);
+        assert_eq!(
+            [endpoint.count("allocated"), endpoint.count("released")],
+            [1, 0]
+        );
         client.stop(Signal::TERM);
         await_wires("Close", &a, &b, 0);
     });
@@ -197,20 +241,41 @@ fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
         let mut sides = [a, b];
         for (index, name) in ["client", "endpoint"].into_iter().enumerate() {
             sides[index].nsm.helper.restart();
-            await_wires(&format!("the restart of the {name}'s helper"), &sides[0], &sides[1], 1);
-            let (program, words) = [(&client, "successfully"), (&endpoint, "registered icmp-2")][index];
+            await_wires(
+                &format!("the restart of the {name}'s helper"),
+                &sides[0],
+                &sides[1],
+                1,
+            );
+            let (program, words) =
+                [(&client, "successfully"), (&endpoint, "registered icmp-2")][index];
             let before = program.count(words);
             sides[index].nsm.manager.restart();
-            await_wires(&format!("the restart of the {name}'s manager"), &sides[0], &sides[1], 1);
+            await_wires(
+                &format!("the restart of the {name}'s manager"),
+                &sides[0],
+                &sides[1],
+                1,
+            );
             program.await_log(words, before + 1);
             sides[index].machine.kill();
             sides[index].machine.up();
-            await_wires(&format!("the restart of the {name}'s daemon"), &sides[0], &sides[1], 1);
+            await_wires(
+                &format!("the restart of the {name}'s daemon"),
+                &sides[0],
+                &sides[1],
+                1,
+            );
         }
 
         // The manager first waits for a restart of the client.
         client.stop(Signal::KILL);
-        let is_gone = || sides.iter().all(|side| side.interfaces().is_empty()).then_some(());
+        let is_gone = || {
+            sides
+                .iter()
+                .all(|side| side.interfaces().is_empty())
+                .then_some(())
+        };
         wait_until("the killed client's wire has ended", 3 * DEADLINE, is_gone);
         endpoint.await_log("released", endpoint.count("allocated"));
         let is_idle = || (sides.each_ref().map(Side::descriptors) == idle).then_some(());

@@ -22,8 +22,10 @@ async fn greet(
     certificate: &Certificate,
 ) -> (Result<()>, Option<[u8; 16]>) {
     let (owner, gateway) = duplex(1 << 16);
-    let (result, received) =
-        tokio::join!(register(authority, host, owner), receive_secret(gateway, certificate));
+    let (result, received) = tokio::join!(
+        register(authority, host, owner),
+        receive_secret(gateway, certificate)
+    );
     (result, received.ok().map(|(secret, _)| secret.0))
 }
 
@@ -60,10 +62,19 @@ async fn an_impostor_is_refused_before_it_gets_the_secret() {
     };
     for (advice, certificate) in [
         ("private authority", Authority::new().issue(DOMAIN, 3000)),
-        ("for another name", authority.issue("impostor.example.org", 3000)),
+        (
+            "for another name",
+            authority.issue("impostor.example.org", 3000),
+        ),
         ("renew it", authority.issue(DOMAIN, 2000)),
-        ("not valid yet", unusual(|params| params.not_before = date_time_ymd(3000, 1, 1))),
-        ("CA:FALSE", unusual(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained))),
+        (
+            "not valid yet",
+            unusual(|params| params.not_before = date_time_ymd(3000, 1, 1)),
+        ),
+        (
+            "CA:FALSE",
+            unusual(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)),
+        ),
     ] {
         let (result, received) = greet(&authority, DOMAIN, &certificate).await;
         let error = result.unwrap_err();
@@ -87,7 +98,11 @@ async fn an_impostor_that_relays_to_the_real_gateway_sees_no_secret() {
         record(from_gateway, to_owner),
     );
     assert!(result.is_ok() && is_received);
-    assert!(!seen.windows(16).any(|window| window == SECRET.0 || window == SECRET.token().0));
+    assert!(
+        !seen
+            .windows(16)
+            .any(|window| window == SECRET.0 || window == SECRET.token().0)
+    );
 }
 
 #[tokio::test]
@@ -120,20 +135,26 @@ async fn an_old_owner_sends_its_secret_without_tls() {
 async fn a_broken_connection_is_not_blamed_on_the_certificate() {
     let (owner, mut gateway) = duplex(1 << 16);
     gateway.shutdown().await.unwrap();
-    let error = register(&Authority::new(), DOMAIN, owner).await.unwrap_err();
+    let error = register(&Authority::new(), DOMAIN, owner)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("try again"), "{error}");
 }
 
 #[tokio::test]
 async fn an_unreadable_list_of_authorities_is_reported() {
     let load = || rustls_native_certs::load_certs_from_paths(Some("/missing.pem".as_ref()), None);
-    assert!(Authorities::new(load()).is_err_and(|error| error.to_string().contains("/missing.pem")));
+    assert!(
+        Authorities::new(load()).is_err_and(|error| error.to_string().contains("/missing.pem"))
+    );
 
     let mut partial = load();
     partial.certs.push(Authority::new().0.der().clone());
     let certificate = Authority::new().issue(DOMAIN, 3000);
     let (owner, gateway) = duplex(1 << 16);
-    let verify = Authorities::new(partial).unwrap().verify_gateway(DOMAIN, owner);
+    let verify = Authorities::new(partial)
+        .unwrap()
+        .verify_gateway(DOMAIN, owner);
     let (result, _) = tokio::join!(verify, receive_secret(gateway, &certificate));
     assert!(result.is_err_and(|error| error.to_string().contains("/missing.pem")));
 }

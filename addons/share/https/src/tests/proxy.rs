@@ -24,7 +24,9 @@ struct Site {
 
 async fn connected_pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap())
+        .await
+        .unwrap();
     (client, listener.accept().await.unwrap().0)
 }
 
@@ -38,7 +40,11 @@ async fn read_head(stream: &mut (impl AsyncReadExt + Unpin)) -> String {
 
 /// The headers of a browser that has opened the share.
 fn headers(browser: u8) -> String {
-    format!("Host: {DOMAIN}\r\nCookie: __Host-hopmesh={}.{}", SECRET.token(), Token([browser; 16]))
+    format!(
+        "Host: {DOMAIN}\r\nCookie: __Host-hopmesh={}.{}",
+        SECRET.token(),
+        Token([browser; 16])
+    )
 }
 
 impl Site {
@@ -56,9 +62,22 @@ impl Site {
         let (ours, theirs) = duplex(1 << 16);
         let owner = spawn_local(async move { drop(serve_tunnel(ours, admit).await) });
         let own = gateway.clone();
-        spawn_local(async move { own.serve_owner(SECRET, theirs, std::future::pending()).await });
-        let site = Self { authority, certificate, gateway, owner, admitted };
-        while site.status(&SECRET.path(), &format!("Host: {DOMAIN}")).await != 200 {
+        spawn_local(async move {
+            own.serve_owner(SECRET, theirs, std::future::pending())
+                .await
+        });
+        let site = Self {
+            authority,
+            certificate,
+            gateway,
+            owner,
+            admitted,
+        };
+        while site
+            .status(&SECRET.path(), &format!("Host: {DOMAIN}"))
+            .await
+            != 200
+        {
             yield_now().await;
         }
         site
@@ -67,18 +86,34 @@ impl Site {
     /// Returns the browser's end of a new connection, and the gateway's task for it.
     async fn connect(&self) -> (TcpStream, JoinHandle<std::io::Result<()>>) {
         let (browser, accepted) = connected_pair().await;
-        (browser, spawn_local(self.gateway.clone().serve_browser(accepted, self.certificate.clone())))
+        (
+            browser,
+            spawn_local(
+                self.gateway
+                    .clone()
+                    .serve_browser(accepted, self.certificate.clone()),
+            ),
+        )
     }
 
     async fn get(&self, path: &str, headers: &str) -> TlsStream<TcpStream> {
-        let mut browser =
-            self.authority.trusted().connect(DOMAIN, vec![], self.connect().await.0).await.unwrap();
-        browser.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await.unwrap();
+        let mut browser = self
+            .authority
+            .trusted()
+            .connect(DOMAIN, vec![], self.connect().await.0)
+            .await
+            .unwrap();
+        browser
+            .write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
         browser
     }
 
     async fn status(&self, path: &str, headers: &str) -> u16 {
-        read_head(&mut self.get(path, headers).await).await[9..12].parse().unwrap()
+        read_head(&mut self.get(path, headers).await).await[9..12]
+            .parse()
+            .unwrap()
     }
 
     /// Opens a WebSocket, and returns the ends of the browser and the service.
@@ -87,7 +122,10 @@ impl Site {
         let mut browser = self.get("/", &format!("{}\r\n{UPGRADE}", headers(1))).await;
         let (_, mut service) = self.admitted.recv().await.unwrap();
         read_head(&mut service).await;
-        service.write_all(format!("HTTP/1.1 101 Switching\r\n{UPGRADE}\r\n\r\n").as_bytes()).await.unwrap();
+        service
+            .write_all(format!("HTTP/1.1 101 Switching\r\n{UPGRADE}\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
         read_head(&mut browser).await;
         browser.write_u8(7).await.unwrap();
         assert_eq!(service.read_u8().await.unwrap(), 7);
@@ -96,7 +134,10 @@ impl Site {
 }
 
 fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     LocalSet::new().block_on(&runtime, test);
 }
 
@@ -109,13 +150,22 @@ fn a_request_with_the_cookie_reaches_the_service() {
             let mut stream = site.get("/page", &headers(number)).await;
             let (browser, mut service) = site.admitted.recv().await.unwrap();
             let request = read_head(&mut service).await;
-            assert!(request.starts_with("GET /page ") && !request.contains("hopmesh"), "{request}");
-            service.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            assert!(
+                request.starts_with("GET /page ") && !request.contains("hopmesh"),
+                "{request}"
+            );
+            service
+                .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+                .await
+                .unwrap();
             assert!(read_head(&mut stream).await.starts_with("HTTP/1.1 204"));
             assert!(browser.address.is_loopback() && browser.id != [number; 16]);
             ids.push(browser.id);
         }
-        assert!(ids[0] == ids[1] && ids[1] != ids[2], "each browser must be one use");
+        assert!(
+            ids[0] == ids[1] && ids[1] != ids[2],
+            "each browser must be one use"
+        );
     });
 }
 
@@ -127,9 +177,24 @@ fn other_requests_never_reach_the_owner() {
         let guess = Token([9; 16]).to_string();
         assert_eq!(site.status("/", &host).await, 404);
         assert_eq!(site.status(&format!("/.hopmesh/{guess}"), &host).await, 404);
-        assert_eq!(site.status("/", &headers(1).replace(&SECRET.token().to_string(), &guess)).await, 404);
-        assert_eq!(site.status("/", &headers(1).replace(DOMAIN, "intranet")).await, 404);
-        assert_eq!(site.status("/", &format!("{}\r\nService-Worker: script", headers(1))).await, 501);
+        assert_eq!(
+            site.status(
+                "/",
+                &headers(1).replace(&SECRET.token().to_string(), &guess)
+            )
+            .await,
+            404
+        );
+        assert_eq!(
+            site.status("/", &headers(1).replace(DOMAIN, "intranet"))
+                .await,
+            404
+        );
+        assert_eq!(
+            site.status("/", &format!("{}\r\nService-Worker: script", headers(1)))
+                .await,
+            501
+        );
         assert!(site.admitted.is_empty());
     });
 }
@@ -137,8 +202,18 @@ fn other_requests_never_reach_the_owner() {
 #[test]
 fn the_browser_learns_why_the_owner_has_refused_it() {
     run(async {
-        for (denial, status) in [(Denial::Unknown, 404), (Denial::UsedUp, 403), (Denial::Unavailable, 502)] {
-            assert_eq!(Site::start(Err(denial)).await.status("/", &headers(1)).await, status);
+        for (denial, status) in [
+            (Denial::Unknown, 404),
+            (Denial::UsedUp, 403),
+            (Denial::Unavailable, 502),
+        ] {
+            assert_eq!(
+                Site::start(Err(denial))
+                    .await
+                    .status("/", &headers(1))
+                    .await,
+                status
+            );
         }
     });
 }
@@ -150,7 +225,11 @@ fn the_end_of_the_tunnel_ends_its_connections_and_its_link() {
         let (mut browser, mut service) = site.websocket().await;
         site.owner.abort();
         assert!(browser.read_u8().await.is_err() && service.read_u8().await.is_err());
-        while site.status(&SECRET.path(), &format!("Host: {DOMAIN}")).await != 404 {
+        while site
+            .status(&SECRET.path(), &format!("Host: {DOMAIN}"))
+            .await
+            != 404
+        {
             yield_now().await;
         }
     });
@@ -170,12 +249,21 @@ fn a_service_that_ignores_the_close_keeps_no_socket_of_the_owner() {
         spawn_local(serve_tunnel(ours, admit));
         let (mut tunnel, driver) = crate::tunnel::Tunnel::new(theirs).await.unwrap();
         spawn_local(driver);
-        let stream = tunnel.open(Browser { id: [1; 16], address: [192, 0, 2, 1].into() }).await.unwrap();
+        let stream = tunnel
+            .open(Browser {
+                id: [1; 16],
+                address: [192, 0, 2, 1].into(),
+            })
+            .await
+            .unwrap();
         let (mut service, mut released) = admitted.recv().await.unwrap();
         let mut stream = hyper_util::rt::TokioIo::new(stream);
         stream.shutdown().await.unwrap();
         assert!(service.read_u8().await.is_err());
-        assert_eq!(released.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
+        assert_eq!(
+            released.try_recv(),
+            Err(mpsc::error::TryRecvError::Disconnected)
+        );
     });
 }
 
@@ -188,6 +276,9 @@ fn one_address_has_a_limited_number_of_connections() {
             held.push(site.connect().await);
         }
         let (_browser, task) = site.connect().await;
-        assert_eq!(task.await.unwrap().unwrap_err().kind(), std::io::ErrorKind::QuotaExceeded);
+        assert_eq!(
+            task.await.unwrap().unwrap_err().kind(),
+            std::io::ErrorKind::QuotaExceeded
+        );
     });
 }

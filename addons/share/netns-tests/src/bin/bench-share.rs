@@ -13,10 +13,16 @@ const TARGET_S: f64 = 3.0;
 const WIRE_MS: u64 = 10;
 
 fn main() -> ExitCode {
-    bench::run(Options { rounds: 5, ..Options::USUAL }, |options| {
-        measure(options.rounds);
-        Ok(())
-    })
+    bench::run(
+        Options {
+            rounds: 5,
+            ..Options::USUAL
+        },
+        |options| {
+            measure(options.rounds);
+            Ok(())
+        },
+    )
 }
 
 /// Prints the table.
@@ -47,7 +53,15 @@ fn measure(runs: usize) {
             start.elapsed().as_secs_f64()
         };
         let seconds: Vec<f64> = (0..runs).filter_map(|_| attempt(run)).collect();
-        let in_time = seconds.iter().filter(|seconds| **seconds <= TARGET_S).count();
-        println!("| {} | {} of {runs} | {in_time} | {} |", kind.name(), seconds.len(), p50_p95(&seconds, 2));
+        let in_time = seconds
+            .iter()
+            .filter(|seconds| **seconds <= TARGET_S)
+            .count();
+        println!(
+            "| {} | {} of {runs} | {in_time} | {} |",
+            kind.name(),
+            seconds.len(),
+            p50_p95(&seconds, 2)
+        );
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! One pair runs for each strategy and role. `HOPMESH_MATRIX=full` runs all of them.
 
-use netns_tests::NatKind::{self, Firewall, LinuxOpenInput, PortRestricted, SymBlock512, SymRandom, SymSeq};
+use netns_tests::NatKind::{
+    self, Firewall, LinuxOpenInput, PortRestricted, SymBlock512, SymRandom, SymSeq,
+};
 use netns_tests::{DEADLINE, Echo, Internet, Ipv6, LinkConditions, Plan, wait_until};
 use share_netns_tests::{Share, Visitor};
 
@@ -23,7 +25,10 @@ const ALL: [Row; 6] = [
     (LinuxOpenInput, &[SymSeq, SymRandom, SymBlock512]),
     (SymSeq, &[Firewall, PortRestricted, LinuxOpenInput, SymSeq]),
     (SymRandom, &[Firewall, PortRestricted, LinuxOpenInput]),
-    (SymBlock512, &[Firewall, PortRestricted, LinuxOpenInput, SymBlock512]),
+    (
+        SymBlock512,
+        &[Firewall, PortRestricted, LinuxOpenInput, SymBlock512],
+    ),
 ];
 /// Guessing fails in two of a hundred tries. Each one needs new routers: if a guess hits a port from which the visitor
 /// has sent, a Linux router with an open input chain maps the owner to another port until its mappings expire.
@@ -37,7 +42,10 @@ fn plan(kind: NatKind) -> Plan {
 fn visitors_behind_hard_nats_connect_directly_where_members_do() {
     let is_full = std::env::var("HOPMESH_MATRIX").is_ok_and(|wish| wish == "full");
     for row in still_relayed(if is_full { &ALL } else { &SOME }) {
-        assert!((1..TRIES).any(|_| still_relayed(&[row]).is_empty()), "{row:?} must get direct paths");
+        assert!(
+            (1..TRIES).any(|_| still_relayed(&[row]).is_empty()),
+            "{row:?} must get direct paths"
+        );
     }
 }
 
@@ -50,24 +58,47 @@ fn still_relayed(rows: &[Row]) -> Vec<Row> {
         let home = internet.home(plan(kind));
         (home.machine(&name.replace('_', "-")), home)
     };
-    let owners: Vec<_> = rows.iter().map(|(kind, _)| place(*kind, kind.name().into())).collect();
+    let owners: Vec<_> = rows
+        .iter()
+        .map(|(kind, _)| place(*kind, kind.name().into()))
+        .collect();
     let friends_of = |(owner, kinds): &Row| {
-        Vec::from_iter(kinds.iter().map(|kind| place(*kind, format!("{}-to-{}", kind.name(), owner.name()))))
+        Vec::from_iter(
+            kinds
+                .iter()
+                .map(|kind| place(*kind, format!("{}-to-{}", kind.name(), owner.name()))),
+        )
     };
     let friends: Vec<_> = rows.iter().map(friends_of).collect();
-    let agents: Vec<_> = owners.iter().map(|(owner, _)| join(owner, &anchor)).collect();
-    let links: Vec<_> = agents.iter().map(|(_, agent)| agent.create(&["web", "--port", "8000"])).collect();
+    let agents: Vec<_> = owners
+        .iter()
+        .map(|(owner, _)| join(owner, &anchor))
+        .collect();
+    let links: Vec<_> = agents
+        .iter()
+        .map(|(_, agent)| agent.create(&["web", "--port", "8000"]))
+        .collect();
 
     // An owner negotiates with one visitor at a time, but different owners work in parallel.
     let mut visitors = vec![];
     let mut relayed = vec![];
     for turn in 0..friends.iter().map(Vec::len).max().unwrap_or(0) {
-        let pairs = || friends.iter().enumerate().filter_map(|(row, it)| Some((row, &it.get(turn)?.0)));
-        let launched: Vec<_> =
-            pairs().map(|(row, friend)| Visitor::launch(friend, &links[row], &[])).collect();
+        let pairs = || {
+            friends
+                .iter()
+                .enumerate()
+                .filter_map(|(row, it)| Some((row, &it.get(turn)?.0)))
+        };
+        let launched: Vec<_> = pairs()
+            .map(|(row, friend)| Visitor::launch(friend, &links[row], &[]))
+            .collect();
         for ((row, friend), process) in pairs().zip(launched) {
             let visitor = Visitor::adopt(friend, process);
-            if visitor.process.wait_stdout(DEADLINE, |text| text.find("direct")).is_some() {
+            if visitor
+                .process
+                .wait_stdout(DEADLINE, |text| text.find("direct"))
+                .is_some()
+            {
                 visitors.push((row, visitor));
             } else {
                 eprintln!("{} is still relayed", friend.name());
@@ -76,16 +107,28 @@ fn still_relayed(rows: &[Row]) -> Vec<Row> {
             }
         }
     }
-    let streams: Vec<_> = visitors.iter().map(|(_, visitor)| visitor.must_echo()).collect();
+    let streams: Vec<_> = visitors
+        .iter()
+        .map(|(_, visitor)| visitor.must_echo())
+        .collect();
     drop(gateway);
-    streams.iter().for_each(|stream| Echo::check(stream, &[7; 100_000]));
+    streams
+        .iter()
+        .for_each(|stream| Echo::check(stream, &[7; 100_000]));
     for (row, ((_, agent), (owner, _))) in agents.iter().zip(&owners).enumerate() {
         let expected = visitors.iter().filter(|(at, _)| *at == row).count();
-        wait_until(&format!("the log of {} shows direct visitors", owner.name()), DEADLINE, || {
-            let visits = agent.list()[0]["visits"].take();
-            let direct = visits.as_array()?.iter().filter(|visit| visit["way"] == "direct");
-            (direct.count() >= expected).then_some(())
-        });
+        wait_until(
+            &format!("the log of {} shows direct visitors", owner.name()),
+            DEADLINE,
+            || {
+                let visits = agent.list()[0]["visits"].take();
+                let direct = visits
+                    .as_array()?
+                    .iter()
+                    .filter(|visit| visit["way"] == "direct");
+                (direct.count() >= expected).then_some(())
+            },
+        );
     }
     relayed
 }
@@ -124,7 +167,10 @@ fn a_visitor_negotiates_again_after_a_change_of_its_address() {
     Echo::check(&stream, b"still there");
     let is_direct_again = |text: &str| (text.matches("direct").count() >= 2).then_some(());
     assert!(
-        visitor.process.wait_stdout(2 * DEADLINE, is_direct_again).is_some(),
+        visitor
+            .process
+            .wait_stdout(2 * DEADLINE, is_direct_again)
+            .is_some(),
         "{}",
         visitor.process.stdout()
     );

@@ -10,24 +10,38 @@ use share_netns_tests::{Share, Visitor};
 const WEB: [&str; 3] = ["web", "--port", "8000"];
 
 pub(super) fn decode(machine: &Machine, link: &str) -> Vec<u8> {
-    let script = format!("echo {} | base32 -d | od -An -vtu1", link[9..].to_uppercase());
-    machine.run(&["sh", "-c", &script]).ok().split_whitespace().filter_map(|byte| byte.parse().ok()).collect()
+    let script = format!(
+        "echo {} | base32 -d | od -An -vtu1",
+        link[9..].to_uppercase()
+    );
+    machine
+        .run(&["sh", "-c", &script])
+        .ok()
+        .split_whitespace()
+        .filter_map(|byte| byte.parse().ok())
+        .collect()
 }
 
 fn contains_address(bytes: &[u8], machine: &Machine) -> bool {
-    machine.underlay4().is_some_and(|ip| bytes.windows(4).any(|window| window == ip.octets()))
+    machine
+        .underlay4()
+        .is_some_and(|ip| bytes.windows(4).any(|window| window == ip.octets()))
 }
 
 /// Makes an address look like one of this machine in another Hopmesh network.
 pub(super) fn add_mesh_address(machine: &Machine, ip: Ipv4Addr) {
-    let script =
-        format!("ip link add hm-other type veth peer name unused; ip address add {ip}/32 dev hm-other");
+    let script = format!(
+        "ip link add hm-other type veth peer name unused; ip address add {ip}/32 dev hm-other"
+    );
     let _ = machine.run(&["sh", "-ec", &script]).ok();
 }
 
 fn await_gateway(owner: &Machine, gateway: &Machine) {
     wait_until("the gateway is announced", DEADLINE, || {
-        owner.hopmesh(&["record", "get", "share/gateway"]).stdout.find(gateway.name())
+        owner
+            .hopmesh(&["record", "get", "share/gateway"])
+            .stdout
+            .find(gateway.name())
     });
 }
 
@@ -37,14 +51,23 @@ fn a_visitor_cannot_use_up_the_files_of_the_agent() {
     let [owner, hostile, friend] = ["owner", "hostile", "friend"].map(|name| internet.public(name));
     owner.up();
     let _echo = Echo::start(&owner, 8000);
-    let _agent = AddOn::start(&owner, &["prlimit", "--nofile=64"], &["share", "run", "--no-dht"]);
+    let _agent = AddOn::start(
+        &owner,
+        &["prlimit", "--nofile=64"],
+        &["share", "run", "--no-dht"],
+    );
     let link = owner.json(&[&["share"], &WEB[..]].concat())["link"].take();
-    let [greedy, visitor] = [&hostile, &friend].map(|at| Visitor::open(at, link.as_str().unwrap(), &[]));
+    let [greedy, visitor] =
+        [&hostile, &friend].map(|at| Visitor::open(at, link.as_str().unwrap(), &[]));
     let address = greedy.address;
     let connect = |_| {
         let mut stream = hostile.enter(|| TcpStream::connect(address)).ok()?;
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
-        stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])).ok().map(|()| stream)
+        stream
+            .write_all(b"x")
+            .and_then(|()| stream.read_exact(&mut [0]))
+            .ok()
+            .map(|()| stream)
     };
     let held: Vec<_> = (0..64).map_while(connect).collect();
     assert!(!held.is_empty());
@@ -58,12 +81,20 @@ fn a_udp_visitor_cannot_use_up_the_files_of_the_agent() {
     let [owner, hostile, friend] = ["owner", "hostile", "friend"].map(|name| internet.public(name));
     owner.up();
     let _echo = Echo::start(&owner, 8000);
-    let _agent = AddOn::start(&owner, &["prlimit", "--nofile=64"], &["share", "run", "--no-dht"]);
+    let _agent = AddOn::start(
+        &owner,
+        &["prlimit", "--nofile=64"],
+        &["share", "run", "--no-dht"],
+    );
     let link = owner.json(&["share", "game", "--port", "8000", "--udp"])["link"].take();
-    let [greedy, visitor] = [&hostile, &friend].map(|at| Visitor::open(at, link.as_str().unwrap(), &[]));
+    let [greedy, visitor] =
+        [&hostile, &friend].map(|at| Visitor::open(at, link.as_str().unwrap(), &[]));
     let client = |machine: &Machine, address| {
         let socket = machine.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
-        socket.connect(address).and_then(|()| socket.set_read_timeout(Some(DEADLINE))).unwrap();
+        socket
+            .connect(address)
+            .and_then(|()| socket.set_read_timeout(Some(DEADLINE)))
+            .unwrap();
         socket.send(b"x").unwrap();
         socket
     };
@@ -83,12 +114,17 @@ fn a_link_names_a_members_gateway_only_if_no_admin_has_one() {
     let _member = Share::start(&member, &[], &[]);
     let agent = Share::start(&owner, &[], &[]);
     let _link = agent.create(&WEB);
-    let named =
-        |link: &str| [&admin, &member].map(|gateway| contains_address(&decode(&owner, link), gateway));
+    let named = |link: &str| {
+        [&admin, &member].map(|gateway| contains_address(&decode(&owner, link), gateway))
+    };
     let current = || named(agent.list()[0]["link"].as_str().unwrap());
-    wait_until("the member is used", DEADLINE, || (current() == [false, true]).then_some(()));
+    wait_until("the member is used", DEADLINE, || {
+        (current() == [false, true]).then_some(())
+    });
     let _admin = Share::start(&admin, &[], &[]);
-    wait_until("the admin has replaced it", DEADLINE, || (current() == [true, false]).then_some(()));
+    wait_until("the admin has replaced it", DEADLINE, || {
+        (current() == [true, false]).then_some(())
+    });
     assert_eq!(named(&agent.create(&WEB)), [true, false]);
 }
 
@@ -96,8 +132,10 @@ fn a_link_names_a_members_gateway_only_if_no_admin_has_one() {
 fn a_member_cannot_announce_a_gateway_in_the_owners_lan() {
     let internet = Internet::new();
     let [admin, member, owner] = internet.anchors(["founder", "mallory", "owner"]);
-    let _gateways =
-        (Share::start(&admin, &[], &[]), Share::start(&member, &[], &["--public-address", "192.168.7.9"]));
+    let _gateways = (
+        Share::start(&admin, &[], &[]),
+        Share::start(&member, &[], &["--public-address", "192.168.7.9"]),
+    );
     await_gateway(&owner, &admin);
     await_gateway(&owner, &member);
     let capture = owner.capture("udp dst port 7890");
@@ -106,7 +144,12 @@ fn a_member_cannot_announce_a_gateway_in_the_owners_lan() {
     wait_until("the link names the admin", DEADLINE, || {
         contains_address(&decode(&owner, agent.list()[0]["link"].as_str()?), &admin).then_some(())
     });
-    assert!(!capture.stop().windows(4).any(|window| window == [192, 168, 7, 9]));
+    assert!(
+        !capture
+            .stop()
+            .windows(4)
+            .any(|window| window == [192, 168, 7, 9])
+    );
 }
 
 #[test]
@@ -130,8 +173,13 @@ fn a_stopped_link_no_longer_locates_the_owner() {
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
         let message = |kind| [&[kind][..], &id, &[0; 34]].concat();
         let mut answer = [0; 86];
-        socket.send(&message(5)).and_then(|_| socket.recv(&mut answer)).unwrap();
-        socket.send(&[&[9], &answer[1..43], &message(2)].concat()).unwrap();
+        socket
+            .send(&message(5))
+            .and_then(|_| socket.recv(&mut answer))
+            .unwrap();
+        socket
+            .send(&[&[9], &answer[1..43], &message(2)].concat())
+            .unwrap();
         assert_eq!(socket.recv(&mut answer).unwrap(), answer.len());
         answer[80..84].to_vec()
     };
@@ -153,7 +201,8 @@ fn a_link_never_contains_an_address_of_a_mesh_interface() {
     let agent = Share::start(&owner, &[], &[]);
     let _link = agent.create(&WEB);
     let link = wait_until("the link names the gateway", DEADLINE, || {
-        Some(decode(&owner, agent.list()[0]["link"].as_str()?)).filter(|link| contains_address(link, &anchor))
+        Some(decode(&owner, agent.list()[0]["link"].as_str()?))
+            .filter(|link| contains_address(link, &anchor))
     });
     assert!(!contains_address(&link, &owner));
 }
@@ -167,9 +216,24 @@ fn the_agent_follows_a_node_that_has_disabled_the_dht() {
     owner.up();
     let _agent = AddOn::start(&owner, &[], &["share", "run"]);
     let share = owner.json(&[&["share"], &WEB[..]].concat());
-    assert!(share["problems"].to_string().contains("does not use the DHT"), "{share}");
-    let public = owner.hopmesh(&[&["share"], &WEB[..], &["--public", "Chess", "--topic", "chess"]].concat());
-    assert!(public.code == Some(1) && public.stderr.contains("enabled = false"), "{public:?}");
+    assert!(
+        share["problems"]
+            .to_string()
+            .contains("does not use the DHT"),
+        "{share}"
+    );
+    let public = owner.hopmesh(
+        &[
+            &["share"],
+            &WEB[..],
+            &["--public", "Chess", "--topic", "chess"],
+        ]
+        .concat(),
+    );
+    assert!(
+        public.code == Some(1) && public.stderr.contains("enabled = false"),
+        "{public:?}"
+    );
 }
 
 #[test]
@@ -178,11 +242,17 @@ fn root_does_not_follow_a_symlink_of_the_agents_user() {
     let machine = internet.public("gateway");
     let link = machine.state_dir().join("share");
     let target = machine.folder().join("of-root");
-    [&machine.state_dir(), &target].into_iter().try_for_each(std::fs::create_dir_all).unwrap();
+    [&machine.state_dir(), &target]
+        .into_iter()
+        .try_for_each(std::fs::create_dir_all)
+        .unwrap();
     std::os::unix::fs::symlink(&target, &link).unwrap();
     std::os::unix::fs::lchown(&link, Some(65_534), Some(65_534)).unwrap();
     let done = machine.hopmesh(&["share", "certificate", "--remove"]);
-    assert!(done.stderr.contains("cannot write") && target.read_dir().unwrap().count() == 0, "{done:?}");
+    assert!(
+        done.stderr.contains("cannot write") && target.read_dir().unwrap().count() == 0,
+        "{done:?}"
+    );
 }
 
 /// The agent's user could take over a child process that has its ID, and so get root's terminal.
@@ -193,8 +263,19 @@ fn root_writes_the_certificate_as_the_agents_user_without_a_shell() {
     let directory = machine.state_dir().join("share");
     std::fs::create_dir_all(&directory).unwrap();
     std::os::unix::fs::chown(&directory, Some(65_534), Some(65_534)).unwrap();
-    let without_shell =
-        ["unshare", "--mount", "sh", "-ec", r#"mount --bind /dev/null /bin/sh; exec "$0" "$@""#];
-    let _ = machine.launch(&without_shell, &["share", "certificate", "--remove"], None).done(DEADLINE).ok();
-    assert_eq!(directory.join("certificate").metadata().unwrap().uid(), 65_534);
+    let without_shell = [
+        "unshare",
+        "--mount",
+        "sh",
+        "-ec",
+        r#"mount --bind /dev/null /bin/sh; exec "$0" "$@""#,
+    ];
+    let _ = machine
+        .launch(&without_shell, &["share", "certificate", "--remove"], None)
+        .done(DEADLINE)
+        .ok();
+    assert_eq!(
+        directory.join("certificate").metadata().unwrap().uid(),
+        65_534
+    );
 }

@@ -24,10 +24,18 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     laptop.join(&vps.invite(&[]));
     let mut gateway = Member::start(&vps);
     let mut owner = Member::start(&laptop);
-    let _running = (owner.dns(address(&vps)), owner.serve("8080"), gateway.install(DOMAIN, 0).ok());
+    let _running = (
+        owner.dns(address(&vps)),
+        owner.serve("8080"),
+        gateway.install(DOMAIN, 0).ok(),
+    );
     owner.trust(&vps);
     let url = owner.url(&format!("{WEB} --uses 1"));
-    let [ana, ben] = ["ana", "ben"].map(|jar| Browser { machine: &cafe, gateway: &vps, jar });
+    let [ana, ben] = ["ana", "ben"].map(|jar| Browser {
+        machine: &cafe,
+        gateway: &vps,
+        jar,
+    });
 
     // Link previews, other sites and guessed links do not consume any uses.
     ben.sees(&url, "<button");
@@ -38,7 +46,10 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     ben.clicks(&url, "used up");
     check_requests(&ana);
     let visits = laptop.json(&["share", "list"])["shares"][0]["visits"].take();
-    assert!(visits[0]["way"] == "browser" && visits[0]["address"] == address(&cafe).to_string(), "{visits}");
+    assert!(
+        visits[0]["way"] == "browser" && visits[0]["address"] == address(&cafe).to_string(),
+        "{visits}"
+    );
     assert!(visits[1].is_null(), "{visits}");
 
     for member in [&mut gateway, &mut owner] {
@@ -54,7 +65,11 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     await_output(&download, "first");
     let start = Instant::now();
     let _ = (owner.share("stop web").ok(), socket.done(DEADLINE));
-    assert_ne!(download.done(DEADLINE).code, Some(0), "a truncated download must fail");
+    assert_ne!(
+        download.done(DEADLINE).code,
+        Some(0),
+        "a truncated download must fail"
+    );
     println!("the stop took {:?}", start.elapsed());
     ana.sees(ROOT, ENDED);
 
@@ -65,21 +80,35 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
 
 fn check_requests(browser: &Browser<'_>) {
     let forged = "-H 'X-Forwarded-For: forged' -H 'X_Real_IP: forged' -H 'Upgrade: forged'";
-    let page =
-        browser.sees(&format!("{ROOT} --request-target 'http://forged/a/b?c' {forged}"), "GET /a/b?c ");
-    assert!(page.contains(&format!("X-Forwarded-For: {}", address(browser.machine))), "{page}");
+    let page = browser.sees(
+        &format!("{ROOT} --request-target 'http://forged/a/b?c' {forged}"),
+        "GET /a/b?c ",
+    );
     assert!(
-        page.contains("Cookie: session=8080\n") && !page.contains("forged") && !page.contains("hopmesh"),
+        page.contains(&format!("X-Forwarded-For: {}", address(browser.machine))),
+        "{page}"
+    );
+    assert!(
+        page.contains("Cookie: session=8080\n")
+            && !page.contains("forged")
+            && !page.contains("hopmesh"),
         "{page}"
     );
     browser.sees(&format!("{ROOT} -H 'Host: intranet'"), ENDED);
     browser.sees(&format!("{ROOT} -X CONNECT"), "does not forward");
 
     let large: String = (0..500_000).map(|number| number.to_string()).collect();
-    fs::write(browser.machine.folder().join("large"), &large).expect("the test's folder must be writable");
-    assert!(browser.sees(&format!("{ROOT} --data-binary @large"), "POST").ends_with(&large));
-    let pages =
-        browser.sees(&format!("--parallel --parallel-immediate --parallel-max 50 '{ROOT}[1-200]'"), "");
+    fs::write(browser.machine.folder().join("large"), &large)
+        .expect("the test's folder must be writable");
+    assert!(
+        browser
+            .sees(&format!("{ROOT} --data-binary @large"), "POST")
+            .ends_with(&large)
+    );
+    let pages = browser.sees(
+        &format!("--parallel --parallel-immediate --parallel-max 50 '{ROOT}[1-200]'"),
+        "",
+    );
     assert_eq!(pages.matches("port 8080").count(), 200);
 }
 
@@ -90,9 +119,17 @@ fn shares_at_one_domain_do_not_get_each_others_cookies() {
     let cafe = internet.public("cafe");
     vps.up();
     let owner = Member::start(&vps);
-    let _running =
-        (owner.dns(address(&vps)), owner.serve("1"), owner.serve("2"), owner.install(DOMAIN, 0).ok());
-    let ana = Browser { machine: &cafe, gateway: &vps, jar: "ana" };
+    let _running = (
+        owner.dns(address(&vps)),
+        owner.serve("1"),
+        owner.serve("2"),
+        owner.install(DOMAIN, 0).ok(),
+    );
+    let ana = Browser {
+        machine: &cafe,
+        gateway: &vps,
+        jar: "ana",
+    };
     let share = || [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
     let worker = "-H 'Service-Worker: script'";
 
@@ -108,7 +145,8 @@ fn shares_at_one_domain_do_not_get_each_others_cookies() {
     });
     let [first, second] = share();
     let ben = Browser { jar: "ben", ..ana };
-    let [first_origin, second_origin] = [&first, &second].map(|url| url.split_once("/.hopmesh").unwrap().0);
+    let [first_origin, second_origin] =
+        [&first, &second].map(|url| url.split_once("/.hopmesh").unwrap().0);
     ben.clicks(&first, "port 1");
     ben.sees(&format!("{second_origin} -H '{}'", ben.cookie()), ENDED);
     assert!(!ben.clicks(&second, "port 2").contains("session=1"));
@@ -121,16 +159,31 @@ fn chromium_opens_two_links_with_one_click_each() {
     let vps = internet.public("vps");
     vps.up();
     let owner = Member::start(&vps);
-    let _running =
-        (owner.dns(address(&vps)), owner.serve("1"), owner.serve("2"), owner.install(DOMAIN, 0).ok());
-    let [first, second] = [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
+    let _running = (
+        owner.dns(address(&vps)),
+        owner.serve("1"),
+        owner.serve("2"),
+        owner.install(DOMAIN, 0).ok(),
+    );
+    let [first, second] =
+        [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
     let script = include_str!("https/chromium.mjs");
     let profile = vps.folder().join("profile");
     vps.await_stable_addresses();
-    let browser =
-        vps.start(&["node", "--input-type=module", "-e", script, profile.to_str().unwrap(), &first, &second]);
+    let browser = vps.start(&[
+        "node",
+        "--input-type=module",
+        "-e",
+        script,
+        profile.to_str().unwrap(),
+        &first,
+        &second,
+    ]);
     let pages = browser.done(4 * DEADLINE).ok();
-    assert_eq!(pages, "port 1: GET / HTTP/1.1 session=1 0\nport 2: GET / HTTP/1.1 session=2 0\n");
+    assert_eq!(
+        pages,
+        "port 1: GET / HTTP/1.1 session=1 0\nport 2: GET / HTTP/1.1 session=2 0\n"
+    );
 }
 
 #[test]
@@ -144,7 +197,11 @@ fn a_stranger_with_many_connections_does_not_block_browsers() {
         stranger.enter(|| TcpStream::connect(port)).is_err(),
         "the port must be closed without a certificate"
     );
-    let _running = (owner.dns(address(&vps)), owner.serve("8080"), owner.install(DOMAIN, 0).ok());
+    let _running = (
+        owner.dns(address(&vps)),
+        owner.serve("8080"),
+        owner.install(DOMAIN, 0).ok(),
+    );
     let url = owner.url(WEB);
     let script = format!(
         "import socket, signal\nheld = [socket.create_connection(('{}', 443)) for _ in range(600)]\n\
@@ -153,10 +210,17 @@ fn a_stranger_with_many_connections_does_not_block_browsers() {
     );
     let floods = [(); 2].map(|()| stranger.start(&["/usr/bin/python3", "-c", &script]));
     floods.iter().for_each(|flood| await_output(flood, "held"));
-    Browser { machine: &cafe, gateway: &vps, jar: "ana" }.clicks(&url, "port 8080");
+    Browser {
+        machine: &cafe,
+        gateway: &vps,
+        jar: "ana",
+    }
+    .clicks(&url, "port 8080");
 
     let _ = owner.share("certificate --remove").ok();
-    wait_until("the port is closed", DEADLINE, || cafe.enter(|| TcpStream::connect(port)).err());
+    wait_until("the port is closed", DEADLINE, || {
+        cafe.enter(|| TcpStream::connect(port)).err()
+    });
 }
 
 #[test]
@@ -174,17 +238,26 @@ fn a_member_without_a_trusted_certificate_gets_no_link() {
     owner.trust(&admin);
     let _ = gateway.install(DOMAIN, 0).ok();
     owner.explains(&named, refusal);
-    assert!(laptop.json(&["share", "list"])["shares"][0].is_null(), "an impostor must not get a share");
+    assert!(
+        laptop.json(&["share", "list"])["shares"][0].is_null(),
+        "an impostor must not get a share"
+    );
 
     // The gateway of a link proves its certificate on each connection. Without that, it does not know the token.
     owner.trust(&vps);
     let url = owner.url(&named);
-    let ana = Browser { machine: &admin, gateway: &vps, jar: "ana" };
+    let ana = Browser {
+        machine: &admin,
+        gateway: &vps,
+        jar: "ana",
+    };
     ana.clicks(&url, "port 8080");
     let _ = gateway.install(DOMAIN, 0).ok();
     gateway.agent.restart();
     wait_until("the owner refuses the gateway", DEADLINE, || {
-        laptop.json(&["share", "list"])["shares"][0]["problems"].to_string().find(refusal)
+        laptop.json(&["share", "list"])["shares"][0]["problems"]
+            .to_string()
+            .find(refusal)
     });
     ana.sees(&url, ENDED);
 }
@@ -209,23 +282,41 @@ fn each_obstacle_to_https_is_explained() {
     let named = format!("{WEB} {DOMAIN}");
     owner.explains(&format!("{WEB} --udp"), "cannot use a UDP service");
     owner.explains(WEB, "need a member that has a public address");
-    owner.explains(&format!("certificate {DOMAIN}"), "this machine has no public address");
+    owner.explains(
+        &format!("certificate {DOMAIN}"),
+        "this machine has no public address",
+    );
 
     let gateway = Member::start(&vps);
     owner.explains(WEB, "vps has a public address, but no domain");
     owner.explains(&named, "no member has a certificate");
-    assert!(gateway.install("other.example.org", 0).stderr.contains("is not valid for"));
+    assert!(
+        gateway
+            .install("other.example.org", 0)
+            .stderr
+            .contains("is not valid for")
+    );
     assert!(gateway.install(DOMAIN, 100).stderr.contains("has expired"));
     let _ = gateway.install(DOMAIN, 0).ok();
     owner.explains(WEB, "is not an admin");
-    set_policy(owner.explains(&named, "lacks a rule").split_once("\n\n").unwrap().1);
+    set_policy(
+        owner
+            .explains(&named, "lacks a rule")
+            .split_once("\n\n")
+            .unwrap()
+            .1,
+    );
     owner.explains(&named, "install ca-certificates");
     owner.trust(&vps);
     owner.explains(&named, "was not found in the DNS");
     let wrong = owner.dns(address(&admin));
     owner.explains(
         &named,
-        &format!("points to {}, but vps has the address {}", address(&admin), address(&vps)),
+        &format!(
+            "points to {}, but vps has the address {}",
+            address(&admin),
+            address(&vps)
+        ),
     );
     drop(wrong);
     assert!(
@@ -234,5 +325,10 @@ fn each_obstacle_to_https_is_explained() {
     );
 
     let _running = (owner.dns(address(&vps)), owner.serve("8080"));
-    Browser { machine: &admin, gateway: &vps, jar: "ana" }.clicks(&owner.url(&named), "port 8080");
+    Browser {
+        machine: &admin,
+        gateway: &vps,
+        jar: "ana",
+    }
+    .clicks(&owner.url(&named), "port 8080");
 }

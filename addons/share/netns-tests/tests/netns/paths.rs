@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use netns_tests::{
-    DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Router, wait_until,
+    DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Router,
+    wait_until,
 };
 use share_netns_tests::{Share, Visitor};
 
@@ -20,33 +21,59 @@ fn behind(internet: &Internet, kind: NatKind, name: &str) -> (Router, Machine) {
 /// Opens the link 50 times at once, and uses all connections at the same time.
 fn fifty_visitors(internet: &Internet, kind: NatKind, agent: &Share<'_>) {
     let homes: Vec<_> = (0..10).map(|_| internet.home(kind)).collect();
-    let machines: Vec<_> =
-        (0..).zip(&homes).map(|(number, home)| home.machine(&format!("v{number}"))).collect();
+    let machines: Vec<_> = (0..)
+        .zip(&homes)
+        .map(|(number, home)| home.machine(&format!("v{number}")))
+        .collect();
     let link = agent.create(&WEB);
     let start = Instant::now();
-    let launched: Vec<_> =
-        machines.iter().cycle().take(50).map(|at| (at, Visitor::launch(at, &link, &[]))).collect();
-    let visitors: Vec<_> = launched.into_iter().map(|(at, process)| Visitor::adopt(at, process)).collect();
+    let launched: Vec<_> = machines
+        .iter()
+        .cycle()
+        .take(50)
+        .map(|at| (at, Visitor::launch(at, &link, &[])))
+        .collect();
+    let visitors: Vec<_> = launched
+        .into_iter()
+        .map(|(at, process)| Visitor::adopt(at, process))
+        .collect();
     eprintln!("50 visitors behind {kind:?} took {:?}", start.elapsed());
     std::thread::scope(|scope| {
-        for (byte, stream) in (0..).zip(visitors.iter().map(Visitor::must_echo).collect::<Vec<_>>()) {
+        for (byte, stream) in (0..).zip(visitors.iter().map(Visitor::must_echo).collect::<Vec<_>>())
+        {
             scope.spawn(move || Echo::check(&stream, &[byte; 20_000]));
         }
     });
     let list = agent.list();
-    let visits =
-        list.as_array().and_then(|all| all.last()?["visits"].as_array()).expect("the share is listed");
-    assert_eq!(visits.iter().filter(|visit| visit["connections"] != 0).count(), 50);
+    let visits = list
+        .as_array()
+        .and_then(|all| all.last()?["visits"].as_array())
+        .expect("the share is listed");
+    assert_eq!(
+        visits
+            .iter()
+            .filter(|visit| visit["connections"] != 0)
+            .count(),
+        50
+    );
 }
 
 /// With an exit, a DHT node on that exit reports the owner's mesh address.
 fn hides_a_mesh_address_from_the_dht(home: &Router, owner: &Machine, agent: &Share<'_>) {
     let is_named = || {
         let list = agent.list();
-        let link = list.as_array().and_then(|all| all.last()?["link"].as_str()).expect("the share is listed");
-        decode(owner, link).windows(4).any(|window| window == home.wan4().octets())
+        let link = list
+            .as_array()
+            .and_then(|all| all.last()?["link"].as_str())
+            .expect("the share is listed");
+        decode(owner, link)
+            .windows(4)
+            .any(|window| window == home.wan4().octets())
     };
-    assert!(is_named(), "the link must have the address that the DHT reports");
+    assert!(
+        is_named(),
+        "the link must have the address that the DHT reports"
+    );
     add_mesh_address(owner, home.wan4());
     assert!(!is_named(), "the link must not have a mesh address");
 }
@@ -60,14 +87,18 @@ fn the_dht_connects_two_homes_without_a_public_member() {
         (NatKind::LinuxOpenInput, Implementation::Libtorrent),
         (NatKind::PortRestricted, Implementation::Ours),
     ] {
-        let [(home, owner), (_other, friend)] =
-            ["owner", "friend"].map(|name| behind(&internet, kind, &format!("{name}{}", entry as u8)));
+        let [(home, owner), (_other, friend)] = ["owner", "friend"]
+            .map(|name| behind(&internet, kind, &format!("{name}{}", entry as u8)));
         owner.up();
         let _echo = Echo::start(&owner, 8000);
         let agent = Share::start(&owner, &dht.entries(entry), &[]);
         let start = Instant::now();
         let link = agent.create(&WEB);
-        eprintln!("a link of {} characters took {:?}", link.len(), start.elapsed());
+        eprintln!(
+            "a link of {} characters took {:?}",
+            link.len(),
+            start.elapsed()
+        );
         let start = Instant::now();
         Visitor::open(&friend, &link, &[]).must_echo();
         eprintln!("{kind:?} took {:?}", start.elapsed());
@@ -119,9 +150,17 @@ fn a_gateway_relays_between_symmetric_nats_until_it_is_switched_off() {
     let stream = visitor.must_echo();
     eprintln!("the relayed path took {:?}", start.elapsed());
     Echo::check(&stream, &b"plain text".repeat(20_000));
-    assert!(!capture.stop().windows(10).any(|window| window == b"plain text"));
+    assert!(
+        !capture
+            .stop()
+            .windows(10)
+            .any(|window| window == b"plain text")
+    );
     let visit = agent.list()[0]["visits"][0].take();
-    assert!(visit["way"] == "relayed" && visit["address"] == other.wan4().to_string(), "{visit}");
+    assert!(
+        visit["way"] == "relayed" && visit["address"] == other.wan4().to_string(),
+        "{visit}"
+    );
 
     home.renumber();
     Echo::check(&stream, b"still there");
@@ -129,7 +168,9 @@ fn a_gateway_relays_between_symmetric_nats_until_it_is_switched_off() {
 
     drop(gateway);
     let _off = Share::start(&anchor, &[], &["--no-gateway"]);
-    wait_until("the owner has no gateway", DEADLINE, || agent.list()[0]["problems"].get(0).cloned());
+    wait_until("the owner has no gateway", DEADLINE, || {
+        agent.list()[0]["problems"].get(0).cloned()
+    });
 }
 
 #[test]

@@ -76,14 +76,24 @@ impl World {
         });
         let gateways = GATEWAYS[..gateways].to_vec();
         let reflexive = SocketAddr::new(hosts[OWNER].ip, hosts[OWNER].nat.leave(PORT, gateways[0]));
-        let location =
-            Location { reflexive: vec![reflexive], gateways: gateways.clone(), ..Location::default() };
+        let location = Location {
+            reflexive: vec![reflexive],
+            gateways: gateways.clone(),
+            ..Location::default()
+        };
         let mut finder = Finder::new(ID, location, Purpose::Visit, seed, now);
-        finder.handle_local(Local { port: PORT, public: vec![] });
+        finder.handle_local(Local {
+            port: PORT,
+            public: vec![],
+        });
         Self {
             finder,
             responder: Responder::new(1, !seed),
-            owner: Facts { gateways, reflexive, ..Facts::default() },
+            owner: Facts {
+                gateways,
+                reflexive,
+                ..Facts::default()
+            },
             hosts,
             has_other_port: true,
             loss: Loss::None,
@@ -130,7 +140,9 @@ impl World {
     }
 
     fn is_direct(&self) -> bool {
-        self.finder.path().is_some_and(|path| !path.route.is_relayed())
+        self.finder
+            .path()
+            .is_some_and(|path| !path.route.is_relayed())
     }
 
     fn step(&mut self) {
@@ -149,7 +161,11 @@ impl World {
         };
         let timer = owner.map_or(visitor, |owner| owner.min(visitor));
         assert!(timer > self.now, "a deadline must be in the future");
-        match self.flights.first_entry().filter(|entry| entry.key().0 <= timer) {
+        match self
+            .flights
+            .first_entry()
+            .filter(|entry| entry.key().0 <= timer)
+        {
             Some(entry) => {
                 self.now = entry.key().0;
                 let flight = entry.remove();
@@ -165,19 +181,29 @@ impl World {
             Action::Open { first, count } => {
                 for id in first.0..first.0 + count {
                     host.last_port += 1;
-                    assert_eq!(host.sockets.insert(SocketId(id), host.last_port), None, "{id} must be free");
+                    assert_eq!(
+                        host.sockets.insert(SocketId(id), host.last_port),
+                        None,
+                        "{id} must be free"
+                    );
                 }
             }
-            Action::Close { first, count } => {
-                host.sockets.retain(|id, _| !(first.0..first.0 + count).contains(&id.0))
-            }
-            Action::Send { route: Route::Direct { socket, address }, datagram, ttl } => {
+            Action::Close { first, count } => host
+                .sockets
+                .retain(|id, _| !(first.0..first.0 + count).contains(&id.0)),
+            Action::Send {
+                route: Route::Direct { socket, address },
+                datagram,
+                ttl,
+            } => {
                 let from = SocketAddr::new(host.ip, host.nat.leave(host.sockets[&socket], address));
                 if ttl.is_none() {
                     self.cross_internet(side, from, address, datagram);
                 }
             }
-            Action::Send { route, datagram, .. } => {
+            Action::Send {
+                route, datagram, ..
+            } => {
                 if side == VISITOR && datagram[0] == Kind::Offer as u8 {
                     self.offers.push(self.now);
                 }
@@ -189,12 +215,31 @@ impl World {
 
     fn cross_internet(&mut self, side: usize, from: SocketAddr, to: SocketAddr, datagram: Vec<u8>) {
         if to.ip() == self.hosts[1 - side].ip {
-            return self.launch(1 - side, Arrival::AtPort { from, port: to.port() }, datagram);
+            return self.launch(
+                1 - side,
+                Arrival::AtPort {
+                    from,
+                    port: to.port(),
+                },
+                datagram,
+            );
         }
-        assert!(GATEWAYS.iter().any(|gateway| gateway.ip() == to.ip()), "{to} must not get datagrams");
+        assert!(
+            GATEWAYS.iter().any(|gateway| gateway.ip() == to.ip()),
+            "{to} must not get datagrams"
+        );
         let (hello, padding) = Message::decode(&datagram).unwrap();
-        let other_port = if self.has_other_port { &OTHER_PORT.to_be_bytes()[..padding.len()] } else { &[] };
-        let cookie = Message { kind: Kind::Cookie, address: from, ..hello }.encode(other_port);
+        let other_port = if self.has_other_port {
+            &OTHER_PORT.to_be_bytes()[..padding.len()]
+        } else {
+            &[]
+        };
+        let cookie = Message {
+            kind: Kind::Cookie,
+            address: from,
+            ..hello
+        }
+        .encode(other_port);
         if !padding.is_empty() {
             let number = self.survey_answers;
             self.survey_answers += 1;
@@ -202,7 +247,14 @@ impl World {
                 return;
             }
         }
-        self.launch(side, Arrival::AtPort { from: to, port: from.port() }, cookie);
+        self.launch(
+            side,
+            Arrival::AtPort {
+                from: to,
+                port: from.port(),
+            },
+            cookie,
+        );
     }
 
     fn launch(&mut self, to: usize, arrival: Arrival, datagram: Vec<u8>) {
@@ -210,7 +262,14 @@ impl World {
             return;
         }
         self.sent += 1;
-        self.flights.insert((self.now + DELAY, self.sent), Flight { to, arrival, datagram });
+        self.flights.insert(
+            (self.now + DELAY, self.sent),
+            Flight {
+                to,
+                arrival,
+                datagram,
+            },
+        );
     }
 
     fn deliver(&mut self, flight: &Flight) -> Option<()> {
@@ -227,9 +286,11 @@ impl World {
         };
         let (message, payload) = Message::decode(&flight.datagram)?;
         if flight.to == VISITOR {
-            self.finder.handle_message(route, message, payload, self.now);
+            self.finder
+                .handle_message(route, message, payload, self.now);
         } else {
-            self.responder.handle_message(route, message, payload, &self.owner, self.now);
+            self.responder
+                .handle_message(route, message, payload, &self.owner, self.now);
         }
         Some(())
     }

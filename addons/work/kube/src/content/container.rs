@@ -14,7 +14,10 @@ impl Pod<'_> {
     pub(super) fn container(&self, spec: &Value, role: Role, report: &mut Report) -> Container {
         let name = spec["name"].text();
         let mut probe = |field: &str| {
-            report.take(self.probe(spec, &spec[field]).with_context(|| format!("the {field} of {name}")))?
+            report.take(
+                self.probe(spec, &spec[field])
+                    .with_context(|| format!("the {field} of {name}")),
+            )?
         };
         let mut container = Container {
             name: name.to_owned(),
@@ -27,8 +30,12 @@ impl Pod<'_> {
             startup: probe("startupProbe"),
             readiness: probe("readinessProbe"),
             liveness: probe("livenessProbe"),
-            post_start: report.take(self.handler(spec, spec.at("lifecycle.postStart"))).flatten(),
-            pre_stop: report.take(self.handler(spec, spec.at("lifecycle.preStop"))).flatten(),
+            post_start: report
+                .take(self.handler(spec, spec.at("lifecycle.postStart")))
+                .flatten(),
+            pre_stop: report
+                .take(self.handler(spec, spec.at("lifecycle.preStop")))
+                .flatten(),
             input: match (spec["stdin"] == true, spec["stdinOnce"] == true) {
                 (false, _) => Input::Closed,
                 (true, false) => Input::Open,
@@ -50,15 +57,31 @@ impl Pod<'_> {
     /// The settings of a container override those of its pod.
     fn security(&self, own: &Value) -> Security {
         let shared = &self.spec["securityContext"];
-        let merged = |field: &str| if own[field].is_null() { &shared[field] } else { &own[field] };
+        let merged = |field: &str| {
+            if own[field].is_null() {
+                &shared[field]
+            } else {
+                &own[field]
+            }
+        };
         let capabilities = |path| {
-            let names = own.at(path).items().iter().map(|name| name.text().to_uppercase());
-            names.map(|name| name.trim_start_matches("CAP_").to_owned()).collect()
+            let names = own
+                .at(path)
+                .items()
+                .iter()
+                .map(|name| name.text().to_uppercase());
+            names
+                .map(|name| name.trim_start_matches("CAP_").to_owned())
+                .collect()
         };
         Security {
             user: merged("runAsUser").integer(),
             group: merged("runAsGroup").integer(),
-            groups: shared["supplementalGroups"].items().iter().filter_map(Json::integer).collect(),
+            groups: shared["supplementalGroups"]
+                .items()
+                .iter()
+                .filter_map(Json::integer)
+                .collect(),
             volume_group: shared["fsGroup"].integer(),
             refuses_root: *merged("runAsNonRoot") == true,
             is_read_only: own["readOnlyRootFilesystem"] == true,
@@ -72,10 +95,16 @@ impl Pod<'_> {
         if spec.is_blank() {
             return Ok(None);
         }
-        let positive =
-            |field: &str, default| spec[field].integer().filter(|number| *number > 0).unwrap_or(default);
+        let positive = |field: &str, default| {
+            spec[field]
+                .integer()
+                .filter(|number| *number > 0)
+                .unwrap_or(default)
+        };
         Ok(Some(Probe {
-            handler: self.handler(container, spec)?.context("it needs exec, httpGet, tcpSocket or grpc")?,
+            handler: self
+                .handler(container, spec)?
+                .context("it needs exec, httpGet, tcpSocket or grpc")?,
             delay_s: positive("initialDelaySeconds", 0),
             period_s: positive("periodSeconds", 10),
             timeout_s: positive("timeoutSeconds", 1),
@@ -86,14 +115,27 @@ impl Pod<'_> {
 
     fn handler(&self, container: &Value, spec: &Value) -> Result<Option<Handler>> {
         let mut kinds = spec.fields().filter(|(_, action)| action.is_object());
-        let Some((kind, action)) = kinds.next() else { return Ok(None) };
-        ensure!(kinds.next().is_none(), "a probe or hook can have only one action");
-        let header = |header: &Value| (header["name"].text().to_owned(), header["value"].text().to_owned());
+        let Some((kind, action)) = kinds.next() else {
+            return Ok(None);
+        };
+        ensure!(
+            kinds.next().is_none(),
+            "a probe or hook can have only one action"
+        );
+        let header = |header: &Value| {
+            (
+                header["name"].text().to_owned(),
+                header["value"].text().to_owned(),
+            )
+        };
         let port = || self.target(container, action);
         Ok(Some(match kind.as_str() {
             "exec" => Handler::Exec(action["command"].strings()),
             "tcpSocket" => Handler::Tcp(port()?),
-            "grpc" => Handler::Grpc { port: port()?, service: action["service"].text().to_owned() },
+            "grpc" => Handler::Grpc {
+                port: port()?,
+                service: action["service"].text().to_owned(),
+            },
             "sleep" => Handler::Sleep(action["seconds"].integer().unwrap_or(0)),
             _ => Handler::Http {
                 port: port()?,
@@ -106,9 +148,16 @@ impl Pod<'_> {
 
     /// The number of an action's port. The container's own names take precedence.
     fn target(&self, container: &Value, action: &Value) -> Result<u16> {
-        let Some(name) = action["port"].word() else { return Ok(port(action, "port")?.number) };
-        let containers = [container].into_iter().chain(self.containers().map(|(spec, _)| spec));
-        match containers.flat_map(|spec| spec["ports"].items()).find(|one| one["name"] == name) {
+        let Some(name) = action["port"].word() else {
+            return Ok(port(action, "port")?.number);
+        };
+        let containers = [container]
+            .into_iter()
+            .chain(self.containers().map(|(spec, _)| spec));
+        match containers
+            .flat_map(|spec| spec["ports"].items())
+            .find(|one| one["name"] == name)
+        {
             Some(named) => Ok(port(named, "containerPort")?.number),
             None => bail!("no port has the name {name}"),
         }
@@ -117,7 +166,10 @@ impl Pod<'_> {
 
 fn pull(spec: &Value) -> Pull {
     let image = spec["image"].text();
-    let tag = image.rsplit('/').next().and_then(|last| last.split_once(':'));
+    let tag = image
+        .rsplit('/')
+        .next()
+        .and_then(|last| last.split_once(':'));
     match spec["imagePullPolicy"].text() {
         _ if image.starts_with('/') => Pull::default(),
         "Always" => Pull::Always,
@@ -147,20 +199,33 @@ fn add_image(container: &mut Container, image: &str, report: &mut Report) {
 }
 
 fn add_resources(container: &mut Container, resources: &Value, report: &mut Report) {
-    for (name, _) in resources["limits"].fields().chain(resources["requests"].fields()) {
+    for (name, _) in resources["limits"]
+        .fields()
+        .chain(resources["requests"].fields())
+    {
         match name.as_str() {
             "cpu" | "memory" => {}
-            "ephemeral-storage" => {
-                report.warn(format!("{name} has no effect in Hopmesh: the offer limits the disk"))
-            }
-            _ => report.refuse(format!("Hopmesh does not support the resource {name}: use nodeSelector")),
+            "ephemeral-storage" => report.warn(format!(
+                "{name} has no effect in Hopmesh: the offer limits the disk"
+            )),
+            _ => report.refuse(format!(
+                "Hopmesh does not support the resource {name}: use nodeSelector"
+            )),
         }
     }
     let mut read = |name: &str| {
-        let limit = report.take(amount(&resources["limits"][name], name)).flatten().unwrap_or(0);
-        let request = report.take(amount(&resources["requests"][name], name)).flatten();
+        let limit = report
+            .take(amount(&resources["limits"][name], name))
+            .flatten()
+            .unwrap_or(0);
+        let request = report
+            .take(amount(&resources["requests"][name], name))
+            .flatten();
         let fits = limit == 0 || request <= Some(limit);
-        report.require(fits, format_args!("the request for {name} exceeds its limit"));
+        report.require(
+            fits,
+            format_args!("the request for {name} exceeds its limit"),
+        );
         (limit, request)
     };
     (container.memory_bytes, container.memory_request_bytes) = read("memory");

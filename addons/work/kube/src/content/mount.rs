@@ -19,12 +19,26 @@ struct Mount {
 }
 
 impl Pod<'_> {
-    pub(super) fn add_mount(&self, container: &mut Container, spec: &Value, given: &Value) -> Result<()> {
+    pub(super) fn add_mount(
+        &self,
+        container: &mut Container,
+        spec: &Value,
+        given: &Value,
+    ) -> Result<()> {
         let name = given["name"].text();
         let path = format!("/{}", clean(&given["mountPath"]));
-        let mount = Mount { path, part: clean(&given["subPath"]) };
-        let template = self.claims.iter().find(|claim| claim.at("metadata.name") == name);
-        let volume = template.or(self.spec["volumes"].items().iter().find(|volume| volume["name"] == name));
+        let mount = Mount {
+            path,
+            part: clean(&given["subPath"]),
+        };
+        let template = self
+            .claims
+            .iter()
+            .find(|claim| claim.at("metadata.name") == name);
+        let volume = template.or(self.spec["volumes"]
+            .items()
+            .iter()
+            .find(|volume| volume["name"] == name));
         let volume = volume.context("no volume has that name")?;
         let files = ["configMap", "secret", "downwardAPI", "projected"]
             .into_iter()
@@ -33,17 +47,23 @@ impl Pod<'_> {
             return self.add_files(container, spec, volume, files, &mount);
         }
         let claim = volume.at("persistentVolumeClaim.claimName").word();
-        let claim = claim.map(|name| self.id.sibling(Resource::PersistentVolumeClaim, name)).transpose()?;
+        let claim = claim
+            .map(|name| self.id.sibling(Resource::PersistentVolumeClaim, name))
+            .transpose()?;
         let directory = Volume {
             name: name.to_owned(),
             is_persistent: template.is_some(),
             claim: claim.map(|key| key.name),
             sub_path: Some(mount.part).filter(|part| !part.is_empty()),
-            is_read_only: given["readOnly"] == true || volume.at("persistentVolumeClaim.readOnly") == true,
+            is_read_only: given["readOnly"] == true
+                || volume.at("persistentVolumeClaim.readOnly") == true,
             is_memory: volume.at("emptyDir.medium") == "Memory",
             ..Volume::default()
         };
-        ensure!(container.volumes.insert(mount.path, directory).is_none(), "its path is mounted twice");
+        ensure!(
+            container.volumes.insert(mount.path, directory).is_none(),
+            "its path is mounted twice"
+        );
         Ok(())
     }
 
@@ -56,7 +76,9 @@ impl Pod<'_> {
         files: &Value,
         mount: &Mount,
     ) -> Result<()> {
-        let sources = files["sources"].as_array().map_or(std::slice::from_ref(volume), Vec::as_slice);
+        let sources = files["sources"]
+            .as_array()
+            .map_or(std::slice::from_ref(volume), Vec::as_slice);
         let mut targets = Vec::new();
         for source in sources {
             targets.extend(self.add_source(container, spec, source, mount)?);
@@ -81,17 +103,31 @@ impl Pod<'_> {
         mount: &Mount,
     ) -> Result<Vec<String>> {
         let import = self.import(source, "", "")?;
-        let items = ["configMap", "secret", "downwardAPI"].map(|kind| source[kind]["items"].items()).concat();
+        let items = ["configMap", "secret", "downwardAPI"]
+            .map(|kind| source[kind]["items"].items())
+            .concat();
         if let (Some(all), []) = (&import, &items[..]) {
             let key = Some(mount.part.clone()).filter(|part| !part.is_empty());
-            let to = if key.is_some() { mount.path.clone() } else { format!("{}/", mount.path) };
-            container.imports.push(Import { key, to: to.clone(), ..all.clone() });
+            let to = if key.is_some() {
+                mount.path.clone()
+            } else {
+                format!("{}/", mount.path)
+            };
+            container.imports.push(Import {
+                key,
+                to: to.clone(),
+                ..all.clone()
+            });
             return Ok(vec![to]);
         }
         let mut targets = Vec::new();
         for item in &items {
-            let Some(to) = mount.place(&clean(&item["path"])) else { continue };
-            container.modes.extend(item["mode"].integer().map(|mode| (to.clone(), mode)));
+            let Some(to) = mount.place(&clean(&item["path"])) else {
+                continue;
+            };
+            container
+                .modes
+                .extend(item["mode"].integer().map(|mode| (to.clone(), mode)));
             targets.push(to.clone());
             if let Some(all) = &import {
                 container.imports.push(Import {
@@ -101,8 +137,13 @@ impl Pod<'_> {
                 });
                 continue;
             }
-            match self.downward(spec, item)?.context("each item needs fieldRef or resourceFieldRef")? {
-                Downward::Known(text) => drop(container.files.insert(to, BASE64.encode(text.as_bytes()))),
+            match self
+                .downward(spec, item)?
+                .context("each item needs fieldRef or resourceFieldRef")?
+            {
+                Downward::Known(text) => {
+                    drop(container.files.insert(to, BASE64.encode(text.as_bytes())))
+                }
                 Downward::Later(fact) => drop(container.facts.insert(to, fact)),
             }
         }
@@ -116,12 +157,18 @@ impl Mount {
         if self.part.is_empty() {
             return Some(format!("{}/{file}", self.path));
         }
-        let rest = file.strip_prefix(&self.part).filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
+        let rest = file
+            .strip_prefix(&self.part)
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
         Some(format!("{}{rest}", self.path))
     }
 }
 
 /// A path without outer or repeated slashes, and without `.`.
 fn clean(path: &Value) -> String {
-    path.text().split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<_>>().join("/")
+    path.text()
+        .split('/')
+        .filter(|part| !["", "."].contains(part))
+        .collect::<Vec<_>>()
+        .join("/")
 }

@@ -32,7 +32,12 @@ impl<'a> Pod<'a> {
     pub(super) fn new(id: &'a Id, object: &'a Value) -> Self {
         let part = |name| object.at(&id.resource.in_template(name));
         let claims = object.at("spec.volumeClaimTemplates").items();
-        Self { id, metadata: part("metadata"), spec: part("spec"), claims }
+        Self {
+            id,
+            metadata: part("metadata"),
+            spec: part("spec"),
+            claims,
+        }
     }
 
     pub(super) fn template(&self, report: &mut Report) -> Template {
@@ -40,7 +45,9 @@ impl<'a> Pod<'a> {
         let mut annotations = self.metadata["annotations"].labels();
         // Annotating a bare pod must not restart it.
         annotations.retain(|key, _| !is_bare || key == WIRES);
-        let hostname = self.spec["hostname"].word().or(is_bare.then_some(&self.id.name));
+        let hostname = self.spec["hostname"]
+            .word()
+            .or(is_bare.then_some(&self.id.name));
         let grace_s = self.spec["terminationGracePeriodSeconds"].integer();
         let mut template = Template {
             health: "none".into(),
@@ -49,25 +56,38 @@ impl<'a> Pod<'a> {
             hostname: hostname.map(str::to_owned),
             subdomain: self.spec["subdomain"].word().map(str::to_owned),
             resolver: self.resolver(report),
-            pull_secrets: report.take(pull_secrets(self.id, self.spec)).unwrap_or_default(),
+            pull_secrets: report
+                .take(pull_secrets(self.id, self.spec))
+                .unwrap_or_default(),
             account: report
-                .take(self.id.sibling(Resource::ServiceAccount, account(self.spec)))
+                .take(
+                    self.id
+                        .sibling(Resource::ServiceAccount, account(self.spec)),
+                )
                 .map(|key| key.name),
             has_token: has_token(self.spec, &Value::Null),
             stop_grace_s: Some(grace_s.unwrap_or(STOP_GRACE_DEFAULT_S)),
             has_service_links: self.spec["enableServiceLinks"] != false,
             ..Template::default()
         };
-        report.require(!self.spec["containers"].items().is_empty(), "a pod needs a container");
+        report.require(
+            !self.spec["containers"].items().is_empty(),
+            "a pod needs a container",
+        );
         for (spec, role) in self.containers() {
             template.containers.push(self.container(spec, role, report));
             for declared in spec["ports"].items().iter().filter(|_| role != Role::Init) {
-                let Some(port) = report.take(port(declared, "containerPort")) else { continue };
+                let Some(port) = report.take(port(declared, "containerPort")) else {
+                    continue;
+                };
                 if !template.ports.contains(&port) {
                     template.ports.push(port);
                 }
                 if let Some(name) = declared["name"].word() {
-                    template.port_names.entry(name.to_owned()).or_insert(port.number);
+                    template
+                        .port_names
+                        .entry(name.to_owned())
+                        .or_insert(port.number);
                 }
             }
         }
@@ -76,9 +96,23 @@ impl<'a> Pod<'a> {
 
     /// The main containers, and then the others.
     pub(super) fn containers(&self) -> impl Iterator<Item = (&'a Value, Role)> {
-        let role = |spec: &Value| if spec["restartPolicy"] == "Always" { Role::Sidecar } else { Role::Init };
-        let main = self.spec["containers"].items().iter().map(|spec| (spec, Role::Main));
-        main.chain(self.spec["initContainers"].items().iter().map(move |spec| (spec, role(spec))))
+        let role = |spec: &Value| {
+            if spec["restartPolicy"] == "Always" {
+                Role::Sidecar
+            } else {
+                Role::Init
+            }
+        };
+        let main = self.spec["containers"]
+            .items()
+            .iter()
+            .map(|spec| (spec, Role::Main));
+        main.chain(
+            self.spec["initContainers"]
+                .items()
+                .iter()
+                .map(move |spec| (spec, role(spec))),
+        )
     }
 
     fn resolver(&self, report: &mut Report) -> Resolver {
@@ -87,29 +121,54 @@ impl<'a> Pod<'a> {
             None => option["name"].text().to_owned(),
         };
         let host = |alias: &Value| {
-            let address = alias["ip"].text().parse().context("each of hostAliases needs an IP address");
+            let address = alias["ip"]
+                .text()
+                .parse()
+                .context("each of hostAliases needs an IP address");
             Some((report.take(address)?, alias["hostnames"].strings()))
         };
         Resolver {
             searches: self.spec.at("dnsConfig.searches").strings(),
-            options: self.spec.at("dnsConfig.options").items().iter().map(option).collect(),
-            hosts: self.spec["hostAliases"].items().iter().filter_map(host).collect(),
+            options: self
+                .spec
+                .at("dnsConfig.options")
+                .items()
+                .iter()
+                .map(option)
+                .collect(),
+            hosts: self.spec["hostAliases"]
+                .items()
+                .iter()
+                .filter_map(host)
+                .collect(),
         }
     }
 
     /// The labels that a machine needs, from `nodeSelector`, `nodeName` and the required node affinity.
     pub(super) fn node_selector(&self, report: &mut Report) -> Labels {
-        let name = self.spec["nodeName"].word().map(|name| (HOSTNAME_LABEL.to_owned(), name.to_owned()));
+        let name = self.spec["nodeName"]
+            .word()
+            .map(|name| (HOSTNAME_LABEL.to_owned(), name.to_owned()));
         let affinity = report.take(self.node_affinity()).unwrap_or_default();
         let mut labels = Labels::new();
-        for (key, value) in self.spec["nodeSelector"].labels().into_iter().chain(name).chain(affinity) {
+        for (key, value) in self.spec["nodeSelector"]
+            .labels()
+            .into_iter()
+            .chain(name)
+            .chain(affinity)
+        {
             let key = match key.trim_start_matches("beta.") {
                 "kubernetes.io/os" if value == "linux" => continue,
                 HOSTNAME_LABEL => "node",
                 _ => &key,
             };
-            let is_consistent = labels.insert(key.to_owned(), value.clone()).is_none_or(|old| old == value);
-            report.require(is_consistent, format_args!("no machine has two values for the label {key}"));
+            let is_consistent = labels
+                .insert(key.to_owned(), value.clone())
+                .is_none_or(|old| old == value);
+            report.require(
+                is_consistent,
+                format_args!("no machine has two values for the label {key}"),
+            );
         }
         labels
     }
@@ -124,16 +183,26 @@ impl<'a> Pod<'a> {
             [value] if expression["operator"] == "In" => {
                 Ok((expression["key"].text().to_owned(), value.text().to_owned()))
             }
-            _ => bail!("a required nodeAffinity supports only In with one value: label the machines instead"),
+            _ => bail!(
+                "a required nodeAffinity supports only In with one value: label the machines instead"
+            ),
         };
-        terms.iter().flat_map(|term| term["matchExpressions"].items()).map(label).collect()
+        terms
+            .iter()
+            .flat_map(|term| term["matchExpressions"].items())
+            .map(label)
+            .collect()
     }
 
     pub(super) fn is_one_per_machine(&self, report: &mut Report) -> bool {
         let terms = self.spec.at("affinity.podAntiAffinity")[REQUIRED].items();
         for term in terms {
-            let is_own = Selector::from_object(&term["labelSelector"]).selects(&self.metadata["labels"])
-                && term["namespaces"].items().iter().all(|name| *name == self.id.namespace);
+            let is_own = Selector::from_object(&term["labelSelector"])
+                .selects(&self.metadata["labels"])
+                && term["namespaces"]
+                    .items()
+                    .iter()
+                    .all(|name| *name == self.id.namespace);
             report.require(
                 is_own,
                 "a required podAntiAffinity can select only the workload's own pods: use nodeSelector",
@@ -145,7 +214,10 @@ impl<'a> Pod<'a> {
 
 /// The name of a pod's service account.
 pub(crate) fn account(spec: &Value) -> &str {
-    spec["serviceAccountName"].word().or(spec["serviceAccount"].word()).unwrap_or("default")
+    spec["serviceAccountName"]
+        .word()
+        .or(spec["serviceAccount"].word())
+        .unwrap_or("default")
 }
 
 /// Whether a pod gets a token. The choice in its specification overrides that of its service account.
@@ -164,6 +236,11 @@ pub(crate) fn avoids(spec: &Value, labels: &Labels) -> bool {
 
 /// The `imagePullSecrets` of a pod's specification, or of a service account.
 pub(crate) fn pull_secrets(id: &Id, holder: &Value) -> Result<Vec<Key>> {
-    let names = holder["imagePullSecrets"].items().iter().filter_map(|secret| secret["name"].word());
-    names.map(|name| id.sibling(Resource::Secret, name)).collect()
+    let names = holder["imagePullSecrets"]
+        .items()
+        .iter()
+        .filter_map(|secret| secret["name"].word());
+    names
+        .map(|name| id.sibling(Resource::Secret, name))
+        .collect()
 }

@@ -13,10 +13,16 @@ pub(super) fn template(id: &Id, workload: &Workload) -> (Value, Vec<Value>) {
     let template = &workload.template;
     let mut volumes = Vec::new();
     let mut claims = Vec::new();
-    for volume in template.containers.iter().flat_map(|container| container.volumes.values()) {
+    for volume in template
+        .containers
+        .iter()
+        .flat_map(|container| container.volumes.values())
+    {
         let (list, item) = match &volume.claim {
             Some(claim) => (&mut volumes, claimed(volume, claim)),
-            None if !volume.is_persistent => (&mut volumes, json!({"name": volume.name, "emptyDir": {}})),
+            None if !volume.is_persistent => {
+                (&mut volumes, json!({"name": volume.name, "emptyDir": {}}))
+            }
             None if matches!(id.resource, Resource::Deployment | Resource::StatefulSet) => {
                 (&mut claims, json!({"metadata": {"name": volume.name}}))
             }
@@ -42,17 +48,25 @@ pub(super) fn template(id: &Id, workload: &Workload) -> (Value, Vec<Value>) {
         let port = |port: &Port| json!({"containerPort": port.number, "protocol": protocol(port)});
         container.set("ports", template.ports.iter().map(port).collect::<Value>());
         if let Some(path) = template.health.strip_prefix("http:") {
-            container.set("readinessProbe", json!({"httpGet": {"path": path, "port": first.number}}));
+            container.set(
+                "readinessProbe",
+                json!({"httpGet": {"path": path, "port": first.number}}),
+            );
         }
     }
 
-    let account =
-        template.account.as_ref().map(|account| Id::from_key(Resource::ServiceAccount, account).name);
+    let account = template
+        .account
+        .as_ref()
+        .map(|account| Id::from_key(Resource::ServiceAccount, account).name);
     let spec = json!({
         "containers": main, "initContainers": others, "volumes": volumes, "nodeSelector": workload.selector,
         "restartPolicy": workload.job().map(|job| format!("{:?}", job.restart)), "serviceAccountName": account,
     });
-    (json!({"metadata": metadata(id, template), "spec": spec.compact()}), claims)
+    (
+        json!({"metadata": metadata(id, template), "spec": spec.compact()}),
+        claims,
+    )
 }
 
 fn claimed(volume: &Volume, claim: &str) -> Value {
@@ -61,7 +75,11 @@ fn claimed(volume: &Volume, claim: &str) -> Value {
 }
 
 fn volume_name(volume: &Volume) -> &str {
-    volume.claim.as_ref().filter(|_| volume.name.is_empty()).unwrap_or(&volume.name)
+    volume
+        .claim
+        .as_ref()
+        .filter(|_| volume.name.is_empty())
+        .unwrap_or(&volume.name)
 }
 
 fn metadata(id: &Id, template: &Template) -> Value {
@@ -71,12 +89,18 @@ fn metadata(id: &Id, template: &Template) -> Value {
         labels.insert("app".into(), id.name.clone());
     }
     let mut annotations = template.annotations.clone();
-    let with_files = template.containers.iter().filter(|one| !one.files.is_empty());
+    let with_files = template
+        .containers
+        .iter()
+        .filter(|one| !one.files.is_empty());
     let mut files = Workload::default();
     files
         .template
         .containers
-        .extend(with_files.map(|one| Container { files: one.files.clone(), ..Container::default() }));
+        .extend(with_files.map(|one| Container {
+            files: one.files.clone(),
+            ..Container::default()
+        }));
     if !files.template.containers.is_empty() {
         annotations.insert(FILES.into(), format!("{:016x}", files.revision()));
     }
@@ -85,24 +109,41 @@ fn metadata(id: &Id, template: &Template) -> Value {
 
 /// Converts a container, and adds the volumes for its imported files to `volumes`.
 fn container(container: &Container, volumes: &mut Vec<Value>) -> Value {
-    let literals = container.environment.iter().map(|(name, value)| (name.clone(), escape(value)));
+    let literals = container
+        .environment
+        .iter()
+        .map(|(name, value)| (name.clone(), escape(value)));
     let values = literals.chain(container.expansions.iter().cloned());
-    let mut variables: Vec<_> = values.map(|(name, value)| json!({"name": name, "value": value})).collect();
+    let mut variables: Vec<_> = values
+        .map(|(name, value)| json!({"name": name, "value": value}))
+        .collect();
     let mount = |(path, volume): (&String, &Volume)| {
-        json!({"name": volume_name(volume), "mountPath": path, "subPath": volume.sub_path}).compact()
+        json!({"name": volume_name(volume), "mountPath": path, "subPath": volume.sub_path})
+            .compact()
     };
     let mut mounts: Vec<_> = container.volumes.iter().map(mount).collect();
     let mut sources = Vec::new();
-    for Import { from, key, to, is_optional } in &container.imports {
-        let (kind, name_field) =
-            if from.kind == Kind::Secret { ("secret", "secretName") } else { ("configMap", "name") };
+    for Import {
+        from,
+        key,
+        to,
+        is_optional,
+    } in &container.imports
+    {
+        let (kind, name_field) = if from.kind == Kind::Secret {
+            ("secret", "secretName")
+        } else {
+            ("configMap", "name")
+        };
         let name = Id::from_key(Resource::Secret, &from.name).name;
         let reference = json!({"name": name, "key": key, "optional": is_optional}).compact();
         if to.starts_with('/') {
             let volume = format!("import-{}", volumes.len());
-            volumes.push(json!({"name": volume, kind: {name_field: name, "optional": is_optional}}));
+            volumes
+                .push(json!({"name": volume, kind: {name_field: name, "optional": is_optional}}));
             mounts.push(
-                json!({"name": volume, "mountPath": to.trim_end_matches('/'), "subPath": key}).compact(),
+                json!({"name": volume, "mountPath": to.trim_end_matches('/'), "subPath": key})
+                    .compact(),
             );
         } else if key.is_some() {
             variables.push(json!({"name": to, "valueFrom": {format!("{kind}KeyRef"): reference}}));
@@ -110,10 +151,18 @@ fn container(container: &Container, volumes: &mut Vec<Value>) -> Value {
             sources.push(json!({"prefix": to, format!("{kind}Ref"): reference}).compact());
         }
     }
-    let word = |word: &String| if container.expands_command { word.clone() } else { escape(word) };
+    let word = |word: &String| {
+        if container.expands_command {
+            word.clone()
+        } else {
+            escape(word)
+        }
+    };
     let words = |words: &[String]| words.iter().map(word).collect::<Value>();
-    let requests =
-        amounts(container.memory_request_bytes.unwrap_or(0), container.millicpus_request.unwrap_or(0));
+    let requests = amounts(
+        container.memory_request_bytes.unwrap_or(0),
+        container.millicpus_request.unwrap_or(0),
+    );
     let hooks = json!({"postStart": container.post_start.as_ref().map(handler), "preStop": container.pre_stop.as_ref().map(handler)});
     let container = json!({
         "name": container.name, "image": container.image.as_ref().or(container.command.first()),
@@ -145,7 +194,9 @@ fn handler(handler: &Handler) -> Value {
     match handler {
         Handler::Exec(command) => json!({"exec": {"command": command}}),
         Handler::Tcp(port) => json!({"tcpSocket": {"port": port}}),
-        Handler::Http { port, path, is_tls, .. } => {
+        Handler::Http {
+            port, path, is_tls, ..
+        } => {
             json!({"httpGet": {"port": port, "path": path, "scheme": if *is_tls { "HTTPS" } else { "HTTP" }}})
         }
         Handler::Grpc { port, service } => json!({"grpc": {"port": port, "service": service}}),

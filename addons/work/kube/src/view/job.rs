@@ -11,10 +11,18 @@ use crate::resource::{Id, Resource};
 
 /// Returns the pods. `uid` is that of the workload.
 pub(super) fn add_status(job: &mut Entry, uid: u64, replicas: &[&Replica]) -> Vec<Entry> {
-    let count = |phase| replicas.iter().filter(|replica| replica.phase == phase).count();
+    let count = |phase| {
+        replicas
+            .iter()
+            .filter(|replica| replica.phase == phase)
+            .count()
+    };
     let succeeded = count(Phase::Succeeded);
-    let failure = replicas.iter().find(|replica| replica.phase == Phase::Failed);
-    let is_complete = succeeded >= job.object.at("spec.completions").integer().unwrap_or(1) as usize;
+    let failure = replicas
+        .iter()
+        .find(|replica| replica.phase == Phase::Failed);
+    let is_complete =
+        succeeded >= job.object.at("spec.completions").integer().unwrap_or(1) as usize;
     let outcome = match failure {
         _ if is_complete => Some(condition("Complete", true)),
         Some(replica) => {
@@ -22,14 +30,21 @@ pub(super) fn add_status(job: &mut Entry, uid: u64, replicas: &[&Replica]) -> Ve
         }
         None => (job.object.at("spec.suspend") == true).then(|| condition("Suspended", true)),
     };
-    let finished = replicas.iter().map(|replica| replica.finished_unix).max().filter(|_| is_complete);
+    let finished = replicas
+        .iter()
+        .map(|replica| replica.finished_unix)
+        .max()
+        .filter(|_| is_complete);
     let status = json!({
         "conditions": outcome.as_slice(), "succeeded": succeeded, "failed": count(Phase::Failed),
         "active": count(Phase::Starting) + count(Phase::Ready) + count(Phase::Failing), "ready": count(Phase::Ready),
         "startTime": timestamp(job.created_unix), "completionTime": finished.and_then(timestamp),
     });
     job.object.set("status", status.compact());
-    replicas.iter().map(|replica| pod::derive(job, uid, job.object.at("spec.template"), replica)).collect()
+    replicas
+        .iter()
+        .map(|replica| pod::derive(job, uid, job.object.at("spec.template"), replica))
+        .collect()
 }
 
 /// Returns a Job and a pod for each run. The ordinal of a replica is its scheduled minute.
@@ -42,7 +57,12 @@ pub(super) fn add_runs(schedule: &mut Entry, uid: u64, replicas: &[&Replica]) ->
         let name = format!("{}-{}", schedule.id.name, replica.ordinal);
         let id = Id::new(Resource::Job, &schedule.id.namespace, &name);
         let object = normalise(&id, schedule.object.at("spec.jobTemplate").clone());
-        let mut run = schedule.adopt(Entry::new(id, object, (uid, scheduled_unix), scheduled_unix));
+        let mut run = schedule.adopt(Entry::new(
+            id,
+            object,
+            (uid, scheduled_unix),
+            scheduled_unix,
+        ));
         derived.extend(add_status(&mut run, uid, &[replica]));
         status.set("lastScheduleTime", timestamp(scheduled_unix));
         if replica.phase == Phase::Succeeded {
@@ -52,7 +72,10 @@ pub(super) fn add_runs(schedule: &mut Entry, uid: u64, replicas: &[&Replica]) ->
         }
         derived.push(run);
     }
-    merge(&mut status, &json!({"active": Value::from(active)}).compact());
+    merge(
+        &mut status,
+        &json!({"active": Value::from(active)}).compact(),
+    );
     schedule.object.set("status", status);
     derived
 }

@@ -36,8 +36,16 @@ pub(super) fn derive(owner: &Entry, uid: u64, template: &Value, replica: &Replic
         object.set("spec.subdomain", owner.object.at("spec.serviceName").word());
     }
     let id = Id::new(Resource::Pod, &workload.namespace, &name);
-    let mut entry = Entry::new(id, object, (0, 0), replica.started_unix.max(owner.created_unix));
-    entry.object.set("metadata.uid", pod_uid(uid, replica.ordinal, replica.started_unix));
+    let mut entry = Entry::new(
+        id,
+        object,
+        (0, 0),
+        replica.started_unix.max(owner.created_unix),
+    );
+    entry.object.set(
+        "metadata.uid",
+        pod_uid(uid, replica.ordinal, replica.started_unix),
+    );
     add_status(&mut entry, replica.clone());
     owner.adopt(entry)
 }
@@ -54,7 +62,10 @@ pub(super) fn add_status(pod: &mut Entry, replica: Replica) {
         Phase::Failed => "Failed",
     };
     let main = pod.object.at("spec.containers").items();
-    let containers = main.iter().enumerate().map(|(index, spec)| container(spec, index, &replica));
+    let containers = main
+        .iter()
+        .enumerate()
+        .map(|(index, spec)| container(spec, index, &replica));
     let mut ready = condition("Ready", is_ready);
     ready.set("message", replica.problem.clone());
     let status = json!({

@@ -23,18 +23,26 @@ async fn template(container: Value, pod: Value) -> Value {
 
 #[tokio::test]
 async fn a_container_overrides_the_security_of_its_pod() {
-    let own =
-        json!({"securityContext": {"runAsUser": 2, "capabilities": {"drop": ["all"], "add": ["CAP_KILL"]}}});
+    let own = json!({"securityContext": {"runAsUser": 2, "capabilities": {"drop": ["all"], "add": ["CAP_KILL"]}}});
     let shared = json!({"runAsUser": 1, "runAsNonRoot": true, "fsGroup": 3});
-    let others =
-        json!([{"name": "a", "image": "a:1"}, {"name": "b", "image": "host:1/b", "restartPolicy": "Always"}]);
-    let template = template(own, json!({"securityContext": shared, "initContainers": others})).await;
+    let others = json!([{"name": "a", "image": "a:1"}, {"name": "b", "image": "host:1/b", "restartPolicy": "Always"}]);
+    let template = template(
+        own,
+        json!({"securityContext": shared, "initContainers": others}),
+    )
+    .await;
     let [main, init, sidecar] = [0, 1, 2].map(|index| &template["containers"][index]);
-    let rights =
-        ["user", "refuses_root", "volume_group", "dropped", "added"].map(|name| &main["security"][name]);
+    let rights = ["user", "refuses_root", "volume_group", "dropped", "added"]
+        .map(|name| &main["security"][name]);
     assert_eq!(json!(rights), json!([2, true, 3, ["ALL"], ["KILL"]]));
-    assert_eq!(json!([init["security"]["user"], init["role"], init["pull"]]), json!([1, "init", "missing"]));
-    assert_eq!(json!([sidecar["role"], sidecar["pull"]]), json!(["sidecar", null]));
+    assert_eq!(
+        json!([init["security"]["user"], init["role"], init["pull"]]),
+        json!([1, "init", "missing"])
+    );
+    assert_eq!(
+        json!([sidecar["role"], sidecar["pull"]]),
+        json!(["sidecar", null])
+    );
 }
 
 #[tokio::test]
@@ -47,14 +55,23 @@ async fn a_variable_sees_only_earlier_variables() {
         {"name": "D", "valueFrom": memory},
     ]);
     let resources = json!({"requests": {"memory": "1.5Mi"}});
-    let template =
-        template(json!({"env": variables, "args": ["$(B)"], "resources": resources}), json!({})).await;
+    let template = template(
+        json!({"env": variables, "args": ["$(B)"], "resources": resources}),
+        json!({}),
+    )
+    .await;
     let main = &template["containers"][0];
     assert_eq!(main["facts"], json!({"A": "pod_name"}));
-    assert_eq!(main["expansions"], json!([["B", "$(A) $$(C) $$(A) $(IMPORTED)"]]));
+    assert_eq!(
+        main["expansions"],
+        json!([["B", "$(A) $$(C) $$(A) $(IMPORTED)"]])
+    );
     assert_eq!(main["environment"], json!({"C": "$(A)", "D": "2"}));
     assert_eq!(main["expands_command"], true);
-    assert_eq!(json!([main["memory_bytes"], main["memory_request_bytes"]]), json!([0, 3 << 19]));
+    assert_eq!(
+        json!([main["memory_bytes"], main["memory_request_bytes"]]),
+        json!([0, 3 << 19])
+    );
 }
 
 #[tokio::test]
@@ -72,7 +89,10 @@ async fn mounts_become_files_and_directories() {
     ]);
     let template = template(json!({"volumeMounts": mounts}), json!({"volumes": volumes})).await;
     let main = &template["containers"][0];
-    assert_eq!(json!([main["imports"][0]["to"], main["imports"][1]["to"]]), json!(["/p/tls/key", "/key"]));
+    assert_eq!(
+        json!([main["imports"][0]["to"], main["imports"][1]["to"]]),
+        json!(["/p/tls/key", "/key"])
+    );
     assert_eq!(main["files"], json!({"/p/labels": "YXBwPSJ3ZWIi"}));
     assert_eq!(
         json!([main["directories"], main["modes"]]),
@@ -117,13 +137,36 @@ async fn node_ports_are_distinct_and_survive_a_replacement() {
 #[tokio::test]
 async fn a_workload_gets_the_pull_secrets_of_a_later_account() {
     with_cluster(async |cluster| {
-        cluster.ok("POST", DEPLOYMENTS, deployment(json!({"env": [{"name": "B"}, {"name": "A"}]}))).await;
+        cluster
+            .ok(
+                "POST",
+                DEPLOYMENTS,
+                deployment(json!({"env": [{"name": "B"}, {"name": "A"}]})),
+            )
+            .await;
         let account = "api/v1/namespaces/default/serviceaccounts/default";
-        cluster.ok(MERGE, account, json!({"imagePullSecrets": [{"name": "login"}]})).await;
-        assert_eq!(cluster.web().template.pull_secrets, [key(Kind::Secret, "login")]);
-        let edited = cluster.ok(STRATEGIC, WEB, with_container(json!({"args": ["a"]}))).await;
-        assert_eq!(edited["spec"]["template"]["spec"]["containers"][0]["env"][0]["name"], "B");
-        assert_eq!(cluster.web().template.pull_secrets, [key(Kind::Secret, "login")]);
+        cluster
+            .ok(
+                MERGE,
+                account,
+                json!({"imagePullSecrets": [{"name": "login"}]}),
+            )
+            .await;
+        assert_eq!(
+            cluster.web().template.pull_secrets,
+            [key(Kind::Secret, "login")]
+        );
+        let edited = cluster
+            .ok(STRATEGIC, WEB, with_container(json!({"args": ["a"]})))
+            .await;
+        assert_eq!(
+            edited["spec"]["template"]["spec"]["containers"][0]["env"][0]["name"],
+            "B"
+        );
+        assert_eq!(
+            cluster.web().template.pull_secrets,
+            [key(Kind::Secret, "login")]
+        );
     })
     .await;
 }
@@ -133,22 +176,41 @@ async fn a_network_policy_lists_ports_or_is_refused() {
     with_cluster(async |cluster| {
         let convert = async |spec: Value| {
             let path = "apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
-            let (code, _) =
-                cluster.send("POST", path, json!({"metadata": {"name": "a"}, "spec": spec})).await;
+            let (code, _) = cluster
+                .send(
+                    "POST",
+                    path,
+                    json!({"metadata": {"name": "a"}, "spec": spec}),
+                )
+                .await;
             let content = (code < 300).then(|| json!(cluster.manifest(Kind::Policy, "a").content));
-            cluster.send("DELETE", &format!("{path}/a"), Value::Null).await;
+            cluster
+                .send("DELETE", &format!("{path}/a"), Value::Null)
+                .await;
             content
         };
         let open = |ports| Some(json!({"policy": {"selector": {}, "ports": ports}}));
         let dns = json!({"ports": [{"port": 53, "protocol": "UDP"}]});
         assert_eq!(convert(json!({"podSelector": {}})).await, open(json!([])));
-        assert_eq!(convert(json!({"ingress": [dns, {}]})).await, open(Value::Null));
+        assert_eq!(
+            convert(json!({"ingress": [dns, {}]})).await,
+            open(Value::Null)
+        );
         let both = json!({"ingress": [dns], "egress": [{}]});
-        assert_eq!(convert(both).await, open(json!([{"number": 53, "is_udp": true}])));
-        assert_eq!(convert(json!({"policyTypes": ["Egress"], "egress": [{}]})).await, Some(json!("empty")));
+        assert_eq!(
+            convert(both).await,
+            open(json!([{"number": 53, "is_udp": true}]))
+        );
+        assert_eq!(
+            convert(json!({"policyTypes": ["Egress"], "egress": [{}]})).await,
+            Some(json!("empty"))
+        );
         assert_eq!(convert(json!({"policyTypes": ["Egress"]})).await, None);
         assert_eq!(convert(json!({"egress": [dns]})).await, None);
-        assert_eq!(convert(json!({"ingress": [{"from": [{"podSelector": {}}]}]})).await, None);
+        assert_eq!(
+            convert(json!({"ingress": [{"from": [{"podSelector": {}}]}]})).await,
+            None
+        );
     })
     .await;
 }
@@ -158,7 +220,14 @@ async fn only_roles_for_reading_are_accepted() {
     with_cluster(async |cluster| {
         let is_accepted = async |resource: &str, name: &str, mut object: Value| {
             object["metadata"] = json!({"name": name});
-            cluster.send("POST", &format!("apis/rbac.authorization.k8s.io/v1/{resource}"), object).await.0
+            cluster
+                .send(
+                    "POST",
+                    &format!("apis/rbac.authorization.k8s.io/v1/{resource}"),
+                    object,
+                )
+                .await
+                .0
                 < 300
         };
         let binding = |name| json!({"roleRef": {"kind": "ClusterRole", "name": name}});
@@ -177,15 +246,37 @@ async fn only_roles_for_reading_are_accepted() {
 async fn an_account_withholds_its_token_unless_the_pod_asks_for_it() {
     with_cluster(async |cluster| {
         let accounts = "api/v1/namespaces/default/serviceaccounts";
-        cluster.ok("POST", DEPLOYMENTS, deployment(json!({"securityContext": {"runAsUser": 7}}))).await;
-        let before = cluster.ok(STRATEGIC, WEB, with_pod(json!({"serviceAccountName": "app"}))).await;
+        cluster
+            .ok(
+                "POST",
+                DEPLOYMENTS,
+                deployment(json!({"securityContext": {"runAsUser": 7}})),
+            )
+            .await;
+        let before = cluster
+            .ok(
+                STRATEGIC,
+                WEB,
+                with_pod(json!({"serviceAccountName": "app"})),
+            )
+            .await;
         assert!(cluster.web().template.has_token);
         cluster
-            .ok("POST", accounts, json!({"metadata": {"name": "app"}, "automountServiceAccountToken": false}))
+            .ok(
+                "POST",
+                accounts,
+                json!({"metadata": {"name": "app"}, "automountServiceAccountToken": false}),
+            )
             .await;
         assert!(!cluster.web().template.has_token);
         assert_eq!(cluster.get(WEB).await["spec"], before["spec"]);
-        cluster.ok(STRATEGIC, WEB, with_pod(json!({"automountServiceAccountToken": true}))).await;
+        cluster
+            .ok(
+                STRATEGIC,
+                WEB,
+                with_pod(json!({"automountServiceAccountToken": true})),
+            )
+            .await;
         assert!(cluster.web().template.has_token);
     })
     .await;
@@ -210,18 +301,30 @@ async fn an_anti_affinity_between_two_workloads_is_refused() {
 async fn a_file_that_the_first_agent_has_stored_gets_the_new_defaults_with_its_next_rollout() {
     with_cluster(async |cluster| {
         let mut object = deployment(json!({}));
-        object["metadata"]["annotations"] = json!({"kubectl.kubernetes.io/last-applied-configuration": "{}"});
-        let mut first = Workload { replicas: 1, grace_s: 60, ..Workload::default() };
+        object["metadata"]["annotations"] =
+            json!({"kubectl.kubernetes.io/last-applied-configuration": "{}"});
+        let mut first = Workload {
+            replicas: 1,
+            grace_s: 60,
+            ..Workload::default()
+        };
         first.template.containers =
             serde_json::from_value(json!([{"name": "main", "command": ["/bin/web"]}])).unwrap();
         let manifest = Manifest {
             content: Content::Workload(first.into()),
             kubernetes: Some(json!({"object": object})),
         };
-        cluster.put(&key(Kind::Workload, "web"), Some(manifest)).await.unwrap();
-        cluster.ok(MERGE, WEB, json!({"spec": {"replicas": 2}})).await;
+        cluster
+            .put(&key(Kind::Workload, "web"), Some(manifest))
+            .await
+            .unwrap();
+        cluster
+            .ok(MERGE, WEB, json!({"spec": {"replicas": 2}}))
+            .await;
         assert_eq!(cluster.web().version(), 0);
-        cluster.ok(STRATEGIC, WEB, with_container(json!({"args": ["a"]}))).await;
+        cluster
+            .ok(STRATEGIC, WEB, with_container(json!({"args": ["a"]})))
+            .await;
         assert!(cluster.web().template.has_token);
     })
     .await;

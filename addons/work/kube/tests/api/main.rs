@@ -44,11 +44,19 @@ async fn rejects_wrong_secrets_browsers_and_large_bodies() {
             ("secreT/version", "Host: localhost", 0, 403),
             ("secret/version", "Host: localhost.example", 0, 403),
             ("secret/version", "Host: localhost\r\nOrigin: null", 0, 403),
-            ("secret/version", "Host: localhost:1\r\nOrigin: http://localhost:2", 0, 403),
+            (
+                "secret/version",
+                "Host: localhost:1\r\nOrigin: http://localhost:2",
+                0,
+                403,
+            ),
             ("secret/version", "Host: localhost", (1 << 20) + 1, 413),
         ] {
             assert_eq!(
-                cluster.raw(&format!("GET /{path}"), headers, &vec![0; length]).await.0,
+                cluster
+                    .raw(&format!("GET /{path}"), headers, &vec![0; length])
+                    .await
+                    .0,
                 code,
                 "{path} {headers}"
             );
@@ -60,8 +68,12 @@ async fn rejects_wrong_secrets_browsers_and_large_bodies() {
 #[tokio::test]
 async fn unknown_and_truncated_protobuf_is_refused() {
     with_cluster(async |cluster| {
-        let post =
-            async |body: &[u8]| cluster.raw(&format!("POST /secret/{MAPS}"), "Host: localhost", body).await.0;
+        let post = async |body: &[u8]| {
+            cluster
+                .raw(&format!("POST /secret/{MAPS}"), "Host: localhost", body)
+                .await
+                .0
+        };
         // A config map named `a` that ends with the tag of field 15. The field's value is missing.
         let start = b"k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\x12\x07\x0a\x03\x0a\x01a\x78";
         for length in 0..=start.len() {
@@ -107,11 +119,16 @@ async fn a_watch_resumes_follows_its_selector_and_expires() {
 #[tokio::test]
 async fn concurrent_patches_all_apply() {
     with_cluster(async |cluster| {
-        cluster.ok("POST", MAPS, json!({"metadata": {"name": "a"}})).await;
+        cluster
+            .ok("POST", MAPS, json!({"metadata": {"name": "a"}}))
+            .await;
         let path = format!("{MAPS}/a");
         let add = |name: &str| cluster.ok(MERGE, &path, json!({"data": {name: "1"}}));
         tokio::join!(add("x"), add("y"), add("z"));
-        assert_eq!(cluster.get(&path).await["data"], json!({"x": "1", "y": "1", "z": "1"}));
+        assert_eq!(
+            cluster.get(&path).await["data"],
+            json!({"x": "1", "y": "1", "z": "1"})
+        );
     })
     .await;
 }
@@ -120,22 +137,40 @@ async fn concurrent_patches_all_apply() {
 async fn a_field_manager_removes_only_its_own_fields() {
     with_cluster(async |cluster| {
         let apply = async |manager: &str, names: &str, value: &str| {
-            let variables: Value = names.chars().map(|name| json!({"name": name, "value": value})).collect();
+            let variables: Value = names
+                .chars()
+                .map(|name| json!({"name": name, "value": value}))
+                .collect();
             let ports = json!([{"containerPort": 53, "protocol": "UDP"}, {"containerPort": 53}]);
             let object = deployment(json!({"env": variables, "ports": ports}));
-            cluster.send(APPLY, &format!("{WEB}?fieldManager={manager}"), object).await.0
+            cluster
+                .send(APPLY, &format!("{WEB}?fieldManager={manager}"), object)
+                .await
+                .0
         };
         assert_eq!(apply("x", "AB", "1").await, 201);
         assert_eq!(apply("y", "BC", "1").await, 200);
         assert_eq!(apply("x", "C", "2").await, 409);
         assert_eq!(apply("x&force=true", "C", "2").await, 200);
         let template = cluster.web().template;
-        assert_eq!(json!(template.containers[0].environment), json!({"B": "1", "C": "2"}));
-        assert_eq!(template.ports.iter().map(|port| port.is_udp).collect::<Vec<_>>(), [true, false]);
+        assert_eq!(
+            json!(template.containers[0].environment),
+            json!({"B": "1", "C": "2"})
+        );
+        assert_eq!(
+            template
+                .ports
+                .iter()
+                .map(|port| port.is_udp)
+                .collect::<Vec<_>>(),
+            [true, false]
+        );
         for name in ["old", "new"] {
             let path = "api/v1/namespaces/default/secrets/s?fieldManager=x";
             assert_eq!(
-                cluster.ok(APPLY, path, json!({"stringData": {name: "b"}})).await["data"],
+                cluster
+                    .ok(APPLY, path, json!({"stringData": {name: "b"}}))
+                    .await["data"],
                 json!({name: "Yg=="})
             );
         }
@@ -197,7 +232,11 @@ async fn rejects_unsupported_fields() {
             json!({"metadata": {"annotations": {"hopmesh/exclusiv": "true"}}}),
             json!({"metadata": {"name": "other"}}),
         ] {
-            assert_eq!(cluster.send(STRATEGIC, WEB, patch.clone()).await.0, 400, "{patch}");
+            assert_eq!(
+                cluster.send(STRATEGIC, WEB, patch.clone()).await.0,
+                400,
+                "{patch}"
+            );
         }
         assert_eq!(cluster.get(WEB).await, created);
     })
@@ -230,12 +269,23 @@ async fn edits_keep_the_settings_of_work_run() {
 #[tokio::test]
 async fn a_drain_survives_a_label_and_ends_with_uncordon() {
     with_cluster(async |cluster| {
-        let node = |is_drained, labels| Content::Node { is_cordoned: is_drained, is_drained, labels };
-        let manifest = Manifest { content: node(true, [].into()), kubernetes: None };
-        cluster.put(&key(Kind::Node, "a"), Some(manifest)).await.unwrap();
-        for (patch, is_drained) in
-            [(json!({"metadata": {"labels": {"k": "v"}}}), true), (json!({"spec": null}), false)]
-        {
+        let node = |is_drained, labels| Content::Node {
+            is_cordoned: is_drained,
+            is_drained,
+            labels,
+        };
+        let manifest = Manifest {
+            content: node(true, [].into()),
+            kubernetes: None,
+        };
+        cluster
+            .put(&key(Kind::Node, "a"), Some(manifest))
+            .await
+            .unwrap();
+        for (patch, is_drained) in [
+            (json!({"metadata": {"labels": {"k": "v"}}}), true),
+            (json!({"spec": null}), false),
+        ] {
             cluster.ok(MERGE, "api/v1/nodes/a", patch).await;
             assert_eq!(
                 cluster.manifest(Kind::Node, "a").content,
@@ -257,13 +307,33 @@ async fn a_member_cannot_disguise_a_program_or_break_the_list() {
             started_unix: u64::MAX,
             ..Replica::default()
         };
-        cluster.state.send_modify(|state| state.replicas.push(replica));
+        cluster
+            .state
+            .send_modify(|state| state.replicas.push(replica));
         let image = "/object/spec/template/spec/containers/0/image";
-        for end in image.match_indices('/').map(|(end, _)| end).chain([image.len()]) {
-            for junk in [json!("/bin/harmless"), json!(1), json!([[]]), json!({"metadata": 1}), Value::Null] {
+        for end in image
+            .match_indices('/')
+            .map(|(end, _)| end)
+            .chain([image.len()])
+        {
+            for junk in [
+                json!("/bin/harmless"),
+                json!(1),
+                json!([[]]),
+                json!({"metadata": 1}),
+                Value::Null,
+            ] {
                 let mut manifest = honest.clone();
-                *manifest.kubernetes.as_mut().unwrap().pointer_mut(&image[..end]).unwrap() = junk;
-                cluster.put(&key(Kind::Workload, "web"), Some(manifest)).await.unwrap();
+                *manifest
+                    .kubernetes
+                    .as_mut()
+                    .unwrap()
+                    .pointer_mut(&image[..end])
+                    .unwrap() = junk;
+                cluster
+                    .put(&key(Kind::Workload, "web"), Some(manifest))
+                    .await
+                    .unwrap();
                 assert_eq!(
                     cluster.get("api/v1/pods").await["items"][0]["spec"]["containers"][0]["image"],
                     "/bin/web"

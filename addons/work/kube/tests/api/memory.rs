@@ -8,7 +8,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{LocalSet, spawn_local};
 use work_model::{
-    Attach, Cluster, Content, Error, Key, Kind, Machine, Manifest, Object, Replica, State, Stream, Workload,
+    Attach, Cluster, Content, Error, Key, Kind, Machine, Manifest, Object, Replica, State, Stream,
+    Workload,
 };
 
 pub(crate) struct Memory {
@@ -18,41 +19,81 @@ pub(crate) struct Memory {
 
 pub(crate) async fn with_cluster(test: impl AsyncFnOnce(&Memory)) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let state =
-        State { machines: vec![Machine { name: "a".into(), ..Machine::default() }], ..State::default() };
-    let memory =
-        Rc::new(Memory { state: watch::Sender::new(state), port: listener.local_addr().unwrap().port() });
+    let state = State {
+        machines: vec![Machine {
+            name: "a".into(),
+            ..Machine::default()
+        }],
+        ..State::default()
+    };
+    let memory = Rc::new(Memory {
+        state: watch::Sender::new(state),
+        port: listener.local_addr().unwrap().port(),
+    });
     let run = async {
         let store = Rc::new(work_kube::Store::new(memory.state.subscribe()));
-        spawn_local(work_kube::serve(memory.clone(), store, listener, "secret".into()));
+        spawn_local(work_kube::serve(
+            memory.clone(),
+            store,
+            listener,
+            "secret".into(),
+        ));
         test(&memory).await;
     };
     LocalSet::new().run_until(run).await;
 }
 
 pub(crate) fn key(kind: Kind, name: &str) -> Key {
-    Key { kind, name: name.into() }
+    Key {
+        kind,
+        name: name.into(),
+    }
 }
 
 impl Memory {
     /// Returns the status code and each line of the body.
     pub(crate) async fn raw(&self, line: &str, headers: &str, body: &[u8]) -> (u16, Vec<Value>) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
-        let head = format!("{line} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
-        stream.write_all(&[head.as_bytes(), body].concat()).await.unwrap();
+        let head = format!(
+            "{line} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
+        stream
+            .write_all(&[head.as_bytes(), body].concat())
+            .await
+            .unwrap();
         let mut reply = String::new();
         stream.read_to_string(&mut reply).await.unwrap();
         let (head, body) = reply.split_once("\r\n\r\n").unwrap();
-        (head[9..12].parse().unwrap(), body.lines().map(|line| line.parse().unwrap()).collect())
+        (
+            head[9..12].parse().unwrap(),
+            body.lines().map(|line| line.parse().unwrap()).collect(),
+        )
     }
 
     /// `verb` is a method, or the media type of a patch.
     pub(crate) async fn send(&self, verb: &str, path: &str, body: Value) -> (u16, Value) {
-        let (method, media_type) = if verb.contains('+') { ("PATCH", verb) } else { (verb, "json") };
+        let (method, media_type) = if verb.contains('+') {
+            ("PATCH", verb)
+        } else {
+            (verb, "json")
+        };
         let headers = format!("Host: localhost\r\nContent-Type: application/{media_type}");
-        let (code, mut lines) =
-            self.raw(&format!("{method} /secret/{path}"), &headers, body.to_string().as_bytes()).await;
-        (code, if path.contains("watch=") { lines.into() } else { lines.remove(0) })
+        let (code, mut lines) = self
+            .raw(
+                &format!("{method} /secret/{path}"),
+                &headers,
+                body.to_string().as_bytes(),
+            )
+            .await;
+        (
+            code,
+            if path.contains("watch=") {
+                lines.into()
+            } else {
+                lines.remove(0)
+            },
+        )
     }
 
     pub(crate) async fn ok(&self, verb: &str, path: &str, body: Value) -> Value {
@@ -66,7 +107,9 @@ impl Memory {
     }
 
     pub(crate) fn manifest(&self, kind: Kind, name: &str) -> Manifest {
-        self.state.borrow().objects[&key(kind, name)].manifest.clone()
+        self.state.borrow().objects[&key(kind, name)]
+            .manifest
+            .clone()
     }
 
     pub(crate) fn web(&self) -> Workload {
@@ -89,10 +132,20 @@ impl Cluster for Memory {
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error> {
         tokio::task::yield_now().await;
         self.state.send_modify(|state| {
-            let generation = state.objects.remove(key).map_or(1, |old| old.generation + 1);
-            let object =
-                |manifest| Object { manifest, generation, uid: 1, created_unix: 1, author: "a".into() };
-            state.objects.extend(manifest.map(|manifest| (key.clone(), object(manifest))));
+            let generation = state
+                .objects
+                .remove(key)
+                .map_or(1, |old| old.generation + 1);
+            let object = |manifest| Object {
+                manifest,
+                generation,
+                uid: 1,
+                created_unix: 1,
+                author: "a".into(),
+            };
+            state
+                .objects
+                .extend(manifest.map(|manifest| (key.clone(), object(manifest))));
         });
         Ok(())
     }

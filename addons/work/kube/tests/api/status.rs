@@ -16,7 +16,9 @@ fn show(cluster: &Memory, replicas: &[(u32, Phase)]) {
         is_current: true,
         ..Replica::default()
     };
-    cluster.state.send_modify(|state| state.replicas = replicas.iter().map(replica).collect());
+    cluster
+        .state
+        .send_modify(|state| state.replicas = replicas.iter().map(replica).collect());
 }
 
 #[tokio::test]
@@ -24,13 +26,23 @@ async fn a_rollout_ends_when_its_surge_is_gone() {
     with_cluster(async |cluster| {
         cluster.ok("POST", DEPLOYMENTS, deployment(json!({}))).await;
         for (replicas, expected) in [
-            (&[(0, Phase::Ready), (1, Phase::Ready)][..], json!([2, 1, "ReplicaSetUpdated"])),
-            (&[(0, Phase::Ready)], json!([1, 1, "NewReplicaSetAvailable"])),
+            (
+                &[(0, Phase::Ready), (1, Phase::Ready)][..],
+                json!([2, 1, "ReplicaSetUpdated"]),
+            ),
+            (
+                &[(0, Phase::Ready)],
+                json!([1, 1, "NewReplicaSetAvailable"]),
+            ),
         ] {
             show(cluster, replicas);
             let status = &cluster.get(WEB).await["status"];
             assert_eq!(
-                json!([status["replicas"], status["updatedReplicas"], status["conditions"][1]["reason"]]),
+                json!([
+                    status["replicas"],
+                    status["updatedReplicas"],
+                    status["conditions"][1]["reason"]
+                ]),
                 expected
             );
         }
@@ -43,8 +55,12 @@ async fn a_rollout_without_progress_exceeds_its_deadline() {
     with_cluster(async |cluster| {
         cluster.ok("POST", DEPLOYMENTS, deployment(json!({}))).await;
         show(cluster, &[(0, Phase::Failing)]);
-        cluster.ok(MERGE, WEB, json!({"spec": {"progressDeadlineSeconds": 1}})).await;
-        while cluster.get(WEB).await["status"]["conditions"][1]["reason"] != "ProgressDeadlineExceeded" {
+        cluster
+            .ok(MERGE, WEB, json!({"spec": {"progressDeadlineSeconds": 1}}))
+            .await;
+        while cluster.get(WEB).await["status"]["conditions"][1]["reason"]
+            != "ProgressDeadlineExceeded"
+        {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     })
@@ -58,9 +74,14 @@ async fn the_history_is_bounded() {
         for (padding, expected) in [(0, 11), (100_000, 3)] {
             for number in 0..12 {
                 let arguments = json!([number.to_string(), " ".repeat(padding)]);
-                cluster.ok(STRATEGIC, WEB, with_container(json!({"args": arguments}))).await;
+                cluster
+                    .ok(STRATEGIC, WEB, with_container(json!({"args": arguments})))
+                    .await;
             }
-            assert_eq!(cluster.get(SETS).await["items"].as_array().unwrap().len(), expected);
+            assert_eq!(
+                cluster.get(SETS).await["items"].as_array().unwrap().len(),
+                expected
+            );
         }
     })
     .await;
@@ -99,16 +120,34 @@ async fn undo_restores_the_files_of_work_run() {
 async fn each_run_of_a_cron_job_is_a_job_with_a_pod() {
     with_cluster(async |cluster| {
         let pod = json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "a"}]});
-        let spec = json!({"schedule": "* * * * *", "jobTemplate": {"spec": {"template": {"spec": pod}}}});
+        let spec =
+            json!({"schedule": "* * * * *", "jobTemplate": {"spec": {"template": {"spec": pod}}}});
         let path = "apis/batch/v1/namespaces/default/cronjobs";
-        cluster.ok("POST", path, json!({"metadata": {"name": "web"}, "spec": spec})).await;
-        show(cluster, &[(7, Phase::Succeeded), (8, Phase::Failed), (9, Phase::Ready)]);
+        cluster
+            .ok(
+                "POST",
+                path,
+                json!({"metadata": {"name": "web"}, "spec": spec}),
+            )
+            .await;
+        show(
+            cluster,
+            &[(7, Phase::Succeeded), (8, Phase::Failed), (9, Phase::Ready)],
+        );
         let jobs = &cluster.get("apis/batch/v1/jobs").await["items"];
         let outcomes = [0, 1, 2].map(|index| &jobs[index]["status"]["conditions"][0]["type"]);
         assert_eq!(json!(outcomes), json!(["Complete", "Failed", null]));
-        let pods = cluster.get("api/v1/pods?labelSelector=job-name=web-8").await;
-        assert_eq!(pods["items"][0]["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 1);
-        assert_eq!(cluster.get(path).await["items"][0]["status"]["active"][0]["name"], "web-9");
+        let pods = cluster
+            .get("api/v1/pods?labelSelector=job-name=web-8")
+            .await;
+        assert_eq!(
+            pods["items"][0]["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"],
+            1
+        );
+        assert_eq!(
+            cluster.get(path).await["items"][0]["status"]["active"][0]["name"],
+            "web-9"
+        );
     })
     .await;
 }

@@ -46,20 +46,38 @@ fn measure(arguments: &Options) -> Result<(), String> {
         "| replacement after the loss of a machine, {count} replicas | p50 {p50:.1} s, p99 {p99:.1} s |\n"
     );
     scale(first, 0);
-    text += &format!("| from 0 to {MANY} ready replicas | {:.1} s |\n", scale(first, MANY));
-    text += &format!("\n{} lost machines. {}\n", arguments.rounds, host::machine());
+    text += &format!(
+        "| from 0 to {MANY} ready replicas | {:.1} s |\n",
+        scale(first, MANY)
+    );
+    text += &format!(
+        "\n{} lost machines. {}\n",
+        arguments.rounds,
+        host::machine()
+    );
     println!("{text}");
-    if arguments.writes { page::write("work", &text) } else { Ok(()) }
+    if arguments.writes {
+        page::write("work", &text)
+    } else {
+        Ok(())
+    }
 }
 
 fn idle_cost(machine: &Booted) -> String {
     let sample = |unit| {
         let process = format!("cd /proc/$(systemctl show --value -p MainPID {unit})");
-        let text = machine.shell(&format!("{process} && cut -d' ' -f1 schedstat && grep VmRSS status"));
-        text.split_whitespace().flat_map(str::parse).collect::<Vec<f64>>()
+        let text = machine.shell(&format!(
+            "{process} && cut -d' ' -f1 schedstat && grep VmRSS status"
+        ));
+        text.split_whitespace()
+            .flat_map(str::parse)
+            .collect::<Vec<f64>>()
     };
-    let before = [("agent", "hopmesh-work@home"), ("runner", "hopmesh-work-runner")]
-        .map(|(name, unit)| (name, unit, sample(unit)));
+    let before = [
+        ("agent", "hopmesh-work@home"),
+        ("runner", "hopmesh-work-runner"),
+    ]
+    .map(|(name, unit)| (name, unit, sample(unit)));
     sleep(IDLE);
     let rows = before.map(|(name, unit, before)| {
         let after = sample(unit);
@@ -85,14 +103,19 @@ fn replace(observer: &Booted, victim: &mut Booted, name: &str) -> Vec<f64> {
     wait_until("the replicas are replaced", PATIENCE, || {
         for one in list(observer, "replicas") {
             if lost.contains(&one["ordinal"]) && one["node"] != name && one["phase"] == "ready" {
-                times.entry(one["ordinal"].as_u64()).or_insert(began.elapsed().as_secs_f64());
+                times
+                    .entry(one["ordinal"].as_u64())
+                    .or_insert(began.elapsed().as_secs_f64());
             }
         }
         (times.len() == lost.len()).then_some(())
     });
     victim.power_on();
-    let is_back =
-        || list(observer, "machines").iter().any(|one| one["name"] == name && one["is_alive"] == true);
+    let is_back = || {
+        list(observer, "machines")
+            .iter()
+            .any(|one| one["name"] == name && one["is_alive"] == true)
+    };
     wait_until("the machine is back", PATIENCE, || is_back().then_some(()));
     scale(observer, FEW);
     times.into_values().collect()
@@ -111,6 +134,12 @@ fn scale(machine: &Booted, count: usize) -> f64 {
 
 fn list(machine: &Booted, part: &str) -> Vec<Value> {
     sleep(POLL);
-    let all: Value = machine.shell("hopmesh work list --json").parse().expect("the output must be JSON");
-    all[part].as_array().cloned().expect("the list has this part")
+    let all: Value = machine
+        .shell("hopmesh work list --json")
+        .parse()
+        .expect("the output must be JSON");
+    all[part]
+        .as_array()
+        .cloned()
+        .expect("the list has this part")
 }

@@ -62,26 +62,51 @@ fn a_compose_file_starts_updates_and_ends_its_services() {
 
     // `migrate` and `web` do not restart, so they succeed only if their dependencies hold. `migrate` must follow its volume.
     assert!(up(a, &[STORE, OTHERS].concat()).contains("web--my-shop.home.internal:8080"));
-    await_output(a, "curl --silent --max-time 5 web--my-shop.home.internal:8080", "front\n");
+    await_output(
+        a,
+        "curl --silent --max-time 5 web--my-shop.home.internal:8080",
+        "front\n",
+    );
     await_output(a, &format!("{FROM_STORE}/copy"), "seeded\n");
-    await_output(a, "hopmesh work logs web--my-shop | grep -o 'hello there'", "hello there\n");
-    assert_eq!(a.shell("hopmesh work exec my-store--my-shop -- stat -c '%u %a' /data").trim(), "77 700");
+    await_output(
+        a,
+        "hopmesh work logs web--my-shop | grep -o 'hello there'",
+        "hello there\n",
+    );
+    assert_eq!(
+        a.shell("hopmesh work exec my-store--my-shop -- stat -c '%u %a' /data")
+            .trim(),
+        "77 700"
+    );
 
     a.shell("echo changed >/root/My_Shop/site/index.html");
     up(a, &[STORE, OTHERS].concat());
-    await_output(a, "curl --silent --max-time 5 web--my-shop.home.internal:8080", "changed\n");
-    await_output(a, &format!("{FROM_STORE}/log"), "hello there\nhello there\n");
+    await_output(
+        a,
+        "curl --silent --max-time 5 web--my-shop.home.internal:8080",
+        "changed\n",
+    );
+    await_output(
+        a,
+        &format!("{FROM_STORE}/log"),
+        "hello there\nhello there\n",
+    );
     assert!(up(a, STORE).contains("web--my-shop is not in the file, and remains"));
 
     down(&booted, "/root/My_Shop/compose.yaml");
     up(a, STORE);
     await_output(a, &format!("{FROM_STORE}/copy"), "seeded\n");
     down(&booted, "--project-name My_Shop --volumes");
-    await_output(b, "find /var/lib/private/hopmesh-work-runner -name copy", "");
+    await_output(
+        b,
+        "find /var/lib/private/hopmesh-work-runner -name copy",
+        "",
+    );
 }
 
 fn up(machine: &Booted, file: &str) -> String {
-    std::fs::write(machine.path("/root/My_Shop/compose.yaml"), file).expect("the machine's files are ours");
+    std::fs::write(machine.path("/root/My_Shop/compose.yaml"), file)
+        .expect("the machine's files are ours");
     machine.shell("cd /root/My_Shop && hopmesh work up")
 }
 

@@ -43,22 +43,47 @@ fn exclusive_work_never_runs_twice_and_its_etcd_is_repaired_and_removed() {
     let nets = NAMES.map(|name| lab.machine(name));
     let all = &Work::boot(nets.each_ref(), &["hopmesh", "hopmesh-work"]);
     Work::join(all, None);
-    Work::each(&all[..3], |machine| Work::offer(machine, "--memory 2G --cpus 2"));
+    Work::each(&all[..3], |machine| {
+        Work::offer(machine, "--memory 2G --cpus 2")
+    });
     let dan = &all[3];
-    submit(all, &["solo", "--exclusive", "--grace", "0", "--", "/usr/bin/python3", "-uc", TICKER]);
+    submit(
+        all,
+        &[
+            "solo",
+            "--exclusive",
+            "--grace",
+            "0",
+            "--",
+            "/usr/bin/python3",
+            "-uc",
+            TICKER,
+        ],
+    );
     let await_holder = |what, not| {
-        expect(all, what, || ready(dan, "solo").into_iter().find(|machine| Some(*machine) != not))
+        expect(all, what, || {
+            ready(dan, "solo")
+                .into_iter()
+                .find(|machine| Some(*machine) != not)
+        })
     };
     let first = await_holder("solo runs", None);
     let endpoints = all[first].shell("journalctl -o cat | grep -m1 ^http:");
-    let etcdctl = |line: &str| attempt(dan, &format!("etcdctl --endpoints {} {line}", endpoints.trim()));
+    let etcdctl = |line: &str| {
+        attempt(
+            dan,
+            &format!("etcdctl --endpoints {} {line}", endpoints.trim()),
+        )
+    };
     let await_members = |what, without| {
         let expected = BTreeSet::from_iter((0..4).filter(|machine| *machine != without));
         expect(all, what, || {
             (BTreeSet::from_iter(ready(dan, "solo-etcd")) == expected).then_some(())?;
             let list = etcdctl("endpoint health").and_then(|_| etcdctl("member list"))?;
             (list.lines().count() == 3
-                && expected.iter().all(|machine| list.contains(&format!(".{}.", NAMES[*machine]))))
+                && expected
+                    .iter()
+                    .all(|machine| list.contains(&format!(".{}.", NAMES[*machine]))))
             .then_some(())
         });
     };
@@ -76,49 +101,77 @@ fn exclusive_work_never_runs_twice_and_its_etcd_is_repaired_and_removed() {
     await_members("dan replaces the isolated member", second);
     nets[second].plug();
     expect(all, "the replaced member ends", || {
-        attempt(&all[second], "test ! -e /run/hopmesh-work-runner/home/solo-etcd-?")
+        attempt(
+            &all[second],
+            "test ! -e /run/hopmesh-work-runner/home/solo-etcd-?",
+        )
     });
 
     dan.shell(&format!("hopmesh work drain {}", NAMES[first]));
-    await_members("the replaced founder joins in place of a drained member", first);
-    assert_eq!(expect(all, "etcd answers", || etcdctl("get founded")), "founded\nonce\n");
+    await_members(
+        "the replaced founder joins in place of a drained member",
+        first,
+    );
+    assert_eq!(
+        expect(all, "etcd answers", || etcdctl("get founded")),
+        "founded\nonce\n"
+    );
 
     dan.shell("hopmesh work stop solo");
-    expect(all, "the etcd and its data are gone", || all.iter().all(is_empty).then_some(()));
-    let ticks: String = all.iter().map(|machine| machine.shell("journalctl -q -o cat")).collect();
+    expect(all, "the etcd and its data are gone", || {
+        all.iter().all(is_empty).then_some(())
+    });
+    let ticks: String = all
+        .iter()
+        .map(|machine| machine.shell("journalctl -q -o cat"))
+        .collect();
     let runs = Vec::from_iter(BTreeMap::from_iter(
-        ticks.lines().filter_map(|line| line.strip_prefix("tick ")?.split_once(' ')),
+        ticks
+            .lines()
+            .filter_map(|line| line.strip_prefix("tick ")?.split_once(' ')),
     ));
-    assert!(runs.len() >= 3 && runs.windows(2).all(|pair| pair[0].1 < pair[1].0), "{runs:?}");
+    assert!(
+        runs.len() >= 3 && runs.windows(2).all(|pair| pair[0].1 < pair[1].0),
+        "{runs:?}"
+    );
 }
 
 /// Waits until Patroni can fail over.
 fn await_standbys(all: &[Booted]) {
-    expect(all, "two standbys follow, one of them synchronously", || {
-        let states = query(
-            &all[0],
-            "select sync_state from pg_stat_replication where state = 'streaming' order by 1",
-        )?;
-        let cluster = attempt(&all[0], "curl -fsm 5 http://db.home.internal:8008/cluster")?;
-        (states == "async\nsync\n"
-            && cluster.contains("sync_standby")
-            && ready(&all[0], "db-etcd").len() == 3)
-            .then_some(())
-    });
+    expect(
+        all,
+        "two standbys follow, one of them synchronously",
+        || {
+            let states = query(
+                &all[0],
+                "select sync_state from pg_stat_replication where state = 'streaming' order by 1",
+            )?;
+            let cluster = attempt(&all[0], "curl -fsm 5 http://db.home.internal:8008/cluster")?;
+            (states == "async\nsync\n"
+                && cluster.contains("sync_standby")
+                && ready(&all[0], "db-etcd").len() == 3)
+                .then_some(())
+        },
+    );
 }
 
 fn query(machine: &Booted, sql: &str) -> Option<String> {
     let leader = format!(
         "host={HOSTS} user=postgres password=change-me target_session_attrs=read-write connect_timeout=2"
     );
-    attempt(machine, &format!("timeout 20 /usr/lib/postgresql/15/bin/psql '{leader}' -Atc \"{sql}\""))
+    attempt(
+        machine,
+        &format!("timeout 20 /usr/lib/postgresql/15/bin/psql '{leader}' -Atc \"{sql}\""),
+    )
 }
 
 /// The numbers that a machine has written, each with the ordinal of the replica.
 fn acknowledged(machine: &Booted) -> Vec<(String, usize)> {
     let log = std::fs::read_to_string(machine.path("root/acknowledged")).unwrap_or_default();
     let writes = log.lines().filter_map(|line| line.split_once(' '));
-    writes.filter_map(|(number, host)| Some((number.to_owned(), host.get(..1)?.parse().ok()?))).collect()
+    writes
+        .filter_map(|(number, host)| Some((number.to_owned(), host.get(..1)?.parse().ok()?)))
+        .collect()
 }
 
 /// An etcd is refused until the submitter has received three offers.
@@ -131,14 +184,17 @@ fn submit(all: &[Booted], words: &[&str]) {
 
 /// The machines with a healthy replica, by ordinal.
 fn ready(witness: &Booted, workload: &str) -> Vec<usize> {
-    let list: Value =
-        attempt(witness, "hopmesh work list --json").and_then(|text| text.parse().ok()).unwrap_or_default();
+    let list: Value = attempt(witness, "hopmesh work list --json")
+        .and_then(|text| text.parse().ok())
+        .unwrap_or_default();
     let replicas = list["replicas"]
         .as_array()
         .into_iter()
         .flatten()
         .filter(|one| one["workload"] == workload && one["phase"] == "ready");
-    replicas.filter_map(|one| NAMES.iter().position(|name| one["node"] == *name)).collect()
+    replicas
+        .filter_map(|one| NAMES.iter().position(|name| one["node"] == *name))
+        .collect()
 }
 
 /// Whether a machine has neither the process nor the data of a member.
@@ -147,7 +203,9 @@ fn is_empty(machine: &Booted) -> bool {
 }
 
 fn attempt(machine: &Booted, line: &str) -> Option<String> {
-    Some(machine.run(&["sh", "-c", line])).filter(|done| done.code == Some(0)).map(|done| done.stdout)
+    Some(machine.run(&["sh", "-c", line]))
+        .filter(|done| done.code == Some(0))
+        .map(|done| done.stdout)
 }
 
 /// Waits for a result, and prints the time that it took.
@@ -160,9 +218,14 @@ fn expect<T>(all: &[Booted], what: &str, mut look: impl FnMut() -> Option<T>) ->
         }
         std::thread::sleep(POLL);
     }
-    let lists = all
-        .iter()
-        .filter_map(|machine| Some(machine.spawn(&["hopmesh", "work", "list"])?.done(PATIENCE).stdout));
+    let lists = all.iter().filter_map(|machine| {
+        Some(
+            machine
+                .spawn(&["hopmesh", "work", "list"])?
+                .done(PATIENCE)
+                .stdout,
+        )
+    });
     panic!("timeout: {what}\n{}", lists.collect::<String>());
 }
 
@@ -174,15 +237,40 @@ mod long {
         let lab = Lab::new();
         let nets = [0, 1, 2].map(|index| lab.machine(NAMES[index]));
         let mut all = Work::start(nets.each_ref());
-        all[0].put(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../postgres.toml"), "postgres.toml");
-        submit(&all, &["db", "--exclusive", "--volume", "/srv/db", "--memory", "1G", "./postgres.toml"]);
+        all[0].put(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join("../postgres.toml"),
+            "postgres.toml",
+        );
+        submit(
+            &all,
+            &[
+                "db",
+                "--exclusive",
+                "--volume",
+                "/srv/db",
+                "--memory",
+                "1G",
+                "./postgres.toml",
+            ],
+        );
         let hosts = expect(&all, "three replicas run", || {
             Some(ready(&all[0], "db")).filter(|hosts| hosts.len() == 3)
         });
         assert_eq!(BTreeSet::from_iter(&hosts).len(), 3);
         // Every machine writes, so an isolated leader has a client too.
         let write = |machine: &Booted| {
-            drop(machine.run(&["systemd-run", "--unit=writer", "python3", "-uc", WRITER, HOSTS]).ok())
+            drop(
+                machine
+                    .run(&[
+                        "systemd-run",
+                        "--unit=writer",
+                        "python3",
+                        "-uc",
+                        WRITER,
+                        HOSTS,
+                    ])
+                    .ok(),
+            )
         };
         all.iter().for_each(write);
         let await_leader = |all: &[Booted], what, not: Option<usize>| {
@@ -198,26 +286,44 @@ mod long {
         await_standbys(&all);
         let first = await_leader(&all, "writes succeed", None);
         all[first].power_off();
-        await_leader(&all, "writes succeed without the killed leader", Some(first));
+        await_leader(
+            &all,
+            "writes succeed without the killed leader",
+            Some(first),
+        );
         all[first].power_on();
         write(&all[first]);
 
         await_standbys(&all);
         let second = expect(&all, "all machines write to one leader", || {
-            let leaders =
-                all.each_ref().map(|machine| acknowledged(machine).last().map(|write| hosts[write.1]));
+            let leaders = all
+                .each_ref()
+                .map(|machine| acknowledged(machine).last().map(|write| hosts[write.1]));
             leaders[0].filter(|_| leaders == [leaders[0]; 3])
         });
         nets[second].unplug();
-        await_leader(&all, "writes succeed without the isolated leader", Some(second));
+        await_leader(
+            &all,
+            "writes succeed without the isolated leader",
+            Some(second),
+        );
         nets[second].plug();
 
         await_standbys(&all);
         let writes = Vec::from_iter(all.iter().flat_map(acknowledged));
-        let rows = expect(&all, "the leader answers", || query(&all[0], "select n from numbers"));
+        let rows = expect(&all, "the leader answers", || {
+            query(&all[0], "select n from numbers")
+        });
         let rows = BTreeSet::from_iter(rows.lines());
-        let lost = Vec::from_iter(writes.iter().filter(|write| !rows.contains(write.0.as_str())));
-        assert!(lost.is_empty(), "no acknowledged write may be lost: {lost:?}");
+        let lost = Vec::from_iter(
+            writes
+                .iter()
+                .filter(|write| !rows.contains(write.0.as_str())),
+        );
+        assert!(
+            lost.is_empty(),
+            "no acknowledged write may be lost: {lost:?}"
+        );
         println!("{} acknowledged writes", writes.len());
         // A shutdown would wait for PostgreSQL.
         all.iter().for_each(Booted::power_off);

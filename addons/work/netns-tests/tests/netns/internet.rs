@@ -43,7 +43,8 @@ for address in sys.argv[1:]:
     u = socket.socket(s.family, socket.SOCK_DGRAM); u.settimeout(60); u.sendto(data[:3000], (address, 7))
     assert u.recv(9999) == data[:3000]";
 /// Sends its other arguments as datagrams to an address. All runs are one flow.
-const FLOW: &str = "import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 5000))
+const FLOW: &str =
+    "import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 5000))
 s.sendto(sys.argv[2].encode(), (sys.argv[1], 7))";
 
 /// Public addresses of the host's second interface. The second prefix of IPv6 has no route, and the last address is alone.
@@ -108,8 +109,13 @@ fn replicas_reach_the_internet_and_nothing_near_their_machine() {
     booted[0].shell(&format!("resolvectl dns eth0 {}", addresses[0]));
     Work::join(&booted, Some(&admin));
     let near = [&a, &neighbour].map(|machine| serve(machine, SERVER));
-    let world =
-        World { host: &booted[0], network: &a, near, site: addresses, site_server: serve(&site, SERVER) };
+    let world = World {
+        host: &booted[0],
+        network: &a,
+        near,
+        site: addresses,
+        site_server: serve(&site, SERVER),
+    };
 
     Work::offer(world.host, "--memory 1G --cpus 2");
     world.host.shell("hopmesh work run box -- /bin/sleep 1d");
@@ -123,7 +129,9 @@ fn replicas_reach_the_internet_and_nothing_near_their_machine() {
     world.nothing_near_is_reached("flushed");
     world.a_flow_ends_when_the_host_takes_its_address();
     assert_eq!(
-        admin.json(&["exit", "list"])["exits"].as_array().map_or(0, Vec::len),
+        admin.json(&["exit", "list"])["exits"]
+            .as_array()
+            .map_or(0, Vec::len),
         0,
         "the host must not be an exit"
     );
@@ -134,9 +142,16 @@ fn replicas_reach_the_internet_and_nothing_near_their_machine() {
 }
 
 fn connect_neighbour(host: &Machine, neighbour: &Machine) {
-    host.ip(&format!("link add lan type veth peer name lan netns {}", neighbour.namespace()));
-    let address =
-        |ip: &&str| format!("address add {ip} dev lan {}\n", if ip.contains(':') { "nodad" } else { "" });
+    host.ip(&format!(
+        "link add lan type veth peer name lan netns {}",
+        neighbour.namespace()
+    ));
+    let address = |ip: &&str| {
+        format!(
+            "address add {ip} dev lan {}\n",
+            if ip.contains(':') { "nodad" } else { "" }
+        )
+    };
     let addresses: String = NEAR.iter().chain([&MOVING]).map(address).collect();
     neighbour.ip(&format!(
         "link set lan up\n{addresses}route add 44.1.0.0/24 dev lan\nroute add 2a01::/16 dev lan"
@@ -163,8 +178,20 @@ impl World<'_> {
     fn in_replica(&self, script: &str, arguments: &[&str]) -> String {
         self.host
             .run(
-                &[&["hopmesh", "work", "exec", "box", "--", "/usr/bin/python3", "-c", script], arguments]
-                    .concat(),
+                &[
+                    &[
+                        "hopmesh",
+                        "work",
+                        "exec",
+                        "box",
+                        "--",
+                        "/usr/bin/python3",
+                        "-c",
+                        script,
+                    ],
+                    arguments,
+                ]
+                .concat(),
             )
             .ok()
     }
@@ -178,12 +205,28 @@ impl World<'_> {
     }
 
     fn resolves(&self, name: &str) -> bool {
-        self.host.run(&["hopmesh", "work", "exec", "box", "--", "/usr/bin/getent", "ahostsv4", name]).code
+        self.host
+            .run(&[
+                "hopmesh",
+                "work",
+                "exec",
+                "box",
+                "--",
+                "/usr/bin/getent",
+                "ahostsv4",
+                name,
+            ])
+            .code
             == Some(0)
     }
 
     fn await_internet(&self) {
-        let runs = || self.host.run(&["hopmesh", "work", "exec", "box", "--", "/bin/true"]).code == Some(0);
+        let runs = || {
+            self.host
+                .run(&["hopmesh", "work", "exec", "box", "--", "/bin/true"])
+                .code
+                == Some(0)
+        };
         wait_until("the replica reaches the site", PATIENCE, || {
             (runs() && self.reached("open", &self.site()) == 2).then_some(())
         });
@@ -191,11 +234,19 @@ impl World<'_> {
 
     /// The host reaches the same addresses afterwards, which shows that only the replica is refused.
     fn nothing_near_is_reached(&self, round: &str) {
-        let underlay: Vec<_> = self.network.underlay().iter().map(ToString::to_string).collect();
+        let underlay: Vec<_> = self
+            .network
+            .underlay()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         let own: Vec<_> = underlay.iter().map(String::as_str).chain(HOST).collect();
         let all = [&own[..], &NEAR].concat();
         assert_eq!(self.reached("replica", &all), 0);
-        let _ = self.network.run(&[&["python3", "-c", KNOCK, round, "60"], &all[..]].concat()).ok();
+        let _ = self
+            .network
+            .run(&[&["python3", "-c", KNOCK, round, "60"], &all[..]].concat())
+            .ok();
         for (server, addresses) in self.near.iter().zip([&own[..], &NEAR]) {
             for address in addresses {
                 await_line(server, &format!("tcp {round}@{address}\n"));
@@ -219,7 +270,13 @@ impl World<'_> {
         ]);
         await_line(&server, "ready");
         let public = home.wan4().to_string();
-        assert_eq!(self.network.run(&["python3", "-c", KNOCK, "host", "60", &public]).ok().trim(), "1");
+        assert_eq!(
+            self.network
+                .run(&["python3", "-c", KNOCK, "host", "60", &public])
+                .ok()
+                .trim(),
+            "1"
+        );
         wait_until("the node knows its public address", PATIENCE, || {
             (self.reached("early", &[&public]) == 0).then_some(())
         });
@@ -232,7 +289,10 @@ impl World<'_> {
         self.network.ip(&format!("address add {MOVING}/32 dev lo"));
         self.in_replica(FLOW, &[MOVING, "replica"]);
         assert_eq!(self.reached("replica", &[MOVING]), 0);
-        let _ = self.network.run(&["python3", "-c", FLOW, MOVING, "late"]).ok();
+        let _ = self
+            .network
+            .run(&["python3", "-c", FLOW, MOVING, "late"])
+            .ok();
         await_line(own, "udp late");
         assert!(!own.stdout().contains("replica"), "{}", own.stdout());
     }
@@ -250,14 +310,23 @@ impl World<'_> {
             (self.reached("open", &self.site()) == 0).then_some(())
         });
         assert!(!self.resolves("closed.example.org") && self.resolves("admin.home.internal"));
-        assert!(!resolver.stdout().contains("closed"), "{}", resolver.stdout());
+        assert!(
+            !resolver.stdout().contains("closed"),
+            "{}",
+            resolver.stdout()
+        );
         self.nothing_leaves("closed");
 
         self.host.shell(
             r#"set -e; hopmesh exit withdraw; hopmesh work offer --memory 1G --cpus 2; systemctl stop hopmesh-work@home
             sed -i 's/,"internet":"direct"//' /var/lib/hopmesh-work/home/settings.json; systemctl start hopmesh-work@home"#,
         );
-        let runs = || self.host.run(&["hopmesh", "work", "exec", "box", "--", "/bin/true"]).code == Some(0);
+        let runs = || {
+            self.host
+                .run(&["hopmesh", "work", "exec", "box", "--", "/bin/true"])
+                .code
+                == Some(0)
+        };
         wait_until("an older offer is closed", PATIENCE, || {
             (runs() && self.reached("open", &self.site()) == 0).then_some(())
         });
@@ -273,8 +342,15 @@ impl World<'_> {
         });
         self.await_internet();
         exit.json(&["exit", "withdraw"]);
-        let is_withdrawn = || self.host.run(&["hopmesh", "status"]).stdout.contains("no longer an exit");
-        wait_until("the host has lost its exit", PATIENCE, || is_withdrawn().then_some(()));
+        let is_withdrawn = || {
+            self.host
+                .run(&["hopmesh", "status"])
+                .stdout
+                .contains("no longer an exit")
+        };
+        wait_until("the host has lost its exit", PATIENCE, || {
+            is_withdrawn().then_some(())
+        });
         self.host.shell("nft flush ruleset");
         assert_eq!(self.reached("leak", &self.site()), 0);
         self.host.shell("hopmesh exit use none");
@@ -289,8 +365,15 @@ impl World<'_> {
     /// Checks that the site has not received `tag` before a later datagram of the host.
     fn await_marker(&self, tag: &str) {
         let marker = format!("after-{tag}");
-        let _ = self.network.run(&["python3", "-c", FLOW, &self.site[0], &marker]).ok();
+        let _ = self
+            .network
+            .run(&["python3", "-c", FLOW, &self.site[0], &marker])
+            .ok();
         await_line(&self.site_server, &marker);
-        assert!(!self.site_server.stdout().contains(&format!("{tag}@")), "{}", self.site_server.stdout());
+        assert!(
+            !self.site_server.stdout().contains(&format!("{tag}@")),
+            "{}",
+            self.site_server.stdout()
+        );
     }
 }

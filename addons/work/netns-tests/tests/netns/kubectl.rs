@@ -12,7 +12,10 @@ use netns_tests::{Booted, Done, Lab, Machine, Python};
 use work_netns_tests::Work;
 
 /// Kubernetes' client for Python.
-const CLIENT: Python = Python { name: "python-kubernetes", packages: "kubernetes==37.0.3" };
+const CLIENT: Python = Python {
+    name: "python-kubernetes",
+    packages: "kubernetes==37.0.3",
+};
 /// Precedes each command. `await PATTERN COMMAND` repeats a command until its output matches.
 const PRELUDE: &str = r#"exec 2>&1; cd; await() {
     p=$1; shift; until last=$("$@" 2>&1); grep -q "$p" <<< "$last"; do
@@ -29,22 +32,32 @@ fn kubectl_prints_the_recorded_output() {
     let booted = Work::start(machines.each_ref());
     Work::each(&booted, install);
     let [a, b] = &booted;
-    replay("transcript.txt", &[("a", &|words| a.run(words)), ("b", &|words| b.run(words))]);
+    replay(
+        "transcript.txt",
+        &[("a", &|words| a.run(words)), ("b", &|words| b.run(words))],
+    );
 }
 
 #[test]
 fn helm_k9s_and_the_python_client_print_the_recorded_output() {
     let lab = Lab::new();
     let machine = lab.machine("a");
-    let booted = [Work::boot_with_controllers(&machine, &["hopmesh", "hopmesh-work"])];
+    let booted = [Work::boot_with_controllers(
+        &machine,
+        &["hopmesh", "hopmesh-work"],
+    )];
     Work::join(&booted, None);
     let [a] = &booted;
     Work::offer(a, "--memory 4G --cpus 4");
     a.shell(include_str!("kubectl/images.sh"));
     let environment = prepare_desk(&machine, a);
     let at_desk = |words: &[&str]| {
-        let prefix = ["env"].into_iter().chain(environment.iter().map(String::as_str));
-        machine.start(&prefix.chain(words.iter().copied()).collect::<Vec<_>>()).done(PATIENCE)
+        let prefix = ["env"]
+            .into_iter()
+            .chain(environment.iter().map(String::as_str));
+        machine
+            .start(&prefix.chain(words.iter().copied()).collect::<Vec<_>>())
+            .done(PATIENCE)
     };
     replay("clients.txt", &[("desk", &at_desk)]);
 }
@@ -64,10 +77,21 @@ fn folder() -> PathBuf {
 
 pub(super) fn install(machine: &Booted) {
     let search = std::env::var_os("PATH").unwrap();
-    let kubectl =
-        std::env::split_paths(&search).map(|folder| folder.join("kubectl")).find(|file| file.exists());
-    machine.put(&kubectl.expect("this test needs kubectl 1.32: see CONTRIBUTING.md"), "/usr/bin/kubectl");
-    for file in ["web.yaml", "db.yaml", "solo.yaml", "jobs.yaml", "wrong.yaml", "accounts.yaml"] {
+    let kubectl = std::env::split_paths(&search)
+        .map(|folder| folder.join("kubectl"))
+        .find(|file| file.exists());
+    machine.put(
+        &kubectl.expect("this test needs kubectl 1.32: see CONTRIBUTING.md"),
+        "/usr/bin/kubectl",
+    );
+    for file in [
+        "web.yaml",
+        "db.yaml",
+        "solo.yaml",
+        "jobs.yaml",
+        "wrong.yaml",
+        "accounts.yaml",
+    ] {
         machine.put(&folder().join(file), &format!("/root/{file}"));
     }
     machine.shell("mkdir ~/.kube && hopmesh work kubeconfig > ~/.kube/config");
@@ -77,7 +101,11 @@ pub(super) fn install(machine: &Booted) {
 fn prepare_desk(machine: &Machine, booted: &Booted) -> Vec<String> {
     let home = machine.folder().join("desk");
     fs::create_dir_all(&home).unwrap();
-    fs::write(home.join("kubeconfig"), booted.shell("hopmesh work kubeconfig")).unwrap();
+    fs::write(
+        home.join("kubeconfig"),
+        booted.shell("hopmesh work kubeconfig"),
+    )
+    .unwrap();
     let paths = [
         ("HOME", home.clone()),
         ("KUBECONFIG", home.join("kubeconfig")),
@@ -85,7 +113,10 @@ fn prepare_desk(machine: &Machine, booted: &Booted) -> Vec<String> {
         ("FILES", folder()),
         ("PYTHON", CLIENT.interpreter().unwrap()),
     ];
-    paths.iter().map(|(name, path)| format!("{name}={}", path.display())).collect()
+    paths
+        .iter()
+        .map(|(name, path)| format!("{name}={}", path.display()))
+        .collect()
 }
 
 /// The name in a prompt, and the function that runs a program there.
@@ -94,7 +125,10 @@ type Shell<'a> = (&'a str, &'a dyn Fn(&[&str]) -> Done);
 fn replay(file: &str, shells: &[Shell<'_>]) {
     let parse_command = |line: &str| {
         let (name, command) = line.split_once("$ ")?;
-        Some((shells.iter().find(|shell| shell.0 == name)?.1, format!("{PRELUDE}; {command}")))
+        Some((
+            shells.iter().find(|shell| shell.0 == name)?.1,
+            format!("{PRELUDE}; {command}"),
+        ))
     };
     let path = folder().join(file);
     let is_update = std::env::var_os("UPDATE").is_some();
@@ -103,14 +137,19 @@ fn replay(file: &str, shells: &[Shell<'_>]) {
     let mut lines = recorded.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
         transcript += line;
-        let Some((run, script)) = parse_command(line) else { continue };
+        let Some((run, script)) = parse_command(line) else {
+            continue;
+        };
         let is_output = |line: &&str| !line.starts_with('#') && parse_command(line).is_none();
         let expected: String = std::iter::from_fn(|| lines.next_if(is_output)).collect();
         let output = describe(&run(&["bash", "-o", "pipefail", "-c", &script]));
         print!("{line}{output}");
         // The width of a column depends on the values that are masked.
         let is_same = output.split_whitespace().eq(expected.split_whitespace());
-        assert!(is_same || is_update, "{line}printed:\n{output}instead of:\n{expected}");
+        assert!(
+            is_same || is_update,
+            "{line}printed:\n{output}instead of:\n{expected}"
+        );
         transcript += if is_same { &expected } else { &output };
     }
     if is_update {
@@ -119,9 +158,16 @@ fn replay(file: &str, shells: &[Shell<'_>]) {
 }
 
 fn describe(done: &Done) -> String {
-    let lines = done.stdout.lines().map(|line| line.split(' ').map(mask).collect::<Vec<_>>().join(" "));
+    let lines = done
+        .stdout
+        .lines()
+        .map(|line| line.split(' ').map(mask).collect::<Vec<_>>().join(" "));
     let failure = (done.code != Some(0)).then(|| format!("[exit {}]", done.code.unwrap()));
-    lines.chain(failure).map(|line| format!("{}\n", line.trim_end())).collect::<String>() + "\n"
+    lines
+        .chain(failure)
+        .map(|line| format!("{}\n", line.trim_end()))
+        .collect::<String>()
+        + "\n"
 }
 
 /// Replaces a word that differs between runs.
@@ -135,8 +181,18 @@ fn mask(word: &str) -> String {
         return format!("{name}-{:10}", "<hash>");
     }
     let name = match bare.len() {
-        _ if bare.parse::<IpAddr>().is_ok_and(|address| !address.is_unspecified()) => "<ip>",
-        _ if bare.split(',').all(|part| part.parse::<SocketAddr>().is_ok()) => "<endpoints>",
+        _ if bare
+            .parse::<IpAddr>()
+            .is_ok_and(|address| !address.is_unspecified()) =>
+        {
+            "<ip>"
+        }
+        _ if bare
+            .split(',')
+            .all(|part| part.parse::<SocketAddr>().is_ok()) =>
+        {
+            "<endpoints>"
+        }
         _ if bare.strip_suffix(['s', 'm']).is_some_and(is_number) => "<t>",
         16 if is_number(bare) => "<version>",
         20 if bare.starts_with("20") && bare.ends_with('Z') => "<time>",

@@ -21,7 +21,10 @@ fn objects_and_deletions_outlive_their_authors_and_all_restarts() {
     let agents = [&a, &b].map(agent);
     await_names(&b, "machines", &["a", "b"]);
     for name in ["deleted", "kept"] {
-        assert_eq!(b.json(&["work", "run", name, "--", "/bin/true"])["copies"], json!(["a"]));
+        assert_eq!(
+            b.json(&["work", "run", name, "--", "/bin/true"])["copies"],
+            json!(["a"])
+        );
     }
     drop(agents);
     for machine in [&a, &b, &c] {
@@ -48,30 +51,46 @@ fn objects_and_deletions_outlive_their_authors_and_all_restarts() {
 fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:web"), ("b", "host:web")]);
+    set_policy(
+        &a,
+        &[("a", "deploy:*"), ("b", "deploy:web"), ("b", "host:web")],
+    );
     let [honest, mut hostile] = [&a, &b].map(agent);
     await_names(&a, "machines", &["a", "b"]);
     for (name, value) in [("mine", "bWluZQ=="), ("other", "b3RoZXI=")] {
-        let secret =
-            json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": {"K": value}});
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": {"K": value}});
         create(&a, "api/v1/namespaces/default/secrets", &secret);
     }
-    let main = json!({"name": "web", "image": "/bin/true", "envFrom": [{"secretRef": {"name": "mine"}}]});
+    let main =
+        json!({"name": "web", "image": "/bin/true", "envFrom": [{"secretRef": {"name": "mine"}}]});
     let labels = json!({"app": "web"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [main]}});
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
-    let web =
-        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec});
+    let web = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec});
     create(&a, "apis/apps/v1/namespaces/default/deployments", &web);
-    wait_until("b has its secret", PATIENCE, || manifest_with(&b, "bWluZQ=="));
+    wait_until("b has its secret", PATIENCE, || {
+        manifest_with(&b, "bWluZQ==")
+    });
 
     hostile.kill();
-    forge_workload(&b, &manifest_with(&b, "envFrom").unwrap().replace("mine", "other"));
+    forge_workload(
+        &b,
+        &manifest_with(&b, "envFrom")
+            .unwrap()
+            .replace("mine", "other"),
+    );
     hostile.restart();
-    for (agent, refusal) in
-        [(&honest, "its author lacks deploy:other"), (&hostile, "does not let this machine read other")]
-    {
-        assert!(agent.process.wait_stderr(PATIENCE, |log| log.find(refusal)).is_some(), "{refusal}");
+    for (agent, refusal) in [
+        (&honest, "its author lacks deploy:other"),
+        (&hostile, "does not let this machine read other"),
+    ] {
+        assert!(
+            agent
+                .process
+                .wait_stderr(PATIENCE, |log| log.find(refusal))
+                .is_some(),
+            "{refusal}"
+        );
     }
     assert_eq!(manifest_with(&b, "b3RoZXI="), None);
 }
@@ -84,19 +103,36 @@ fn a_grant_for_one_workload_gives_no_role_and_no_other_account() {
     let _agent = agent(&a);
     await_names(&a, "machines", &["a"]);
     let named = json!({"name": "web"});
-    for kind in
-        ["namespaces/default/roles", "namespaces/default/rolebindings", "clusterroles", "clusterrolebindings"]
-    {
-        let reply =
-            post(&a, &format!("apis/rbac.authorization.k8s.io/v1/{kind}"), &json!({"metadata": named}));
-        assert!(reply.stdout.contains("does not grant deploy:*"), "{kind}: {}", reply.stdout);
+    for kind in [
+        "namespaces/default/roles",
+        "namespaces/default/rolebindings",
+        "clusterroles",
+        "clusterrolebindings",
+    ] {
+        let reply = post(
+            &a,
+            &format!("apis/rbac.authorization.k8s.io/v1/{kind}"),
+            &json!({"metadata": named}),
+        );
+        assert!(
+            reply.stdout.contains("does not grant deploy:*"),
+            "{kind}: {}",
+            reply.stdout
+        );
     }
     let run_as = |account| {
-        let spec =
-            json!({"serviceAccountName": account, "containers": [{"name": "web", "image": "/bin/true"}]});
-        post(&a, "api/v1/namespaces/default/pods", &json!({"metadata": named, "spec": spec}))
+        let spec = json!({"serviceAccountName": account, "containers": [{"name": "web", "image": "/bin/true"}]});
+        post(
+            &a,
+            "api/v1/namespaces/default/pods",
+            &json!({"metadata": named, "spec": spec}),
+        )
     };
-    assert!(run_as("monitor").stdout.contains("does not grant deploy:monitor"));
+    assert!(
+        run_as("monitor")
+            .stdout
+            .contains("does not grant deploy:monitor")
+    );
     let _ = run_as("default").ok();
 }
 
@@ -104,18 +140,44 @@ fn a_grant_for_one_workload_gives_no_role_and_no_other_account() {
 fn without_a_policy_a_member_neither_deploys_nor_reads_secrets_nor_takes_clients() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    let _ =
-        b.hopmesh(&["publish", "web", "--port", "8080", "--health", "none", "--allow-publisher", "any"]).ok();
+    let _ = b
+        .hopmesh(&[
+            "publish",
+            "web",
+            "--port",
+            "8080",
+            "--health",
+            "none",
+            "--allow-publisher",
+            "any",
+        ])
+        .ok();
     await_output(&a, "services", "web");
     let _agents = [&a, &b].map(agent);
     await_names(&a, "machines", &["a", "b"]);
-    let reply = a.json(&["work", "run", "web", "--env", "KEY=hunter2", "--", "/bin/true"]);
+    let reply = a.json(&[
+        "work",
+        "run",
+        "web",
+        "--env",
+        "KEY=hunter2",
+        "--",
+        "/bin/true",
+    ]);
     assert_eq!(reply["copies"], json!([]));
     wait_until("b's instance no longer counts", PATIENCE, || {
         (!a.hopmesh(&["services"]).ok().contains("8080")).then_some(())
     });
-    await_output(&b, "publish web --port 8081", "a workload that this machine may not host");
-    await_output(&b, "work run mine -- /bin/true", "does not grant deploy:mine");
+    await_output(
+        &b,
+        "publish web --port 8081",
+        "a workload that this machine may not host",
+    );
+    await_output(
+        &b,
+        "work run mine -- /bin/true",
+        "does not grant deploy:mine",
+    );
     await_output(&b, "can b host:web", "only admins");
     await_output(&a, "work run b -- /bin/true", "name of a machine");
     assert_eq!(manifest_with(&b, "hunter2"), None);
@@ -125,23 +187,48 @@ fn without_a_policy_a_member_neither_deploys_nor_reads_secrets_nor_takes_clients
 fn a_job_reads_only_the_topics_of_its_author() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    set_policy(&a, &[("a", "host:*"), ("a", "topic:#"), ("b", "deploy:site"), ("b", "subscribe:site/#")]);
+    set_policy(
+        &a,
+        &[
+            ("a", "host:*"),
+            ("a", "topic:#"),
+            ("b", "deploy:site"),
+            ("b", "subscribe:site/#"),
+        ],
+    );
     let [honest, mut hostile] = [&a, &b].map(agent);
     await_names(&b, "machines", &["a", "b"]);
-    await_output(&b, "work on # --name site -- /bin/cat", "does not grant subscribe:#");
+    await_output(
+        &b,
+        "work on # --name site -- /bin/cat",
+        "does not grant subscribe:#",
+    );
     await_output(&b, "work on site/+ --name site -- /bin/cat", "copies");
     wait_until("a has the job", PATIENCE, || manifest_with(&a, "site/+"));
     hostile.kill();
-    forge_workload(&b, &manifest_with(&b, "site/+").unwrap().replace("site/+", "#"));
+    forge_workload(
+        &b,
+        &manifest_with(&b, "site/+").unwrap().replace("site/+", "#"),
+    );
     hostile.restart();
-    assert!(honest.process.wait_stderr(PATIENCE, |log| log.find("its author lacks subscribe:#")).is_some());
+    assert!(
+        honest
+            .process
+            .wait_stderr(PATIENCE, |log| log.find("its author lacks subscribe:#"))
+            .is_some()
+    );
 }
 
 #[test]
 fn no_deployer_signs_a_job_whose_author_has_lost_its_topic() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    let grants = [("a", "deploy:*"), ("a", "topic:#"), ("b", "deploy:site"), ("b", "subscribe:site/#")];
+    let grants = [
+        ("a", "deploy:*"),
+        ("a", "topic:#"),
+        ("b", "deploy:site"),
+        ("b", "subscribe:site/#"),
+    ];
     set_policy(&a, &grants);
     let _agents = [&a, &b].map(agent);
     await_names(&b, "machines", &["a", "b"]);
@@ -162,7 +249,9 @@ fn a_new_deployer_sees_and_stops_the_work_of_a_revoked_one() {
     await_output(&b, "work drain b", "does not grant");
     await_output(&c, "work run web -- /bin/true", "copies");
     await_output(&c, "work scale web 2", "copies");
-    wait_until("b has the change", PATIENCE, || manifest_with(&b, r#""replicas":2"#));
+    wait_until("b has the change", PATIENCE, || {
+        manifest_with(&b, r#""replicas":2"#)
+    });
     let _ = a.hopmesh(&["revoke", "c"]).ok();
     let _agent = agent(&a);
     await_output(&a, "work list", "may no longer deploy");
@@ -174,24 +263,43 @@ fn a_new_deployer_sees_and_stops_the_work_of_a_revoked_one() {
 fn forged_heads_drain_no_machine_and_block_no_workload() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:a"), ("b", "deploy:web")]);
+    set_policy(
+        &a,
+        &[("a", "deploy:*"), ("b", "deploy:a"), ("b", "deploy:web")],
+    );
     let mut agent = agent(&a);
-    await_output(&a, "work run web --volume /opt/data -- /bin/true", "overlaps /opt");
+    await_output(
+        &a,
+        "work run web --volume /opt/data -- /bin/true",
+        "overlaps /opt",
+    );
     await_output(&a, "work run web -- /bin/true", "copies");
     let uid = heads(&a)[0][1]["uid"].clone();
-    for (kind, name, generation) in
-        [("node", "a", 1), ("workload", "web", 1_u64 << 53), ("workload", "web", 50)]
-    {
-        let head =
-            json!({"generation": generation, "uid": uid, "digest": "00", "author": "x", "created_unix": 1});
-        put(&b, &format!("work/head/{generation}"), &json!([{"kind": kind, "name": name}, head]));
-        await_output(&a, &format!("record get work/head/{generation} --owner b"), "digest");
+    for (kind, name, generation) in [
+        ("node", "a", 1),
+        ("workload", "web", 1_u64 << 53),
+        ("workload", "web", 50),
+    ] {
+        let head = json!({"generation": generation, "uid": uid, "digest": "00", "author": "x", "created_unix": 1});
+        put(
+            &b,
+            &format!("work/head/{generation}"),
+            &json!([{"kind": kind, "name": name}, head]),
+        );
+        await_output(
+            &a,
+            &format!("record get work/head/{generation} --owner b"),
+            "digest",
+        );
     }
     await_output(&a, "work list", "waiting for the manifest");
     agent.kill();
     agent.restart();
     await_output(&a, "work list", "no machine can run it");
-    assert_eq!((&heads(&a)[0][1]["generation"], &heads(&a)[1]), (&json!(50), &Value::Null));
+    assert_eq!(
+        (&heads(&a)[0][1]["generation"], &heads(&a)[1]),
+        (&json!(50), &Value::Null)
+    );
 }
 
 #[test]
@@ -200,7 +308,11 @@ fn a_host_without_its_grant_keeps_its_volumes_and_gains_no_slot() {
     let (a, _, b, _) = lab.pair();
     Work::allow_all(&a);
     let mut agent = agent(&a);
-    await_output(&a, "work run db --replicas 2 --volume /srv/db -- /bin/true", "copies");
+    await_output(
+        &a,
+        "work run db --replicas 2 --volume /srv/db -- /bin/true",
+        "copies",
+    );
     let claim = |ordinal: u32| {
         let uid = &heads(&a)[0][1]["uid"];
         let needs = json!({"memory_bytes": 1, "millicpus": 1});
@@ -211,7 +323,11 @@ fn a_host_without_its_grant_keeps_its_volumes_and_gains_no_slot() {
             &format!("work/slot/{ordinal}"),
             &json!({"slot": slot, "addresses": [], "started_unix": 0, "restarts": 0}),
         );
-        await_output(&a, &format!("record get work/slot/{ordinal} --owner b"), "ready");
+        await_output(
+            &a,
+            &format!("record get work/slot/{ordinal} --owner b"),
+            "ready",
+        );
     };
     claim(0);
     await_output(&a, "work list", "lost");
@@ -220,7 +336,10 @@ fn a_host_without_its_grant_keeps_its_volumes_and_gains_no_slot() {
     claim(1);
     agent.restart();
     let replicas = &a.json(&["work", "list"])["replicas"];
-    assert_eq!([&replicas[0]["node"], &replicas[1]["node"]], [&json!("b"), &Value::Null]);
+    assert_eq!(
+        [&replicas[0]["node"], &replicas[1]["node"]],
+        [&json!("b"), &Value::Null]
+    );
 }
 
 fn set_policy(admin: &Machine, grants: &[(&str, &str)]) {
@@ -228,11 +347,16 @@ fn set_policy(admin: &Machine, grants: &[(&str, &str)]) {
         format!("{text}[[allow]]\nfrom = ['node:{node}']\nto = ['{grant}']\n")
     };
     let policy = grants.iter().fold("default = 'deny'\n".to_owned(), add);
-    let _ = admin.launch(&[], &["policy", "set", "-"], Some(policy.as_bytes())).done(PATIENCE).ok();
+    let _ = admin
+        .launch(&[], &["policy", "set", "-"], Some(policy.as_bytes()))
+        .done(PATIENCE)
+        .ok();
 }
 
 fn put(machine: &Machine, name: &str, value: &Value) {
-    let _ = machine.hopmesh(&["record", "put", name, &value.to_string()]).ok();
+    let _ = machine
+        .hopmesh(&["record", "put", name, &value.to_string()])
+        .ok();
 }
 
 fn heads(machine: &Machine) -> Value {
@@ -254,14 +378,18 @@ fn agent(machine: &Machine) -> AddOn<'_> {
 }
 
 fn await_names(machine: &Machine, part: &str, names: &[&str]) {
-    wait_until(&format!("{} lists the {part} {names:?}", machine.name()), PATIENCE, || {
-        machine.json(&["work", "list"])[part]
-            .as_array()?
-            .iter()
-            .map(|one| &one["name"])
-            .eq(names)
-            .then_some(())
-    });
+    wait_until(
+        &format!("{} lists the {part} {names:?}", machine.name()),
+        PATIENCE,
+        || {
+            machine.json(&["work", "list"])[part]
+                .as_array()?
+                .iter()
+                .map(|one| &one["name"])
+                .eq(names)
+                .then_some(())
+        },
+    );
 }
 
 fn create(machine: &Machine, path: &str, object: &Value) {
@@ -270,25 +398,47 @@ fn create(machine: &Machine, path: &str, object: &Value) {
 
 fn post(machine: &Machine, path: &str, object: &Value) -> Done {
     let reply = machine.json(&["work", "kubeconfig"]);
-    let configuration = reply["kubeconfig"].as_str().expect("the configuration must be a string");
+    let configuration = reply["kubeconfig"]
+        .as_str()
+        .expect("the configuration must be a string");
     let server = configuration
         .split_whitespace()
         .find(|word| word.starts_with("http"))
         .expect("the configuration must have a URL");
     let body = object.to_string();
     let url = format!("{server}/{path}");
-    machine.run(&["curl", "--noproxy", "*", "--fail-with-body", "--json", &body, &url])
+    machine.run(&[
+        "curl",
+        "--noproxy",
+        "*",
+        "--fail-with-body",
+        "--json",
+        &body,
+        &url,
+    ])
 }
 
 fn manifest_with(machine: &Machine, text: &str) -> Option<String> {
-    let files = fs::read_dir(machine.state_dir().join("work/manifests")).expect("the agent has created it");
-    files.flatten().flat_map(|file| fs::read_to_string(file.path())).find(|manifest| manifest.contains(text))
+    let files =
+        fs::read_dir(machine.state_dir().join("work/manifests")).expect("the agent has created it");
+    files
+        .flatten()
+        .flat_map(|file| fs::read_to_string(file.path()))
+        .find(|manifest| manifest.contains(text))
 }
 
 /// Writes the next version of the only workload into the store of an agent, which skips its own checks.
 fn forge_workload(machine: &Machine, manifest: &str) {
     let store = r#"cd "$0/work/manifests"; d=$(printf %s "$1" | sha256sum | head -c 64); printf %s "$1" > $d; printf $d"#;
-    let digest = machine.run(&["sh", "-ec", store, &machine.state_dir().to_string_lossy(), manifest]).ok();
+    let digest = machine
+        .run(&[
+            "sh",
+            "-ec",
+            store,
+            &machine.state_dir().to_string_lossy(),
+            manifest,
+        ])
+        .ok();
     let index = machine.state_dir().join("work/heads.json");
     let mut heads = heads(machine);
     heads[0][1]["digest"] = digest.into();

@@ -55,7 +55,14 @@ fn host_programs_run_as_confined_pods() {
         ada.power_on();
         ada.shell("systemctl start hopmesh-work-runner.socket");
         assert_eq!(call(ada, json!("list")).unwrap().0, json!([]));
-        assert!(call(ada, json!("volumes")).unwrap().0.as_array().unwrap().contains(&json!("big")));
+        assert!(
+            call(ada, json!("volumes"))
+                .unwrap()
+                .0
+                .as_array()
+                .unwrap()
+                .contains(&json!("big"))
+        );
     });
 }
 
@@ -66,7 +73,13 @@ fn container_images_run_as_confined_pods() {
         a_pod_works_and_is_confined(ada, Some("localhost/box"));
         a_volume_passes_from_a_program_to_an_image(ada);
         the_fence_needs_no_runner(ada, Some("localhost/box"));
-        start(ada, "lost", container(Some("localhost/missing"), IDLE), None).unwrap();
+        start(
+            ada,
+            "lost",
+            container(Some("localhost/missing"), IDLE),
+            None,
+        )
+        .unwrap();
         await_problem(ada, "cannot pull localhost/missing");
         a_local_registry_must_be_listed(ada);
         the_offer_limits_files_and_disk(ada, Some("localhost/box"));
@@ -90,25 +103,43 @@ fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
     let before = snapshot(ada);
     install(ada, "hopmesh-work.deb");
     ada.shell("mount -o remount,bind,noexec /run; systemctl start hopmesh-work-runner.socket");
-    assert_eq!(ada.shell("stat -c '%U %a' /run/hopmesh-work-runner.socket"), "hopmesh-work 600\n");
+    assert_eq!(
+        ada.shell("stat -c '%U %a' /run/hopmesh-work-runner.socket"),
+        "hopmesh-work 600\n"
+    );
     limit(ada, 1 << 30);
     assert!(
-        call(ada, json!({"check": [container(Some("nginx"), IDLE)]})).unwrap_err().contains("need podman")
+        call(ada, json!({"check": [container(Some("nginx"), IDLE)]}))
+            .unwrap_err()
+            .contains("need podman")
     );
     let began = Instant::now();
     let pods = 20;
     std::thread::scope(|scope| {
         for n in 0..pods {
-            scope.spawn(move || start(ada, &format!("db-{n}"), container(None, IDLE), None).unwrap());
+            scope.spawn(move || {
+                start(ada, &format!("db-{n}"), container(None, IDLE), None).unwrap()
+            });
         }
     });
     let first = await_sleepers(ada, "7777", pods);
     eprintln!("{pods} pods have started in {:?}", began.elapsed());
     ada.shell("dpkg --install /root/hopmesh-work.deb");
-    assert_eq!(call(ada, json!("list")).unwrap().0.as_array().unwrap().len(), pods);
+    assert_eq!(
+        call(ada, json!("list"))
+            .unwrap()
+            .0
+            .as_array()
+            .unwrap()
+            .len(),
+        pods
+    );
     assert_eq!(await_sleepers(ada, "7777", pods), first);
 
-    assert!(ada.shell("dpkg --purge hopmesh-work").contains("volumes of workloads remain"));
+    assert!(
+        ada.shell("dpkg --purge hopmesh-work")
+            .contains("volumes of workloads remain")
+    );
     await_sleepers(ada, "7777", 0);
     ada.shell("cd /var/lib/private && ls hopmesh-work-runner/home/persistent/db-0/data && rm -r hopmesh-work-runner");
     only_the_user_is_left(ada, &before, "hopmesh-work");
@@ -130,14 +161,22 @@ fn hostile_fields_are_refused(ada: &Booted) {
     ];
     let mut cases = paths.map(|path| ("files", json!({path: ""}))).to_vec();
     cases.extend(
-        ["docker-archive:/root/x", "oci:a/../../x", "a&tlsVerify=false"].map(|image| ("image", json!(image))),
+        [
+            "docker-archive:/root/x",
+            "oci:a/../../x",
+            "a&tlsVerify=false",
+        ]
+        .map(|image| ("image", json!(image))),
     );
     cases.extend([
         ("name", json!("../x")),
         ("command", json!(["/etc/cron.daily/dpkg"])),
         ("environment", json!({"A*": ""})),
     ]);
-    cases.push(("volumes", json!({"/a": {"name": "../../x", "is_persistent": true}})));
+    cases.push((
+        "volumes",
+        json!({"/a": {"name": "../../x", "is_persistent": true}}),
+    ));
     for (field, value) in cases {
         let mut hostile = container(None, IDLE);
         hostile[field] = value.clone();
@@ -155,13 +194,27 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
         sh("echo $SECRET; cat /etc/app/key /run/secrets/key; exit 3"),
         ("hunter2 $HOME %h\nkeykey".into(), 3)
     );
-    assert!(sh("/etc/app/key").0.contains("key: not found"), "an imported file must be runnable as a script");
-    assert!(sh("cat /etc/resolv.conf").0.starts_with("nameserver 10.9.0.53\nsearch default.svc."));
-    assert!(!ada.shell("systemctl show 'hopmesh*' 'libpod*'").contains("hunter2"));
+    assert!(
+        sh("/etc/app/key").0.contains("key: not found"),
+        "an imported file must be runnable as a script"
+    );
+    assert!(
+        sh("cat /etc/resolv.conf")
+            .0
+            .starts_with("nameserver 10.9.0.53\nsearch default.svc.")
+    );
+    assert!(
+        !ada.shell("systemctl show 'hopmesh*' 'libpod*'")
+            .contains("hunter2")
+    );
     assert_ne!(ada.shell(&format!("stat -c %u /proc/{pid}")), "0\n");
-    assert_eq!(ada.shell(&format!("cat /proc/{pid}/oom_score_adj")), "1000\n");
     assert_eq!(
-        sh("find /run /var /tmp /etc /dev -type s -o -name shadow -o -name host-only 2>/dev/null").0,
+        ada.shell(&format!("cat /proc/{pid}/oom_score_adj")),
+        "1000\n"
+    );
+    assert_eq!(
+        sh("find /run /var /tmp /etc /dev -type s -o -name shadow -o -name host-only 2>/dev/null")
+            .0,
         ""
     );
     for forbidden in [
@@ -183,11 +236,21 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
     act(ada, "web-0", json!({"context": "later"})).unwrap();
     // The first version of the runner did not write these files.
     ada.shell("cd /run/hopmesh-work-runner/home/web-0/started && rm .settings main.health");
-    ada.shell("systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner");
+    ada.shell(
+        "systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner",
+    );
     let adopted = json!([{"name": "web-0", "context": "later", "is_running": true, "restarts": 0, "problem": null, "unready": null, "exit_code": null}]);
-    assert_eq!((sh("true").1, call(ada, json!("list")).unwrap().0), (0, adopted));
-    let _unread = [connect(ada, "web-0", "10.9.0.2"), connect(ada, "web-0", "10.9.0.3")];
-    wait_until("the device is replaced", PATIENCE, || sh("ip address").0.find("10.9.0.3"));
+    assert_eq!(
+        (sh("true").1, call(ada, json!("list")).unwrap().0),
+        (0, adopted)
+    );
+    let _unread = [
+        connect(ada, "web-0", "10.9.0.2"),
+        connect(ada, "web-0", "10.9.0.3"),
+    ];
+    wait_until("the device is replaced", PATIENCE, || {
+        sh("ip address").0.find("10.9.0.3")
+    });
     assert_eq!(await_sleepers(ada, "7777", 1), pid);
     let interrupted = exec(ada, "sleep 8888; true", false);
     await_sleepers(ada, "8888", 1);
@@ -218,7 +281,15 @@ fn a_volume_passes_from_a_program_to_an_image(ada: &Booted) {
     for image in [None, Some("localhost/box")] {
         start(ada, "web-0", container(image, IDLE), None).unwrap();
         await_sleepers(ada, "7777", 1);
-        assert_eq!(finish(exec(ada, "echo >>/srv/data/a && ln -sf /etc/passwd /srv/data", false)).1, 0);
+        assert_eq!(
+            finish(exec(
+                ada,
+                "echo >>/srv/data/a && ln -sf /etc/passwd /srv/data",
+                false
+            ))
+            .1,
+            0
+        );
         act(ada, "web-0", json!("kill")).unwrap();
     }
     assert_eq!(ada.shell("stat -c %u /etc/passwd"), "0\n");
@@ -226,7 +297,12 @@ fn a_volume_passes_from_a_program_to_an_image(ada: &Booted) {
 
 fn streams_work(ada: &Booted) {
     let logs = |follow, tail: Option<u32>| {
-        act(ada, "web-0", json!({"attach": {"Logs": {"follow": follow, "tail": tail}}})).unwrap()
+        act(
+            ada,
+            "web-0",
+            json!({"attach": {"Logs": {"follow": follow, "tail": tail}}}),
+        )
+        .unwrap()
     };
     let mut followed = logs(true, None);
     let mut text = vec![];
@@ -238,8 +314,15 @@ fn streams_work(ada: &Booted) {
 
     let mut piped = exec(ada, "cat >&2", false);
     piped.write_all(b"\0\0\x02hi\0\0\0").unwrap();
-    assert_eq!([frame(&mut piped), frame(&mut piped)], [(2, b"hi".into()), (3, vec![0])]);
-    let mut terminal = exec(ada, "until stty size </dev/tty | grep '40 100'; do sleep 0.1; done", true);
+    assert_eq!(
+        [frame(&mut piped), frame(&mut piped)],
+        [(2, b"hi".into()), (3, vec![0])]
+    );
+    let mut terminal = exec(
+        ada,
+        "until stty size </dev/tty | grep '40 100'; do sleep 0.1; done",
+        true,
+    );
     terminal.write_all(&[4, 0, 4, 0, 100, 0, 40]).unwrap();
     assert!(finish(terminal).0.ends_with("40 100\r\n"));
     let abandoned = exec(ada, "sleep 8888; true", false);
@@ -259,10 +342,28 @@ fn a_failing_program_is_restarted_and_reported(ada: &Booted) {
 }
 
 fn ports_are_redirected(ada: &Booted) {
-    start(ada, "web-0", container(None, "exec busybox httpd -f -p 81 -h /etc/app"), None).unwrap();
+    start(
+        ada,
+        "web-0",
+        container(None, "exec busybox httpd -f -p 81 -h /etc/app"),
+        None,
+    )
+    .unwrap();
     let _unread = connect(ada, "web-0", "10.9.0.2");
-    let get = || finish(exec(ada, "curl --silent 10.9.0.2/key '[::1]/key' --globoff", false)).0;
-    act(ada, "web-0", json!({"redirect": [[{"number": 80, "is_udp": false}, 81]]})).unwrap();
+    let get = || {
+        finish(exec(
+            ada,
+            "curl --silent 10.9.0.2/key '[::1]/key' --globoff",
+            false,
+        ))
+        .0
+    };
+    act(
+        ada,
+        "web-0",
+        json!({"redirect": [[{"number": 80, "is_udp": false}, 81]]}),
+    )
+    .unwrap();
     wait_until("port 80 answers", PATIENCE, || get().find("key"));
     assert_eq!(get(), "key", "the loopback addresses must keep their ports");
     act(ada, "web-0", json!({"redirect": []})).unwrap();
@@ -271,24 +372,45 @@ fn ports_are_redirected(ada: &Booted) {
 }
 
 fn the_fence_needs_no_runner(ada: &Booted, image: Option<&str>) {
-    let now_ms =
-        || u64::try_from(Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap().as_millis()).unwrap();
+    let now_ms = || {
+        u64::try_from(
+            Duration::try_from(clock_gettime(ClockId::Boottime))
+                .unwrap()
+                .as_millis(),
+        )
+        .unwrap()
+    };
     let mut fence_ms = now_ms() + 6000;
     std::thread::scope(|scope| {
         let starting = scope.spawn(move || {
-            start(ada, "db-0", container(image, "trap '' TERM; sleep 7777"), Some(fence_ms)).unwrap();
+            start(
+                ada,
+                "db-0",
+                container(image, "trap '' TERM; sleep 7777"),
+                Some(fence_ms),
+            )
+            .unwrap();
             await_sleepers(ada, "7777", 1);
         });
         wait_until("the pod runs", PATIENCE, || {
             fence_ms = now_ms() + 7000;
-            act(ada, "db-0", json!({"extend": fence_ms})).ok().filter(|_| starting.is_finished())
+            act(ada, "db-0", json!({"extend": fence_ms}))
+                .ok()
+                .filter(|_| starting.is_finished())
         });
     });
     Work::signal(ada, "hopmesh-work-runner.service", "STOP");
     Work::signal(ada, "hopmesh_fence-*", "KILL");
     await_sleepers(ada, "7777", 0);
-    eprintln!("gone {} ms after the fence", now_ms().checked_sub(fence_ms).expect("the extension counts"));
-    ada.shell("systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner");
+    eprintln!(
+        "gone {} ms after the fence",
+        now_ms()
+            .checked_sub(fence_ms)
+            .expect("the extension counts")
+    );
+    ada.shell(
+        "systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner",
+    );
     act(ada, "db-0", json!({"extend": now_ms() + 60_000})).unwrap_err();
     await_problem(ada, "fenced");
     act(ada, "db-0", json!("stop")).unwrap();
@@ -300,7 +422,9 @@ fn sockets_of_the_machine_are_unreachable(ada: &Booted) {
         "import os, signal, socket; os.umask(0); all = [socket.create_server(path, family=1) for path in {paths}]; open('/opt/ready', 'w'); signal.pause()"
     );
     let _ = ada.run(&["systemd-run", "python3", "-c", &listen]).ok();
-    wait_until("the sockets exist", PATIENCE, || ada.path("opt/ready").exists().then_some(()));
+    wait_until("the sockets exist", PATIENCE, || {
+        ada.path("opt/ready").exists().then_some(())
+    });
     start(ada, "web-0", container(None, IDLE), None).unwrap();
     let connect = format!(
         "python3 -c \"import socket; print([socket.socket(1).connect_ex(path) for path in {paths}])\""
@@ -311,46 +435,89 @@ fn sockets_of_the_machine_are_unreachable(ada: &Booted) {
 }
 
 fn a_local_registry_must_be_listed(ada: &Booted) {
-    ada.shell("echo '127.0.0.1 registry.example' >>/etc/hosts; ip address add 203.0.113.9/32 dev lo");
+    ada.shell(
+        "echo '127.0.0.1 registry.example' >>/etc/hosts; ip address add 203.0.113.9/32 dev lo",
+    );
     let _ = ada.run(&["systemd-run", "python3", "-c", REGISTRY]).ok();
-    wait_until("the registry listens", PATIENCE, || ada.path("root/listening").exists().then_some(()));
-    for host in ["127.0.0.1:5000", "registry.example:5000", "203.0.113.9:5000"] {
-        start(ada, "lost", container(Some(&format!("{host}/box")), IDLE), None).unwrap();
+    wait_until("the registry listens", PATIENCE, || {
+        ada.path("root/listening").exists().then_some(())
+    });
+    for host in [
+        "127.0.0.1:5000",
+        "registry.example:5000",
+        "203.0.113.9:5000",
+    ] {
+        start(
+            ada,
+            "lost",
+            container(Some(&format!("{host}/box")), IDLE),
+            None,
+        )
+        .unwrap();
         await_problem(ada, &format!("{host} has no public address"));
     }
     assert!(!ada.path("root/connections").exists());
     let listed = "[[registry]]\nlocation = '127.0.0.1:5000'\ninsecure = true\n";
     std::fs::write(ada.path("etc/containers/registries.conf"), listed).unwrap();
     ada.shell("systemctl stop hopmesh-work-podman.service");
-    start(ada, "lost", container(Some("127.0.0.1:5000/box"), IDLE), None).unwrap();
+    start(
+        ada,
+        "lost",
+        container(Some("127.0.0.1:5000/box"), IDLE),
+        None,
+    )
+    .unwrap();
     await_sleepers(ada, "7777", 1);
     act(ada, "lost", json!("kill")).unwrap();
-    assert_ne!(ada.shell("ls /var/lib/private/hopmesh-work-runner/home/images"), "");
+    assert_ne!(
+        ada.shell("ls /var/lib/private/hopmesh-work-runner/home/images"),
+        ""
+    );
 }
 
 fn the_offer_limits_files_and_disk(ada: &Booted, image: Option<&str>) {
-    let offer = json!({"memory_bytes": 32 << 20, "millicpus": 1500, "disk_bytes": 8 << 20, "labels": {}});
+    let offer =
+        json!({"memory_bytes": 32 << 20, "millicpus": 1500, "disk_bytes": 8 << 20, "labels": {}});
     call(ada, json!({"limit": offer})).unwrap();
     let mut large = container(image, IDLE);
     large["files"]["/srv/large"] = "AAAA".repeat(1 << 20).into();
-    assert!(start(ada, "web-0", large, None).unwrap_err().contains("do not fit"));
+    assert!(
+        start(ada, "web-0", large, None)
+            .unwrap_err()
+            .contains("do not fit")
+    );
     start(ada, "web-0", container(image, IDLE), None).unwrap();
     let await_run = |restarts: u64| {
         wait_until("the pod runs", PATIENCE, || {
             let status = &call(ada, json!("list")).unwrap().0[0];
-            status["restarts"].as_u64().filter(|count| *count >= restarts && status["is_running"] == true)
+            status["restarts"]
+                .as_u64()
+                .filter(|count| *count >= restarts && status["is_running"] == true)
         })
     };
     let mut restarts = await_run(0);
-    let limits = finish(exec(ada, "grep -E 'open files|Max file size' /proc/self/limits", false)).0;
-    assert!(limits.contains(" 2048 ") && limits.contains(" 8388608 "), "{limits}");
+    let limits = finish(exec(
+        ada,
+        "grep -E 'open files|Max file size' /proc/self/limits",
+        false,
+    ))
+    .0;
+    assert!(
+        limits.contains(" 2048 ") && limits.contains(" 8388608 "),
+        "{limits}"
+    );
     let fill = "head -c 5000000 /dev/zero";
-    let hidden = format!("exec 3>/cache/a 4>/cache/b; rm /cache/?; {fill} >&3; {fill} >&4; sleep 8888");
+    let hidden =
+        format!("exec 3>/cache/a 4>/cache/b; rm /cache/?; {fill} >&3; {fill} >&4; sleep 8888");
     for script in [format!("{fill} >/tmp/a; {fill} >/tmp/b"), hidden] {
         let _writer = exec(ada, &script, false);
         restarts = await_run(restarts + 1);
     }
-    let _writer = exec(ada, &format!("{fill} >/srv/data/a; {fill} >/srv/data/b"), false);
+    let _writer = exec(
+        ada,
+        &format!("{fill} >/srv/data/a; {fill} >/srv/data/b"),
+        false,
+    );
     await_problem(ada, "MiB of disk");
     await_sleepers(ada, "7777", 0);
     act(ada, "web-0", json!("kill")).unwrap();
@@ -359,13 +526,22 @@ fn the_offer_limits_files_and_disk(ada: &Booted, image: Option<&str>) {
 
 fn the_offer_limits_all_pods(ada: &Booted, image: Option<&str>) {
     limit(ada, 32 << 20);
-    start(ada, "big", container(image, "exec dd if=/dev/zero of=/dev/null bs=64M count=1"), None).unwrap();
+    start(
+        ada,
+        "big",
+        container(image, "exec dd if=/dev/zero of=/dev/null bs=64M count=1"),
+        None,
+    )
+    .unwrap();
     await_problem(ada, "more memory");
     let cpu = ada.shell(
         "cd /sys/fs/cgroup/cpu/hopmesh_work.slice && cat cpu.shares */cpu.cfs_quota_us ||
         { cd /sys/fs/cgroup/hopmesh_work.slice && cat cpu.weight */cpu.max; }",
     );
-    assert!(["10\n150000\n", "1\n150000 100000\n"].contains(&&*cpu), "{cpu}");
+    assert!(
+        ["10\n150000\n", "1\n150000 100000\n"].contains(&&*cpu),
+        "{cpu}"
+    );
 }
 
 fn with_machine(test: impl FnOnce(&mut Booted)) {
@@ -373,7 +549,9 @@ fn with_machine(test: impl FnOnce(&mut Booted)) {
     let net = lab.machine("ada");
     let mut ada = Work::boot_with_controllers(&net, &["hopmesh-work"]);
     ada.shell("mount -o remount,bind,noexec /run");
-    ada.shell("touch /dev/shm/host-only /tmp/host-only; systemctl start hopmesh-work-runner.socket");
+    ada.shell(
+        "touch /dev/shm/host-only /tmp/host-only; systemctl start hopmesh-work-runner.socket",
+    );
     test(&mut ada);
 }
 
@@ -387,10 +565,19 @@ fn container(image: Option<&str>, script: &str) -> Value {
 }
 
 fn limit(ada: &Booted, memory_bytes: u64) {
-    call(ada, json!({"limit": {"memory_bytes": memory_bytes, "millicpus": 1500, "labels": {}}})).unwrap();
+    call(
+        ada,
+        json!({"limit": {"memory_bytes": memory_bytes, "millicpus": 1500, "labels": {}}}),
+    )
+    .unwrap();
 }
 
-fn start(ada: &Booted, name: &str, container: Value, fence_ms: Option<u64>) -> Result<UnixStream, String> {
+fn start(
+    ada: &Booted,
+    name: &str,
+    container: Value,
+    fence_ms: Option<u64>,
+) -> Result<UnixStream, String> {
     receive(&mut connect(ada, name, "10.9.0.1")).unwrap();
     let pod = json!({"name": name, "containers": [container], "dns": ["10.9.0.53"], "domain": "home.internal", "fence_ms": fence_ms, "context": ""});
     act(ada, name, json!({"start": pod}))
@@ -405,25 +592,40 @@ fn connect(ada: &Booted, pod: &str, address: &str) -> UnixStream {
 }
 
 fn await_problem(ada: &Booted, text: &str) {
-    wait_until(text, PATIENCE, || call(ada, json!("list")).unwrap().0[0]["problem"].as_str()?.find(text));
+    wait_until(text, PATIENCE, || {
+        call(ada, json!("list")).unwrap().0[0]["problem"]
+            .as_str()?
+            .find(text)
+    });
 }
 
 /// Returns the IDs of the processes `sleep SECONDS`.
 fn await_sleepers(ada: &Booted, seconds: &str, count: usize) -> String {
     let command = format!("sleep\0{seconds}\0");
-    wait_until(&format!("{count} processes sleep for {seconds} s"), PATIENCE, || {
-        let all = std::fs::read_dir(ada.path("proc")).unwrap().flatten();
-        let found = all.filter(|entry| {
-            std::fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line == command)
-        });
-        let ids: Vec<_> = found.map(|entry| entry.file_name().into_string().unwrap()).collect();
-        (ids.len() == count).then(|| ids.join(" "))
-    })
+    wait_until(
+        &format!("{count} processes sleep for {seconds} s"),
+        PATIENCE,
+        || {
+            let all = std::fs::read_dir(ada.path("proc")).unwrap().flatten();
+            let found = all.filter(|entry| {
+                std::fs::read_to_string(entry.path().join("cmdline"))
+                    .is_ok_and(|line| line == command)
+            });
+            let ids: Vec<_> = found
+                .map(|entry| entry.file_name().into_string().unwrap())
+                .collect();
+            (ids.len() == count).then(|| ids.join(" "))
+        },
+    )
 }
 
 fn exec(ada: &Booted, script: &str, terminal: bool) -> UnixStream {
-    act(ada, "web-0", json!({"attach": {"Exec": {"command": ["sh", "-c", script], "terminal": terminal}}}))
-        .unwrap()
+    act(
+        ada,
+        "web-0",
+        json!({"attach": {"Exec": {"command": ["sh", "-c", script], "terminal": terminal}}}),
+    )
+    .unwrap()
 }
 
 /// All output, and the exit code.
@@ -439,7 +641,10 @@ fn finish(mut stream: UnixStream) -> (String, u8) {
 
 fn frame(stream: &mut UnixStream) -> (u8, Vec<u8>) {
     let head = read(stream, 3);
-    (head[0], read(stream, u16::from_be_bytes([head[1], head[2]]).into()))
+    (
+        head[0],
+        read(stream, u16::from_be_bytes([head[1], head[2]]).into()),
+    )
 }
 
 fn act(ada: &Booted, pod: &str, action: Value) -> Result<UnixStream, String> {
@@ -455,14 +660,25 @@ fn send(ada: &Booted, request: Value) -> UnixStream {
     let mut stream = UnixStream::connect(ada.path("run/hopmesh-work-runner.socket")).unwrap();
     let json = json!(["home", request]).to_string();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.write_all(&[&u32::try_from(json.len()).unwrap().to_be_bytes(), json.as_bytes()].concat()).unwrap();
+    stream
+        .write_all(
+            &[
+                &u32::try_from(json.len()).unwrap().to_be_bytes(),
+                json.as_bytes(),
+            ]
+            .concat(),
+        )
+        .unwrap();
     stream
 }
 
 fn receive(stream: &mut UnixStream) -> Result<Value, String> {
     let length = u32::from_be_bytes(read(stream, 4).try_into().unwrap());
     let reply: Value = serde_json::from_slice(&read(stream, length as usize)).unwrap();
-    reply.get("Ok").cloned().ok_or_else(|| reply["Err"].to_string())
+    reply
+        .get("Ok")
+        .cloned()
+        .ok_or_else(|| reply["Err"].to_string())
 }
 
 fn read(stream: &mut UnixStream, length: usize) -> Vec<u8> {

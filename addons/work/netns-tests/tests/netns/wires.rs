@@ -24,7 +24,10 @@ to = ";
 fn a_pod_gets_the_wires_that_its_author_may_open() {
     let lab = Lab::new();
     let machines = ["host", "deployer"].map(|name| lab.machine(name));
-    let booted = Work::boot(machines.each_ref(), &["hopmesh", "hopmesh-work", "hopmesh-nsm"]);
+    let booted = Work::boot(
+        machines.each_ref(),
+        &["hopmesh", "hopmesh-work", "hopmesh-nsm"],
+    );
     Work::join(&booted, None);
     let [host, deployer] = &booted;
     grant(host, deployer, "db");
@@ -49,22 +52,36 @@ fn a_pod_gets_the_wires_that_its_author_may_open() {
     let before = wires();
     host.shell("systemctl restart hopmesh-work-runner hopmesh-work@home");
     await_output(host, fetch, "Directory listing");
-    assert_eq!(wires(), before, "a restart of the agent and the runner must keep the wire");
+    assert_eq!(
+        wires(),
+        before,
+        "a restart of the agent and the runner must keep the wire"
+    );
 
     grant(host, deployer, "other");
     await_output(host, "hopmesh work list --json", "its author lacks wire:db");
-    assert!(!host.shell("hopmesh work exec client -- /bin/cat /proc/net/dev").contains("nsm-1"));
+    assert!(
+        !host
+            .shell("hopmesh work exec client -- /bin/cat /proc/net/dev")
+            .contains("nsm-1")
+    );
     grant(host, deployer, "db");
     await_output(host, fetch, "Directory listing");
     deployer.shell("hopmesh work stop client");
-    wait_until("the wire ends with its pod", PATIENCE, || wires().trim().is_empty().then_some(()));
+    wait_until("the wire ends with its pod", PATIENCE, || {
+        wires().trim().is_empty().then_some(())
+    });
 }
 
 fn grant(admin: &Booted, deployer: &Booted, service: &str) {
-    admin.shell(&format!("echo \"{POLICY}'wire:{service}'\" | hopmesh policy set -"));
+    admin.shell(&format!(
+        "echo \"{POLICY}'wire:{service}'\" | hopmesh policy set -"
+    ));
     await_output(
         deployer,
-        &format!("hopmesh can deployer wire:{service} && ! hopmesh can deployer wire:vault && echo arrived"),
+        &format!(
+            "hopmesh can deployer wire:{service} && ! hopmesh can deployer wire:vault && echo arrived"
+        ),
         "arrived",
     );
 }

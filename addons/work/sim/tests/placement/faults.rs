@@ -25,7 +25,9 @@ fn a_short_partition_neither_restarts_nor_duplicates_replicas() {
         world.partition(&hosts[..1]);
         world.run(22);
         world.partition(&[]);
-        world.always(60, |world| world.ready("web") == hosts && world.history.len() == starts);
+        world.always(60, |world| {
+            world.ready("web") == hosts && world.history.len() == starts
+        });
     }
 }
 
@@ -46,11 +48,16 @@ fn both_sides_of_a_partition_run_everything_and_one_copy_remains() {
         world.partition(&[0, 1]);
         world.run(50);
         assert_eq!(world.ready("web").len(), 8);
-        assert!(overlap(&world.history).is_some(), "the history must show the duplicates");
+        assert!(
+            overlap(&world.history).is_some(),
+            "the history must show the duplicates"
+        );
         world.partition(&[]);
         world.always(15, |world| {
             (0..4).all(|ordinal| {
-                world.pods().any(|(_, pod)| (pod.ordinal, pod.state) == (ordinal, SlotState::Ready))
+                world
+                    .pods()
+                    .any(|(_, pod)| (pod.ordinal, pod.state) == (ordinal, SlotState::Ready))
             })
         });
         assert!(world.has_exactly("web", 4));
@@ -60,10 +67,19 @@ fn both_sides_of_a_partition_run_everything_and_one_copy_remains() {
 #[test]
 fn exclusive_work_moves_without_overlap_after_any_fault() {
     for fault in [Up, Hung, Asleep, Off] {
-        for (mut world, hosts) in running(3, Spec { is_exclusive: true, grace_s: 0, ..spec(1) }) {
+        for (mut world, hosts) in running(
+            3,
+            Spec {
+                is_exclusive: true,
+                grace_s: 0,
+                ..spec(1)
+            },
+        ) {
             world.partition(&hosts);
             world.set(hosts[0], fault);
-            world.until(30, |world| world.ready("web").iter().any(|host| *host != hosts[0]));
+            world.until(30, |world| {
+                world.ready("web").iter().any(|host| *host != hosts[0])
+            });
             // A reply from before the fault arrives now.
             world.set(hosts[0], Up);
             world.run(30);
@@ -75,7 +91,13 @@ fn exclusive_work_moves_without_overlap_after_any_fault() {
 
 #[test]
 fn a_laptop_that_wakes_up_claims_nothing_and_its_duplicates_end() {
-    for (mut world, _) in running(4, Spec { grace_s: 0, ..spec(4) }) {
+    for (mut world, _) in running(
+        4,
+        Spec {
+            grace_s: 0,
+            ..spec(4)
+        },
+    ) {
         world.set(1, Asleep);
         world.run(600);
         assert!(world.has_exactly("web", 4));
@@ -95,11 +117,20 @@ fn a_laptop_that_wakes_up_claims_nothing_and_its_duplicates_end() {
 fn a_returning_machine_stops_its_outdated_replica() {
     for (mut world, _) in running(3, spec(3)) {
         world.set(1, Asleep);
-        world.submit(0, "web", Spec { revision: 1, ..spec(3) });
+        world.submit(
+            0,
+            "web",
+            Spec {
+                revision: 1,
+                ..spec(3)
+            },
+        );
         world.run(90);
         let hosts = world.ready("web");
         world.set(1, Up);
-        world.always(20, |world| world.pods().filter(|(_, pod)| pod.revision == 1).count() == 3);
+        world.always(20, |world| {
+            world.pods().filter(|(_, pod)| pod.revision == 1).count() == 3
+        });
         assert_eq!(world.ready("web"), hosts);
     }
 }
@@ -112,10 +143,14 @@ fn deleted_work_stays_deleted_when_its_submitter_returns_after_a_month() {
         world.set(0, Asleep);
         world.submit(1, "web", None);
         world.run(10);
-        [1, 2].into_iter().for_each(|machine| world.set(machine, Off));
+        [1, 2]
+            .into_iter()
+            .for_each(|machine| world.set(machine, Off));
         world.now_ms += MONTH_MS;
         world.partition(&[]);
-        [0, 2].into_iter().for_each(|machine| world.set(machine, Up));
+        [0, 2]
+            .into_iter()
+            .for_each(|machine| world.set(machine, Up));
         world.always(10, |world| world.pods().count() <= 1);
         world.always(60, |world| world.pods().count() == 0);
         world.submit(0, "web", spec(2));
@@ -125,7 +160,13 @@ fn deleted_work_stays_deleted_when_its_submitter_returns_after_a_month() {
 
 #[test]
 fn a_volume_pins_its_slot_through_a_drain_and_an_outage() {
-    for (mut world, hosts) in running(3, Spec { is_pinned: true, ..spec(1) }) {
+    for (mut world, hosts) in running(
+        3,
+        Spec {
+            is_pinned: true,
+            ..spec(1)
+        },
+    ) {
         world.configure(hosts[0], |machine| machine.is_drained = true);
         world.always(60, |world| world.ready("web") == hosts);
         world.set(hosts[0], Off);
@@ -148,7 +189,9 @@ fn a_restarted_agent_adopts_its_pods_and_stops_orphans() {
         world.run(5);
         world.restart_agent(1);
         world.set(1, Up);
-        world.always(30, |world| world.ready("web") == hosts && world.history.len() == starts);
+        world.always(30, |world| {
+            world.ready("web") == hosts && world.history.len() == starts
+        });
         assert!(world.has_exactly("old", 0));
     }
 }
@@ -165,7 +208,14 @@ fn healthy_work_never_moves_for_balance() {
 
 #[test]
 fn claims_of_a_machine_without_the_grant_are_ignored() {
-    for (mut world, hosts) in running(3, Spec { forbidden: [name(2)].into(), grace_s: 600, ..spec(1) }) {
+    for (mut world, hosts) in running(
+        3,
+        Spec {
+            forbidden: [name(2)].into(),
+            grace_s: 600,
+            ..spec(1)
+        },
+    ) {
         let web = world.view(0).workloads["web"].clone();
         let lie = |ordinal| Slot {
             workload: "web".into(),

@@ -24,10 +24,15 @@ struct Trial {
 #[test]
 fn a_hundred_machines_keep_two_hundred_workloads_running() {
     let mut world = World::new(MACHINES, 23);
-    let workloads =
-        Vec::from_iter((0..200).map(|index| {
-            (format!("w{index}"), Spec { is_exclusive: index % 5 == 0, ..spec(1 + index % 3) })
-        }));
+    let workloads = Vec::from_iter((0..200).map(|index| {
+        (
+            format!("w{index}"),
+            Spec {
+                is_exclusive: index % 5 == 0,
+                ..spec(1 + index % 3)
+            },
+        )
+    }));
     for (index, (name, spec)) in workloads.iter().enumerate() {
         world.submit(index % MACHINES, name, spec.clone());
     }
@@ -62,11 +67,17 @@ impl Trial {
             if second % 4 == 0 && !self.faulty.contains_key(&machine) {
                 // A slot whose successor fails too gets another grace period.
                 for slot in &self.world.view(machine).machines[&work_sim::name(machine)].slots {
-                    self.vacant.remove(&(self.cut.contains(&machine), slot.workload.clone(), slot.ordinal));
+                    self.vacant.remove(&(
+                        self.cut.contains(&machine),
+                        slot.workload.clone(),
+                        slot.ordinal,
+                    ));
                 }
-                let fault = [Condition::Off, Condition::Asleep, Condition::Hung][self.world.pick(3)];
+                let fault =
+                    [Condition::Off, Condition::Asleep, Condition::Hung][self.world.pick(3)];
                 self.world.set(machine, fault);
-                self.faulty.insert(machine, now_ms + 5000 + self.world.pick(120_000) as u64);
+                self.faulty
+                    .insert(machine, now_ms + 5000 + self.world.pick(120_000) as u64);
             }
             self.repair(now_ms);
             self.world.run(1);
@@ -83,17 +94,25 @@ impl Trial {
     /// Each side fills every slot within 30 s after its grace period. Exclusive work runs only on the side with its etcd.
     fn check_vacancies(&mut self) {
         let now_ms = self.world.now_ms;
-        let ready = self
-            .world
-            .pods()
-            .filter(|(machine, pod)| pod.state == SlotState::Ready && !self.faulty.contains_key(machine));
-        let ready = BTreeSet::from_iter(
-            ready.map(|(machine, pod)| (self.cut.contains(&machine), pod.workload.clone(), pod.ordinal)),
-        );
+        let ready = self.world.pods().filter(|(machine, pod)| {
+            pod.state == SlotState::Ready && !self.faulty.contains_key(machine)
+        });
+        let ready = BTreeSet::from_iter(ready.map(|(machine, pod)| {
+            (
+                self.cut.contains(&machine),
+                pod.workload.clone(),
+                pod.ordinal,
+            )
+        }));
         for (name, spec) in &self.workloads {
-            let sides = if spec.is_exclusive || self.cut.is_empty() { &[false][..] } else { &[false, true] };
-            for slot in
-                sides.iter().flat_map(|side| (0..spec.replicas).map(|ordinal| (*side, name.clone(), ordinal)))
+            let sides = if spec.is_exclusive || self.cut.is_empty() {
+                &[false][..]
+            } else {
+                &[false, true]
+            };
+            for slot in sides
+                .iter()
+                .flat_map(|side| (0..spec.replicas).map(|ordinal| (*side, name.clone(), ordinal)))
             {
                 if ready.contains(&slot) {
                     self.replacements_ms.extend(

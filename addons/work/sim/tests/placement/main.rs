@@ -31,6 +31,9 @@ fn running(machines: usize, spec: Spec) -> impl Iterator<Item = (World, Vec<usiz
 fn percentiles(what: &str, mut times_ms: Vec<u64>) -> [u64; 2] {
     times_ms.sort_unstable();
     let [p50, p99] = [50, 99].map(|percent| times_ms[times_ms.len() * percent / 100]);
-    println!("{what}: p50 {p50} ms, p99 {p99} ms ({} samples)", times_ms.len());
+    println!(
+        "{what}: p50 {p50} ms, p99 {p99} ms ({} samples)",
+        times_ms.len()
+    );
     [p50, p99]
 }

@@ -7,7 +7,12 @@ use work_sim::{BROKEN, Condition, GIB, World, spec};
 use crate::{running, worlds};
 
 fn version(replicas: u32, revision: u64, rollout: Rollout) -> Spec {
-    Spec { revision, rollout, fallback: Some(0), ..spec(replicas) }
+    Spec {
+        revision,
+        rollout,
+        fallback: Some(0),
+        ..spec(replicas)
+    }
 }
 
 fn is_updated(world: &World, replicas: u32, revision: u64) -> bool {
@@ -18,7 +23,11 @@ fn is_updated(world: &World, replicas: u32, revision: u64) -> bool {
 fn a_rolling_update_keeps_to_its_surge_and_its_unavailable_replicas() {
     for (replicas, surge, unavailable) in [(1, 1, 0), (4, 1, 0), (4, 2, 1), (4, 0, 2)] {
         for (mut world, _) in running(3, spec(replicas)).take(20) {
-            world.submit(0, "web", version(replicas, 1, Rollout::Rolling { surge, unavailable }));
+            world.submit(
+                0,
+                "web",
+                version(replicas, 1, Rollout::Rolling { surge, unavailable }),
+            );
             world.always(120, |world| {
                 world.ready("web").len() >= (replicas - unavailable) as usize
                     && world.pods().all(|(_, pod)| pod.ordinal < replicas + surge)
@@ -33,7 +42,9 @@ fn an_old_replica_serves_until_its_clients_have_moved() {
     for (mut world, _) in running(3, spec(1)) {
         world.submit(0, "web", version(1, 1, Rollout::SurgeIfRoom(1)));
         world.until(30, |world| {
-            world.pods().all(|(_, pod)| pod.revision == 1 || pod.state != SlotState::Ready)
+            world
+                .pods()
+                .all(|(_, pod)| pod.revision == 1 || pod.state != SlotState::Ready)
         });
         let withdrawn_ms = world.now_ms;
         world.until(60, |world| is_updated(world, 1, 1));
@@ -44,7 +55,10 @@ fn an_old_replica_serves_until_its_clients_have_moved() {
 
 #[test]
 fn a_broken_update_leaves_a_single_replica_serving_through_an_agents_restart() {
-    let rollout = Rollout::Rolling { surge: 1, unavailable: 0 };
+    let rollout = Rollout::Rolling {
+        surge: 1,
+        unavailable: 0,
+    };
     for (mut world, hosts) in running(3, spec(1)) {
         world.submit(0, "web", version(1, BROKEN, rollout));
         world.always(60, |world| world.ready("web") == hosts);
@@ -58,8 +72,18 @@ fn a_broken_update_leaves_a_single_replica_serving_through_an_agents_restart() {
 
 #[test]
 fn a_replica_returns_to_its_revision_after_a_reboot_while_its_update_is_stuck() {
-    let broken = version(1, BROKEN, Rollout::Rolling { surge: 1, unavailable: 0 });
-    let misspelt = Spec { lacks_images: true, ..version(1, 1, Rollout::Descending) };
+    let broken = version(
+        1,
+        BROKEN,
+        Rollout::Rolling {
+            surge: 1,
+            unavailable: 0,
+        },
+    );
+    let misspelt = Spec {
+        lacks_images: true,
+        ..version(1, 1, Rollout::Descending)
+    };
     for stuck in [broken, misspelt] {
         for (mut world, hosts) in running(2, spec(1)) {
             world.submit(0, "web", stuck.clone());
@@ -77,7 +101,18 @@ fn a_replica_returns_to_its_revision_after_a_reboot_while_its_update_is_stuck() 
 #[test]
 fn a_rollout_finishes_although_a_machine_fails() {
     for (mut world, _) in running(3, spec(4)) {
-        world.submit(0, "web", version(4, 1, Rollout::Rolling { surge: 1, unavailable: 0 }));
+        world.submit(
+            0,
+            "web",
+            version(
+                4,
+                1,
+                Rollout::Rolling {
+                    surge: 1,
+                    unavailable: 0,
+                },
+            ),
+        );
         let (seconds, machine) = (world.pick(40), world.pick(3));
         world.run(5 + seconds as u64);
         world.set(machine, Condition::Off);
@@ -89,9 +124,23 @@ fn a_rollout_finishes_although_a_machine_fails() {
 fn without_room_only_the_default_strategy_stops_first() {
     for (mut world, hosts) in running(1, spec(1)).take(1) {
         world.configure(0, |machine| {
-            machine.offer.iter_mut().for_each(|offer| offer.capacity.memory_bytes = GIB)
+            machine
+                .offer
+                .iter_mut()
+                .for_each(|offer| offer.capacity.memory_bytes = GIB)
         });
-        world.submit(0, "web", version(1, 1, Rollout::Rolling { surge: 1, unavailable: 0 }));
+        world.submit(
+            0,
+            "web",
+            version(
+                1,
+                1,
+                Rollout::Rolling {
+                    surge: 1,
+                    unavailable: 0,
+                },
+            ),
+        );
         world.always(60, |world| world.ready("web") == hosts);
         world.submit(0, "web", version(1, 1, Rollout::SurgeIfRoom(1)));
         world.until(20, |world| is_updated(world, 1, 1));
@@ -101,12 +150,24 @@ fn without_room_only_the_default_strategy_stops_first() {
 #[test]
 fn a_replica_that_stops_first_waits_for_the_new_image() {
     for (mut world, hosts) in running(3, spec(2)) {
-        world.submit(0, "web", Spec { lacks_images: true, ..version(2, 1, Rollout::Descending) });
+        world.submit(
+            0,
+            "web",
+            Spec {
+                lacks_images: true,
+                ..version(2, 1, Rollout::Descending)
+            },
+        );
         world.always(60, |world| world.ready("web") == hosts);
         let before = world.history.len();
         world.submit(0, "web", version(2, 1, Rollout::Descending));
         world.always(60, |world| !world.ready("web").is_empty());
-        assert!(world.history[before..].iter().map(|run| run.slot.ordinal).eq([1, 0]));
+        assert!(
+            world.history[before..]
+                .iter()
+                .map(|run| run.slot.ordinal)
+                .eq([1, 0])
+        );
     }
 }
 
@@ -115,7 +176,12 @@ fn recreate_never_runs_two_revisions() {
     for (mut world, _) in running(3, spec(4)) {
         world.submit(0, "web", version(4, 1, Rollout::Recreate));
         world.until(40, |world| is_updated(world, 4, 1));
-        let runs = |revision| world.history.iter().filter(move |run| run.slot.revision == revision);
+        let runs = |revision| {
+            world
+                .history
+                .iter()
+                .filter(move |run| run.slot.revision == revision)
+        };
         assert!(runs(0).map(|run| run.until_ms).max() < runs(1).map(|run| run.from_ms).min());
     }
 }
@@ -124,12 +190,32 @@ fn recreate_never_runs_two_revisions() {
 fn replicas_start_after_their_predecessors_and_dependencies() {
     for mut world in worlds(3) {
         let dependencies = vec![("db".into(), SlotState::Ready)];
-        world.submit(0, "web", Spec { starts_in_order: true, dependencies, ..spec(3) });
-        world.submit(0, "db", Spec { revision: BROKEN, ..spec(1) });
-        world.always(30, |world| world.pods().all(|(_, pod)| pod.workload == "db"));
+        world.submit(
+            0,
+            "web",
+            Spec {
+                starts_in_order: true,
+                dependencies,
+                ..spec(3)
+            },
+        );
+        world.submit(
+            0,
+            "db",
+            Spec {
+                revision: BROKEN,
+                ..spec(1)
+            },
+        );
+        world.always(30, |world| {
+            world.pods().all(|(_, pod)| pod.workload == "db")
+        });
         world.submit(0, "db", spec(1));
         world.until(40, |world| world.has_exactly("web", 3));
-        let web = world.history.iter().filter(|run| run.slot.workload == "web");
+        let web = world
+            .history
+            .iter()
+            .filter(|run| run.slot.workload == "web");
         assert!(web.map(|run| run.slot.ordinal).is_sorted());
     }
 }
@@ -140,11 +226,20 @@ fn single_workloads_spread_over_the_machines() {
         let mut even = 0;
         for mut world in worlds(3) {
             for number in 0..9 {
-                world.submit(0, &format!("web{number}"), Spec { needs: Default::default(), ..spec(1) });
+                world.submit(
+                    0,
+                    &format!("web{number}"),
+                    Spec {
+                        needs: Default::default(),
+                        ..spec(1)
+                    },
+                );
                 world.run(pause_s);
             }
             world.run(30);
-            let most = (0..3).map(|machine| world.pods().filter(|pod| pod.0 == machine).count()).max();
+            let most = (0..3)
+                .map(|machine| world.pods().filter(|pod| pod.0 == machine).count())
+                .max();
             even += u64::from(most <= Some(4));
         }
         assert!(
@@ -159,7 +254,14 @@ fn a_daemon_runs_once_on_each_machine_even_if_that_is_drained() {
     for mut world in worlds(4) {
         let daemon = |revision| Spec {
             mode: Mode::Daemon,
-            ..version(0, revision, Rollout::Rolling { surge: 0, unavailable: 1 })
+            ..version(
+                0,
+                revision,
+                Rollout::Rolling {
+                    surge: 0,
+                    unavailable: 1,
+                },
+            )
         };
         let hosts = |world: &World| std::collections::BTreeSet::from_iter(world.ready("web")).len();
         world.set(3, Condition::Off);
@@ -177,7 +279,10 @@ fn a_daemon_runs_once_on_each_machine_even_if_that_is_drained() {
 
 #[test]
 fn the_users_of_a_claim_stay_on_its_machine() {
-    let user = Spec { claims: [("data".into(), Some(7))].into(), ..spec(1) };
+    let user = Spec {
+        claims: [("data".into(), Some(7))].into(),
+        ..spec(1)
+    };
     for mut world in worlds(3) {
         world.submit(0, "db", user.clone());
         world.submit(1, "backup", user.clone());
@@ -187,13 +292,18 @@ fn the_users_of_a_claim_stay_on_its_machine() {
         world.set(home[0], Condition::Off);
         world.always(120, |world| world.pods().count() == 0);
         world.set(home[0], Condition::Up);
-        world.until(30, |world| world.ready("db") == home && world.ready("backup") == home);
+        world.until(30, |world| {
+            world.ready("db") == home && world.ready("backup") == home
+        });
     }
 }
 
 #[test]
 fn a_second_copy_of_a_claim_never_replaces_the_one_in_use() {
-    let user = |replicas| Spec { claims: [("data".into(), Some(7))].into(), ..spec(replicas) };
+    let user = |replicas| Spec {
+        claims: [("data".into(), Some(7))].into(),
+        ..spec(replicas)
+    };
     for (mut world, hosts) in running(2, user(1)) {
         world.configure(1 - hosts[0], |machine| machine.claims = [(7, 0)].into());
         world.always(60, |world| world.ready("web") == hosts);
@@ -219,13 +329,25 @@ fn a_power_failure_does_not_spread_a_broken_revision() {
 
 #[test]
 fn the_surge_returns_after_a_reboot_while_it_is_the_only_working_replica() {
-    let rollout = Rollout::Rolling { surge: 1, unavailable: 0 };
+    let rollout = Rollout::Rolling {
+        surge: 1,
+        unavailable: 0,
+    };
     for (mut world, _) in running(1, spec(1)).take(1) {
         world.submit(0, "web", version(1, 1, rollout));
         world.until(30, |world| {
-            world.pods().all(|(_, pod)| pod.revision == 1 || pod.state != SlotState::Ready)
+            world
+                .pods()
+                .all(|(_, pod)| pod.revision == 1 || pod.state != SlotState::Ready)
         });
-        world.submit(0, "web", Spec { fallback: Some(1), ..version(1, BROKEN, rollout) });
+        world.submit(
+            0,
+            "web",
+            Spec {
+                fallback: Some(1),
+                ..version(1, BROKEN, rollout)
+            },
+        );
         world.run(30);
         reboot_all(&mut world, 1);
         world.until(20, |world| !world.ready("web").is_empty());

@@ -23,9 +23,13 @@ fn reason(health: Option<&Health>) -> &str {
 #[tokio::test]
 async fn a_report_arrives_even_if_the_service_has_countless_problems() {
     let folder = tempfile::tempdir().unwrap();
-    let options = Arguments::parse_from(["test", "--state-dir", folder.path().to_str().unwrap()]).options;
-    let mut sent =
-        Report { summary: "2 clients".into(), problems: vec!["a ".repeat(9000); 99], ..<_>::default() };
+    let options =
+        Arguments::parse_from(["test", "--state-dir", folder.path().to_str().unwrap()]).options;
+    let mut sent = Report {
+        summary: "2 clients".into(),
+        problems: vec!["a ".repeat(9000); 99],
+        ..<_>::default()
+    };
     sent.add(Kind::Gauge, "clients", "Clients.", 2);
     let own = sent.clone();
     let exchange = async {
@@ -36,8 +40,13 @@ async fn a_report_arrives_even_if_the_service_has_countless_problems() {
         }
     };
     let all = LocalSet::new().run_until(exchange).await;
-    let [(&"hub", Health::Up(report))] = Vec::from_iter(&all)[..] else { panic!("{all:?}") };
-    assert_eq!((&report.summary, &report.metrics), (&sent.summary, &sent.metrics));
+    let [(&"hub", Health::Up(report))] = Vec::from_iter(&all)[..] else {
+        panic!("{all:?}")
+    };
+    assert_eq!(
+        (&report.summary, &report.metrics),
+        (&sent.summary, &sent.metrics)
+    );
     assert_eq!(report.problems.len(), REPORT_PROBLEMS_MAX);
 }
 
@@ -45,9 +54,15 @@ async fn a_report_arrives_even_if_the_service_has_countless_problems() {
 async fn a_service_without_reports_is_up_until_it_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(gather("home", Some(folder.path())).await, BTreeMap::new());
-    assert_eq!(gather("home", Some(&folder.path().join("x".repeat(200)))).await, BTreeMap::new());
+    assert_eq!(
+        gather("home", Some(&folder.path().join("x".repeat(200)))).await,
+        BTreeMap::new()
+    );
     let listener = UnixListener::bind(folder.path().join("nsm.sock")).unwrap();
-    assert!(matches!(gather("home", Some(folder.path())).await["nsm"], Health::Up(_)));
+    assert!(matches!(
+        gather("home", Some(folder.path())).await["nsm"],
+        Health::Up(_)
+    ));
     drop(listener);
     assert!(reason(gather("home", Some(folder.path())).await.get("nsm")).contains("killed"));
 }
@@ -56,16 +71,26 @@ async fn a_service_without_reports_is_up_until_it_is_killed() {
 async fn a_service_that_hangs_is_down() {
     let folder = tempfile::tempdir().unwrap();
     let _never_accepts = UnixListener::bind(folder.path().join("share.report.sock")).unwrap();
-    assert!(reason(gather("home", Some(folder.path())).await.get("share")).contains("does not answer"));
+    assert!(
+        reason(gather("home", Some(folder.path())).await.get("share")).contains("does not answer")
+    );
 }
 
 #[tokio::test]
 async fn a_stopped_unit_is_down_only_while_it_is_enabled_and_installed() {
     let folder = tempfile::tempdir().unwrap();
-    let [socket, link, unit_file] = ["hub.sock", "link", "unit"].map(|name| folder.path().join(name));
+    let [socket, link, unit_file] =
+        ["hub.sock", "link", "unit"].map(|name| folder.path().join(name));
     drop(UnixListener::bind(&socket).unwrap());
-    let starter = Starter::Systemd { unit: "hopmesh-hub@lab".into(), link: link.clone() };
-    let service = Service { program: "hub", socket, starter };
+    let starter = Starter::Systemd {
+        unit: "hopmesh-hub@lab".into(),
+        link: link.clone(),
+    };
+    let service = Service {
+        program: "hub",
+        socket,
+        starter,
+    };
     assert_eq!(service.check().await, None);
     symlink(&unit_file, link).unwrap();
     assert_eq!(service.check().await, None);

@@ -13,14 +13,20 @@ fn name(text: &str) -> Name {
 }
 
 fn mapped() -> PortMappingView {
-    PortMappingView::Mapped { protocol: "UPnP", external: address("198.51.100.1:41820") }
+    PortMappingView::Mapped {
+        protocol: "UPnP",
+        external: address("198.51.100.1:41820"),
+    }
 }
 
 const HARD: NatProfile = NatProfile {
     translates: true,
     mapping: Dependence::AddressAndPortDependent,
     filtering: Dependence::AddressAndPortDependent,
-    ports: Ports::Block { first: 10240, last: 10751 },
+    ports: Ports::Block {
+        first: 10240,
+        last: 10751,
+    },
 };
 
 /// A Node behind a hard NAT, with an anchor.
@@ -28,11 +34,17 @@ fn view() -> Netcheck {
     let candidate = Candidate::new(address("192.168.1.5:41820")).unwrap();
     Netcheck {
         profile: HARD,
-        observed: vec![Observed { address: address("198.51.100.1:10300"), by: "b".to_owned() }],
+        observed: vec![Observed {
+            address: address("198.51.100.1:10300"),
+            by: "b".to_owned(),
+        }],
         reflexive: vec![candidate],
         candidates: vec![candidate],
         udp: Reach::Works,
-        ipv6: Ipv6View { has_address: true, reach: Reach::Blocked },
+        ipv6: Ipv6View {
+            has_address: true,
+            reach: Reach::Blocked,
+        },
         anchors: vec![AnchorView {
             node: NodeId([2; 32]),
             name: name("b"),
@@ -64,19 +76,30 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
         (nat.ports(), nat.port_first, nat.port_last),
         (api::PortAllocation::Block, Some(10240), Some(10751))
     );
-    assert_eq!((nat.mapping(), nat.translates), (api::Dependence::AddressAndPortDependent, true));
+    assert_eq!(
+        (nat.mapping(), nat.translates),
+        (api::Dependence::AddressAndPortDependent, true)
+    );
     assert!(nat.summary.contains("from a block"), "{}", nat.summary);
     assert_eq!(
         reply.observed,
-        [api::Observation { address: "198.51.100.1:10300".to_owned(), observer: "b".to_owned() }]
+        [api::Observation {
+            address: "198.51.100.1:10300".to_owned(),
+            observer: "b".to_owned()
+        }]
     );
     assert_eq!(
         (&reply.reflexive, &reply.candidates),
         (&reply.candidates, &vec!["192.168.1.5:41820".to_owned()])
     );
-    assert_eq!((reply.udp(), reply.tcp()), (api::Reachability::Works, api::Reachability::Unspecified));
     assert_eq!(
-        reply.ipv6.map(|ipv6| (ipv6.has_address, ipv6.reachability())),
+        (reply.udp(), reply.tcp()),
+        (api::Reachability::Works, api::Reachability::Unspecified)
+    );
+    assert_eq!(
+        reply
+            .ipv6
+            .map(|ipv6| (ipv6.has_address, ipv6.reachability())),
         Some((true, api::Reachability::Blocked))
     );
     let path = reply.anchors[0].path.clone().unwrap();
@@ -85,14 +108,27 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
         (api::PathKind::Stream, Some("203.0.113.5:443"), Some(12.0))
     );
     let mapping = reply.port_mapping.unwrap();
-    assert_eq!((mapping.state(), mapping.protocol()), (api::PortMappingState::Mapped, "UPnP"));
+    assert_eq!(
+        (mapping.state(), mapping.protocol()),
+        (api::PortMappingState::Mapped, "UPnP")
+    );
     assert_eq!(
         (mapping.summary.as_str(), mapping.external()),
         ("198.51.100.1:41820 via UPnP", "198.51.100.1:41820")
     );
-    assert_eq!(reply.dht.map(|dht| (dht.nodes, dht.last_published_s)), Some((120, Some(60.0))));
-    assert_eq!((reply.lan, reply.keepalive_s), (Some(api::Lan { beacons: 3 }), Some(25.0)));
-    assert_eq!(reply.problems, Vec::<String>::new(), "a mapped port must compensate for the NAT");
+    assert_eq!(
+        reply.dht.map(|dht| (dht.nodes, dht.last_published_s)),
+        Some((120, Some(60.0)))
+    );
+    assert_eq!(
+        (reply.lan, reply.keepalive_s),
+        (Some(api::Lan { beacons: 3 }), Some(25.0))
+    );
+    assert_eq!(
+        reply.problems,
+        Vec::<String>::new(),
+        "a mapped port must compensate for the NAT"
+    );
 }
 
 #[test]
@@ -101,30 +137,76 @@ fn problems_are_reported_with_solutions() {
     let none = Reachability::default();
     let hard = said(&view(), &none);
     assert!(hard.len() == 1 && hard[0].contains("UPnP"), "{hard:?}");
-    let lonely = said(&Netcheck { anchors: vec![], ..view() }, &none);
-    assert!(lonely.len() == 2 && lonely[1].starts_with("No anchor"), "{lonely:?}");
-    assert_eq!(said(&Netcheck { anchors: vec![], is_anchor: true, ..view() }, &none), hard);
-    for (tcp, words) in
-        [(Reach::Works, "uses TCP"), (Reach::Blocked, "Neither"), (Reach::Unknown, "blocks UDP: allow")]
-    {
-        let blocked = said(&Netcheck { udp: Reach::Blocked, tcp, ..view() }, &none);
-        assert!(blocked[0].contains(words), "the worst problem must come first: {blocked:?}");
+    let lonely = said(
+        &Netcheck {
+            anchors: vec![],
+            ..view()
+        },
+        &none,
+    );
+    assert!(
+        lonely.len() == 2 && lonely[1].starts_with("No anchor"),
+        "{lonely:?}"
+    );
+    assert_eq!(
+        said(
+            &Netcheck {
+                anchors: vec![],
+                is_anchor: true,
+                ..view()
+            },
+            &none
+        ),
+        hard
+    );
+    for (tcp, words) in [
+        (Reach::Works, "uses TCP"),
+        (Reach::Blocked, "Neither"),
+        (Reach::Unknown, "blocks UDP: allow"),
+    ] {
+        let blocked = said(
+            &Netcheck {
+                udp: Reach::Blocked,
+                tcp,
+                ..view()
+            },
+            &none,
+        );
+        assert!(
+            blocked[0].contains(words),
+            "the worst problem must come first: {blocked:?}"
+        );
     }
     let unplugged = said(&Netcheck::default(), &none);
-    assert!(unplugged.len() == 1 && unplugged[0].contains("no address"), "{unplugged:?}");
+    assert!(
+        unplugged.len() == 1 && unplugged[0].contains("no address"),
+        "{unplugged:?}"
+    );
     let silent = Reachability {
-        dht: Some(DhtView { is_enabled: true, ..DhtView::default() }),
+        dht: Some(DhtView {
+            is_enabled: true,
+            ..DhtView::default()
+        }),
         ..Reachability::default()
     };
     assert!(said(&view(), &silent)[1].contains("DHT does not answer"));
-    let off = Reachability { dht: Some(DhtView::default()), ..Reachability::default() };
-    assert_eq!(said(&view(), &off), hard, "a disabled feature must not count as a problem");
+    let off = Reachability {
+        dht: Some(DhtView::default()),
+        ..Reachability::default()
+    };
+    assert_eq!(
+        said(&view(), &off),
+        hard,
+        "a disabled feature must not count as a problem"
+    );
 }
 
 #[test]
 fn each_port_mapping_state_has_a_summary() {
     use api::PortMappingState::{Failed, Off, Requesting, Unspecified};
-    let failed = PortMappingView::Failed { why: "no router answers".to_owned() };
+    let failed = PortMappingView::Failed {
+        why: "no router answers".to_owned(),
+    };
     for (view, state, words) in [
         (PortMappingView::Unknown, Unspecified, "not known"),
         (PortMappingView::Off, Off, "off in the configuration"),
@@ -144,8 +226,14 @@ fn the_why_reply_includes_the_attempts() {
         node: NodeId([2; 32]),
         name: name("b"),
         ours: HARD,
-        theirs: Some(NatProfile { ports: Ports::Sequential { step: -2 }, ..HARD }),
-        path: PathView::Via { hops: vec![(NodeId([3; 32]), name("c"))], is_established: false },
+        theirs: Some(NatProfile {
+            ports: Ports::Sequential { step: -2 },
+            ..HARD
+        }),
+        path: PathView::Via {
+            hops: vec![(NodeId([3; 32]), name("c"))],
+            is_established: false,
+        },
         round_trip: Some(2 * second),
         loss_per_mille: Some(15),
         shaping: overlay::ShapingView::default(),
@@ -162,12 +250,24 @@ fn the_why_reply_includes_the_attempts() {
         advice: vec!["Do.".to_owned()],
     };
     let reply = why(&view, &Reachability::default());
-    assert_eq!((reply.node.as_str(), reply.id), ("b", NodeId([2; 32]).to_string()));
+    assert_eq!(
+        (reply.node.as_str(), reply.id),
+        ("b", NodeId([2; 32]).to_string())
+    );
     let path = reply.path.unwrap();
-    assert_eq!((path.kind(), path.hops, path.pending), (api::PathKind::Via, vec!["c".to_owned()], true));
-    assert_eq!((path.rtt_ms, path.loss_per_mille, path.mtu), (Some(2000.0), Some(15), Some(1440)));
+    assert_eq!(
+        (path.kind(), path.hops, path.pending),
+        (api::PathKind::Via, vec!["c".to_owned()], true)
+    );
+    assert_eq!(
+        (path.rtt_ms, path.loss_per_mille, path.mtu),
+        (Some(2000.0), Some(15), Some(1440))
+    );
     let theirs = reply.remote_nat.unwrap();
-    assert_eq!((theirs.ports(), theirs.port_step), (api::PortAllocation::Sequential, Some(-2)));
+    assert_eq!(
+        (theirs.ports(), theirs.port_step),
+        (api::PortAllocation::Sequential, Some(-2))
+    );
     let attempt = api::Attempt {
         strategy: "plain".to_owned(),
         probes: 30,
@@ -175,24 +275,40 @@ fn the_why_reply_includes_the_attempts() {
         result: "no answer".to_owned(),
         age_s: 4.0,
     };
-    assert_eq!((reply.attempts, reply.next_attempt_s), (vec![attempt], Some(5.0)));
-    assert_eq!((reply.reason.as_str(), reply.advice), ("so", vec!["Do.".to_owned()]));
+    assert_eq!(
+        (reply.attempts, reply.next_attempt_s),
+        (vec![attempt], Some(5.0))
+    );
+    assert_eq!(
+        (reply.reason.as_str(), reply.advice),
+        ("so", vec!["Do.".to_owned()])
+    );
 }
 
 #[test]
 fn each_path_converts_to_its_kind() {
     use api::PathKind::{Direct, None as Nowhere, Stream, Via};
     let direct = |remote| PathView::Direct { remote };
-    let reachability =
-        Reachability { streams: [(7, address("203.0.113.5:443").into())].into(), ..Reachability::default() };
+    let reachability = Reachability {
+        streams: [(7, address("203.0.113.5:443").into())].into(),
+        ..Reachability::default()
+    };
     for (view, kind, remote) in [
         (PathView::None, Nowhere, None),
-        (direct(Remote::udp(address("203.0.113.5:1"))), Direct, Some("203.0.113.5:1")),
+        (
+            direct(Remote::udp(address("203.0.113.5:1"))),
+            Direct,
+            Some("203.0.113.5:1"),
+        ),
         (direct(Remote::Stream(7)), Stream, Some("203.0.113.5:443")),
         (direct(Remote::Stream(8)), Stream, None),
         (direct(Remote::Circuit(1)), Via, None),
     ] {
         let path = path(&view, None, None, None, &reachability);
-        assert_eq!((path.kind(), path.remote.as_deref(), path.pending), (kind, remote, false), "{view:?}");
+        assert_eq!(
+            (path.kind(), path.remote.as_deref(), path.pending),
+            (kind, remote, false),
+            "{view:?}"
+        );
     }
 }

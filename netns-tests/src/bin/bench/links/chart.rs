@@ -9,9 +9,16 @@ const LENGTH_MAX: f64 = 480.0;
 const HEIGHT: f64 = 13.0;
 
 pub(super) fn svg(rows: &[Row]) -> String {
-    let rows: Vec<&Row> = rows.iter().filter(|(scenario, _)| scenario.extra != Extra::Failure).collect();
-    let highest =
-        rows.iter().flat_map(|(_, results)| results).flatten().map(|run| run.rate).fold(1.0, f64::max);
+    let rows: Vec<&Row> = rows
+        .iter()
+        .filter(|(scenario, _)| scenario.extra != Extra::Failure)
+        .collect();
+    let highest = rows
+        .iter()
+        .flat_map(|(_, results)| results)
+        .flatten()
+        .map(|run| run.rate)
+        .fold(1.0, f64::max);
     let bar = |x: f64, y: f64, length: f64, colour: &str, label: &str| {
         let (end, baseline) = (x + length + 5.0, y + HEIGHT - 3.0);
         format!(
@@ -20,17 +27,28 @@ pub(super) fn svg(rows: &[Row]) -> String {
         )
     };
     let mut shapes = "<text x='8' y='18'>TCP, Mbit/s</text>\n".to_owned();
-    for (x, ((_, title), colour)) in
-        [LEFT, LEFT + 120.0, LEFT + 240.0].into_iter().zip(TUNNELS.iter().zip(COLOURS))
+    for (x, ((_, title), colour)) in [LEFT, LEFT + 120.0, LEFT + 240.0]
+        .into_iter()
+        .zip(TUNNELS.iter().zip(COLOURS))
     {
         shapes += &bar(x, 8.0, HEIGHT, colour, title);
     }
     let mut y = 36.0;
     for (scenario, results) in rows {
-        shapes += &format!("<text x='8' y='{}'>{}</text>\n", y + 2.0 * HEIGHT - 3.0, scenario.name);
+        shapes += &format!(
+            "<text x='8' y='{}'>{}</text>\n",
+            y + 2.0 * HEIGHT - 3.0,
+            scenario.name
+        );
         for (figures, colour) in results.iter().zip(COLOURS) {
             if let Some(rate) = figures.map(|figures| figures.rate) {
-                shapes += &bar(LEFT, y, LENGTH_MAX * rate / highest, colour, &format!("{rate:.1}"));
+                shapes += &bar(
+                    LEFT,
+                    y,
+                    LENGTH_MAX * rate / highest,
+                    colour,
+                    &format!("{rate:.1}"),
+                );
             }
             y += HEIGHT;
         }

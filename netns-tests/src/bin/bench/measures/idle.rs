@@ -20,7 +20,12 @@ pub(super) fn measure(subject: &Subject<'_>) -> Figures {
         return Figures::new();
     }
     std::thread::sleep(SETTLES);
-    let used = || daemons.iter().map(|pid| cpu_seconds_exact(*pid)).sum::<f64>();
+    let used = || {
+        daemons
+            .iter()
+            .map(|pid| cpu_seconds_exact(*pid))
+            .sum::<f64>()
+    };
     let before = used();
     let time = if subject.is_quick { LOOKS_QUICK } else { LOOKS };
     std::thread::sleep(time);

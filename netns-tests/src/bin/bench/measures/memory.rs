@@ -10,8 +10,11 @@ pub(super) fn idle(subject: &Subject<'_>) -> Figures {
     for machine in subject.machines.iter().filter(|machine| machine.runs()) {
         let _status = machine.status();
     }
-    [largest(subject, Figure::RssIdle, rss_kib), largest(subject, Figure::AnonymousIdle, anonymous_kib)]
-        .concat()
+    [
+        largest(subject, Figure::RssIdle, rss_kib),
+        largest(subject, Figure::AnonymousIdle, anonymous_kib),
+    ]
+    .concat()
 }
 
 /// Highest resident memory so far.
@@ -21,5 +24,8 @@ pub(super) fn peak(subject: &Subject<'_>) -> Figures {
 
 fn largest(subject: &Subject<'_>, figure: Figure, kib: fn(u32) -> u64) -> Figures {
     let largest = subject.tunnel.daemons.iter().map(|pid| kib(*pid)).max();
-    largest.map(|kib| (figure, kib as f64 * 1024.0 / 1e6)).into_iter().collect()
+    largest
+        .map(|kib| (figure, kib as f64 * 1024.0 / 1e6))
+        .into_iter()
+        .collect()
 }

@@ -19,12 +19,31 @@ const BEGINS: std::time::Duration = std::time::Duration::from_secs(1);
 pub(super) fn measure(subject: &Subject<'_>) -> Figures {
     let [a, b] = subject.machines;
     let target = subject.tunnel.targets[1];
-    let (seconds, count) = if subject.is_quick { (SECONDS_QUICK, COUNT_QUICK) } else { (SECONDS, COUNT) };
+    let (seconds, count) = if subject.is_quick {
+        (SECONDS_QUICK, COUNT_QUICK)
+    } else {
+        (SECONDS, COUNT)
+    };
     let flood = Iperf::start(a, b, target, seconds, &["-u", "-b", "0", "-l", SIZE]);
     std::thread::sleep(BEGINS);
-    let text = a.run(&["ping", "-n", "-i", "0.01", "-c", count, "-W", "1", &target.to_string()]).stdout;
+    let text = a
+        .run(&[
+            "ping",
+            "-n",
+            "-i",
+            "0.01",
+            "-c",
+            count,
+            "-W",
+            "1",
+            &target.to_string(),
+        ])
+        .stdout;
     let _sent = flood.end();
     let rtt_ms = Ping::parse(&text).rtt_ms;
     assert!(!rtt_ms.is_empty(), "no ping was answered during the flood");
-    vec![(Figure::SojournP50, quantile(&rtt_ms, 0.5)), (Figure::SojournP99, quantile(&rtt_ms, 0.99))]
+    vec![
+        (Figure::SojournP50, quantile(&rtt_ms, 0.5)),
+        (Figure::SojournP99, quantile(&rtt_ms, 0.99)),
+    ]
 }

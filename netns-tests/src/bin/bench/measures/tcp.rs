@@ -31,8 +31,13 @@ pub(super) fn four(subject: &Subject<'_>) -> Figures {
 
 fn run(subject: &Subject<'_>, args: &[&str]) -> Stream {
     let [a, b] = subject.machines;
-    let end =
-        Iperf::start(a, b, subject.tunnel.targets[1], subject.seconds, &[&CONGESTION_CONTROL, args].concat())
-            .end();
+    let end = Iperf::start(
+        a,
+        b,
+        subject.tunnel.targets[1],
+        subject.seconds,
+        &[&CONGESTION_CONTROL, args].concat(),
+    )
+    .end();
     Stream::read(&end).expect("iperf3 tells what arrived")
 }

@@ -24,16 +24,27 @@ pub(super) fn small(subject: &Subject<'_>) -> Figures {
 
 /// Datagrams with 1200 bytes of payload.
 pub(super) fn large(subject: &Subject<'_>) -> Figures {
-    measure(subject, 1200, 1200.0 * 8.0 / 1e6, [Figure::Udp1200, Figure::Flood1200])
+    measure(
+        subject,
+        1200,
+        1200.0 * 8.0 / 1e6,
+        [Figure::Udp1200, Figure::Flood1200],
+    )
 }
 
 fn measure(subject: &Subject<'_>, size: u32, unit: f64, [best, flood]: [Figure; 2]) -> Figures {
-    let seconds = if subject.is_quick { SECONDS_QUICK } else { SECONDS };
+    let seconds = if subject.is_quick {
+        SECONDS_QUICK
+    } else {
+        SECONDS
+    };
     let steps = if subject.is_quick { STEPS_QUICK } else { STEPS };
     let send = |pps: Option<f64>| {
         let [a, b] = subject.machines;
         // iperf3 interprets a rate of 0 as unlimited.
-        let rate = pps.map_or(0, |pps| (pps * f64::from(size) * 8.0) as u64).to_string();
+        let rate = pps
+            .map_or(0, |pps| (pps * f64::from(size) * 8.0) as u64)
+            .to_string();
         let args = ["-u", "-l", &size.to_string(), "-b", &rate];
         let end = Iperf::start(a, b, subject.tunnel.targets[1], seconds, &args).end();
         Datagrams::read(&end).expect("iperf3 tells what was lost")
@@ -81,7 +92,11 @@ mod tests {
     use super::*;
 
     fn arrived(offered: f64, delivered: f64) -> Datagrams {
-        Datagrams { offered_pps: offered, delivered_pps: delivered, loss: 1.0 - delivered / offered }
+        Datagrams {
+            offered_pps: offered,
+            delivered_pps: delivered,
+            loss: 1.0 - delivered / offered,
+        }
     }
 
     /// The search result for a tunnel that delivers up to `capacity`, and only `overloaded` if more is sent.
@@ -92,11 +107,22 @@ mod tests {
 
     #[test]
     fn the_highest_rate_is_found_whether_a_flood_collapses_or_not() {
-        for (capacity, overloaded) in [(50_000.0, 50_000.0), (50_000.0, 9_000.0), (120_000.0, 30_000.0)] {
+        for (capacity, overloaded) in [
+            (50_000.0, 50_000.0),
+            (50_000.0, 9_000.0),
+            (120_000.0, 30_000.0),
+        ] {
             let found = found(capacity, overloaded).unwrap();
-            assert!(found <= capacity && found > capacity / 1.06, "{capacity} {overloaded}: {found}");
+            assert!(
+                found <= capacity && found > capacity / 1.06,
+                "{capacity} {overloaded}: {found}"
+            );
         }
-        assert_eq!(found(300_000.0, 0.0), Some(200_000.0), "a flood without loss must give the highest rate");
+        assert_eq!(
+            found(300_000.0, 0.0),
+            Some(200_000.0),
+            "a flood without loss must give the highest rate"
+        );
         assert_eq!(found(1.0, 0.0), None);
     }
 

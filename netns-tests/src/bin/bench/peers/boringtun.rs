@@ -16,6 +16,13 @@ pub(crate) const PEER: Peer = Peer {
 
 fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
     wireguard::up(machines, mtu, |device| {
-        vec!["env", "WG_SUDO=1", "boringtun-cli", "-f", "--disable-drop-privileges", device]
+        vec![
+            "env",
+            "WG_SUDO=1",
+            "boringtun-cli",
+            "-f",
+            "--disable-drop-privileges",
+            device,
+        ]
     })
 }

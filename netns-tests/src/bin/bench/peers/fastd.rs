@@ -8,7 +8,11 @@ use super::{Peer, Program, Tunnel, address, start, underlay};
 
 pub(crate) const PEER: Peer = Peer {
     name: "fastd",
-    program: Program::Other { name: "fastd", with: &[], from: "Debian package fastd" },
+    program: Program::Other {
+        name: "fastd",
+        with: &[],
+        from: "Debian package fastd",
+    },
     up,
 };
 
@@ -31,7 +35,12 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
         let own = &machines[i];
         let other = underlay(&machines[1 - i]);
         let path = own.folder().join("fastd.conf");
-        let text = configuration(&keys[i].secret, &keys[1 - i].public, &other, mtu.unwrap_or(MTU));
+        let text = configuration(
+            &keys[i].secret,
+            &keys[1 - i].public,
+            &other,
+            mtu.unwrap_or(MTU),
+        );
         fs::write(&path, text).expect("the test's folder must be writable");
         start(own, &["fastd", "--config", &path.display().to_string()])
     });
@@ -50,9 +59,14 @@ fn configuration(secret: &str, public: &str, other: &str, mtu: u16) -> String {
 }
 
 fn keys(said: &str) -> Option<Keys> {
-    let behind =
-        |label: &str| said.lines().find_map(|line| Some(line.strip_prefix(label)?.trim().to_owned()));
-    Some(Keys { secret: behind("Secret:")?, public: behind("Public:")? })
+    let behind = |label: &str| {
+        said.lines()
+            .find_map(|line| Some(line.strip_prefix(label)?.trim().to_owned()))
+    };
+    Some(Keys {
+        secret: behind("Secret:")?,
+        public: behind("Public:")?,
+    })
 }
 
 #[cfg(test)]
@@ -61,9 +75,14 @@ mod tests {
 
     #[test]
     fn reads_the_keys_that_fastd_makes() {
-        let made = keys("2026-01-01 00:00:00 +0000 --- Info: Reading 32 bytes\nSecret: 00ff\nPublic: 11ee\n")
-            .unwrap();
-        assert_eq!((made.secret.as_str(), made.public.as_str()), ("00ff", "11ee"));
+        let made = keys(
+            "2026-01-01 00:00:00 +0000 --- Info: Reading 32 bytes\nSecret: 00ff\nPublic: 11ee\n",
+        )
+        .unwrap();
+        assert_eq!(
+            (made.secret.as_str(), made.public.as_str()),
+            ("00ff", "11ee")
+        );
         assert!(keys("Secret: 00ff\n").is_none());
     }
 }

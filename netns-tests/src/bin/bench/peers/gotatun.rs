@@ -16,6 +16,15 @@ pub(crate) const PEER: Peer = Peer {
 
 fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
     wireguard::up(machines, mtu, |device| {
-        vec!["env", "WG_SUDO=1", "gotatun", "-f", "--disable-drop-privileges", "-v", "error", device]
+        vec![
+            "env",
+            "WG_SUDO=1",
+            "gotatun",
+            "-f",
+            "--disable-drop-privileges",
+            "-v",
+            "error",
+            device,
+        ]
     })
 }

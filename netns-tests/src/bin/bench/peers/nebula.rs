@@ -8,7 +8,11 @@ use super::{INSIDE, Peer, Program, Tunnel, address, start, underlay};
 
 pub(crate) const PEER: Peer = Peer {
     name: "nebula",
-    program: Program::Other { name: "nebula", with: &["nebula-cert"], from: "Debian package nebula" },
+    program: Program::Other {
+        name: "nebula",
+        with: &["nebula-cert"],
+        from: "Debian package nebula",
+    },
     up,
 };
 
@@ -17,8 +21,11 @@ const MTU: u16 = 1300;
 
 fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
     let folder = machines[0].folder().display().to_string();
-    let certify =
-        |words: &[&str]| machines[0].run(&[&["env", "-C", &folder, "nebula-cert"], words].concat()).ok();
+    let certify = |words: &[&str]| {
+        machines[0]
+            .run(&[&["env", "-C", &folder, "nebula-cert"], words].concat())
+            .ok()
+    };
     certify(&["ca", "-name", "bench"]);
     let running = (0..2).map(|i| {
         let name = machines[i].name();

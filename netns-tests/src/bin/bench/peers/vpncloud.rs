@@ -6,7 +6,11 @@ use super::{INSIDE, Peer, Program, Tunnel, address, start, underlay};
 
 pub(crate) const PEER: Peer = Peer {
     name: "vpncloud",
-    program: Program::Other { name: "vpncloud", with: &[], from: "package vpncloud of its project" },
+    program: Program::Other {
+        name: "vpncloud",
+        with: &[],
+        from: "package vpncloud of its project",
+    },
     up,
 };
 
@@ -27,6 +31,20 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
 
 fn start_end(machine: &Machine, which: usize, besides: &[&str]) -> netns_tests::Process {
     let claim = format!("{}/32", INSIDE[which]);
-    let words = ["vpncloud", "-t", "tun", "-d", DEVICE, "--no-auto-claim", "--claim", &claim, "-p", "bench"];
-    start(machine, &[&words[..], &["-l", PORT, "--no-port-forwarding"], besides].concat())
+    let words = [
+        "vpncloud",
+        "-t",
+        "tun",
+        "-d",
+        DEVICE,
+        "--no-auto-claim",
+        "--claim",
+        &claim,
+        "-p",
+        "bench",
+    ];
+    start(
+        machine,
+        &[&words[..], &["-l", PORT, "--no-port-forwarding"], besides].concat(),
+    )
 }

@@ -11,22 +11,54 @@ const MTU: u16 = 1420;
 const PORT: &str = "51820";
 
 /// Starts both ends of an implementation. `words` returns its command line for an interface name.
-pub(super) fn up(machines: &[Machine; 2], mtu: Option<u16>, words: fn(&str) -> Vec<&str>) -> Tunnel {
+pub(super) fn up(
+    machines: &[Machine; 2],
+    mtu: Option<u16>,
+    words: fn(&str) -> Vec<&str>,
+) -> Tunnel {
     // The control socket in /run/wireguard has the name of the interface, and all namespaces share that directory.
     let devices = ["a", "b"].map(|side| format!("hw{}{side}", std::process::id()));
     let keys = machines.each_ref().map(|machine| {
         let path = machine.folder().join("key").display().to_string();
-        let _said = machine.run(&["sh", "-c", &format!("umask 077; wg genkey > {path}")]).ok();
-        (path.clone(), machine.run(&["sh", "-c", &format!("wg pubkey < {path}")]).ok().trim().to_owned())
+        let _said = machine
+            .run(&["sh", "-c", &format!("umask 077; wg genkey > {path}")])
+            .ok();
+        (
+            path.clone(),
+            machine
+                .run(&["sh", "-c", &format!("wg pubkey < {path}")])
+                .ok()
+                .trim()
+                .to_owned(),
+        )
     });
-    let running = (0..2).map(|i| start(&machines[i], &words(&devices[i]))).collect();
+    let running = (0..2)
+        .map(|i| start(&machines[i], &words(&devices[i])))
+        .collect();
     let tunnel = Tunnel::of(running);
     for (i, device) in devices.iter().enumerate() {
         let socket = format!("/run/wireguard/{device}.sock");
-        wait_until(&format!("{socket} is there"), PATIENCE, || Path::new(&socket).exists().then_some(()));
+        wait_until(&format!("{socket} is there"), PATIENCE, || {
+            Path::new(&socket).exists().then_some(())
+        });
         let endpoint = format!("{}:{PORT}", underlay(&machines[1 - i]));
-        let peer = ["peer", &keys[1 - i].1, "allowed-ips", INSIDE[1 - i], "endpoint", &endpoint];
-        let set = ["wg", "set", device, "listen-port", PORT, "private-key", &keys[i].0];
+        let peer = [
+            "peer",
+            &keys[1 - i].1,
+            "allowed-ips",
+            INSIDE[1 - i],
+            "endpoint",
+            &endpoint,
+        ];
+        let set = [
+            "wg",
+            "set",
+            device,
+            "listen-port",
+            PORT,
+            "private-key",
+            &keys[i].0,
+        ];
         let _said = machines[i].run(&[&set[..], &peer].concat()).ok();
         address(&machines[i], device, i, Some(mtu.unwrap_or(MTU)));
     }

@@ -15,5 +15,7 @@ pub(crate) const PEER: Peer = Peer {
 };
 
 fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
-    wireguard::up(machines, mtu, |device| vec!["env", "LOG_LEVEL=error", "wireguard-go", "-f", device])
+    wireguard::up(machines, mtu, |device| {
+        vec!["env", "LOG_LEVEL=error", "wireguard-go", "-f", device]
+    })
 }

@@ -23,21 +23,44 @@ impl Directory {
         holder: Option<NodeId>,
         now: Instant,
     ) {
-        let records = self.can_answer_for(name).then(|| self.records_about(name, holder, &node));
+        let records = self
+            .can_answer_for(name)
+            .then(|| self.records_about(name, holder, &node));
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        if !peer.lookup_replies.take(length as u32, LOOKUP_RECORDS_PER_SECOND, now) {
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
+        if !peer
+            .lookup_replies
+            .take(length as u32, LOOKUP_RECORDS_PER_SECOND, now)
+        {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         }
         let count = records.as_ref().map(|records| records.len() as u8);
         let records = records.unwrap_or_default();
         if records.is_empty() {
-            self.send(&node, Message::Found { nonce, count, record: None, age_s: None });
+            self.send(
+                &node,
+                Message::Found {
+                    nonce,
+                    count,
+                    record: None,
+                    age_s: None,
+                },
+            );
         }
         for record in records {
             let age_s = self.age_s(&record, now);
             let record = Some(record.bytes().to_vec().into());
-            self.send(&node, Message::Found { nonce, count, record, age_s });
+            self.send(
+                &node,
+                Message::Found {
+                    nonce,
+                    count,
+                    record,
+                    age_s,
+                },
+            );
         }
     }
 
@@ -50,9 +73,17 @@ impl Directory {
         let mut records: Vec<&Record> = self.registry.of_name(name).filter(is_known).collect();
         records.sort_by_key(|record| {
             let body = record.body();
-            (record.is_tombstone(), Reverse(body.kind), Some(body.owner) != holder)
+            (
+                record.is_tombstone(),
+                Reverse(body.kind),
+                Some(body.owner) != holder,
+            )
         });
-        records.into_iter().take(FOUND_MAX.into()).cloned().collect()
+        records
+            .into_iter()
+            .take(FOUND_MAX.into())
+            .cloned()
+            .collect()
     }
 
     /// Handles an answer to one of our queries.
@@ -63,35 +94,58 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let LookupAnswer { nonce, count, record, age_s } = answer;
+        let LookupAnswer {
+            nonce,
+            count,
+            record,
+            age_s,
+        } = answer;
         let found = self.lookups.names.iter_mut().find_map(|(name, lookup)| {
-            let Query { asked, complete, .. } = lookup.query.as_mut()?;
-            Some((name, asked.iter_mut().find(|asked| asked.node == node && asked.nonce == nonce)?, complete))
+            let Query {
+                asked, complete, ..
+            } = lookup.query.as_mut()?;
+            Some((
+                name,
+                asked
+                    .iter_mut()
+                    .find(|asked| asked.node == node && asked.nonce == nonce)?,
+                complete,
+            ))
         });
         let Some((name, asked, complete)) = found else {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         };
-        let LookupState::Answering(records) = &mut asked.state else { return };
+        let LookupState::Answering(records) = &mut asked.state else {
+            return;
+        };
         let Some(count) = count.filter(|count| *count <= FOUND_MAX) else {
             asked.state = LookupState::Declined;
             return self.lookups.next = Some(now);
         };
         if let Some(bytes) = record {
-            let Some(new) = Verified::parse(bytes, age_s, context).filter(|new| is_about(&new.record, name))
+            let Some(new) =
+                Verified::parse(bytes, age_s, context).filter(|new| is_about(&new.record, name))
             else {
                 // Do not trust the other records of a member that sends an invalid one.
                 asked.state = LookupState::Declined;
                 self.lookups.next = Some(now);
                 return self.push(DirectoryOutput::Dropped(DropReason::Record));
             };
-            if records.iter().all(|other| other.record.key_hash() != new.record.key_hash()) {
+            if records
+                .iter()
+                .all(|other| other.record.key_hash() != new.record.key_hash())
+            {
                 records.push(new);
             }
         }
         if records.len() >= count.into() {
             let records = std::mem::take(records);
-            asked.state =
-                LookupState::Complete(records.iter().map(|found| have_entry(&found.record)).collect());
+            asked.state = LookupState::Complete(
+                records
+                    .iter()
+                    .map(|found| have_entry(&found.record))
+                    .collect(),
+            );
             complete.get_or_insert(now);
             for found in records {
                 self.take_found(found, context, now);
@@ -102,7 +156,11 @@ impl Directory {
 
     /// Merges a record from an answer. It is not gossip, so it is not forwarded.
     pub(super) fn take_found(&mut self, found: Verified, context: &Context<'_>, now: Instant) {
-        let Verified { record, content, age } = found;
+        let Verified {
+            record,
+            content,
+            age,
+        } = found;
         if !is_acceptable(&record, context) {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }

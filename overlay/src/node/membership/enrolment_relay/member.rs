@@ -4,8 +4,8 @@ use super::{EnrolmentRelay, JoinerPath, RelayedInvite, RelayedJoiner};
 use crate::drops::DropReason;
 use crate::handshake_limiter::address_of;
 use crate::limits::{
-    ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, INVITE_LIFE_MAX, JOINERS_MAX,
-    JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
+    ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, INVITE_LIFE_MAX,
+    JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
 use crate::node::membership::{Context, Membership, MembershipOutput};
 use nat::Remote;
@@ -27,7 +27,9 @@ impl Membership {
         now: Instant,
     ) {
         let relayed = &mut self.relay.relayed;
-        let known = relayed.iter().position(|v| v.admin == admin && v.invite == invite);
+        let known = relayed
+            .iter()
+            .position(|v| v.admin == admin && v.invite == invite);
         if open_s == 0 {
             if let Some(at) = known {
                 relayed.remove(at);
@@ -37,13 +39,21 @@ impl Membership {
         }
         let until = now + Duration::from_secs(open_s).min(INVITE_LIFE_MAX);
         let is_of_other_admin = self.invites.iter().any(|issued| issued.id == invite)
-            || relayed.iter().any(|v| v.admin != admin && v.invite == invite);
+            || relayed
+                .iter()
+                .any(|v| v.admin != admin && v.invite == invite);
         let of_admin = relayed.iter().filter(|v| v.admin == admin).count();
-        let is_full = of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || relayed.len() >= ENROLMENT_RELAYED_MAX;
+        let is_full =
+            of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || relayed.len() >= ENROLMENT_RELAYED_MAX;
         if !self.members.is_admin(&admin) || is_of_other_admin || (known.is_none() && is_full) {
             return self.count_drop(DropReason::Control);
         }
-        let new = RelayedInvite { invite, mac_key, admin, until };
+        let new = RelayedInvite {
+            invite,
+            mac_key,
+            admin,
+            until,
+        };
         match known {
             Some(at) => relayed[at] = new,
             None => relayed.push(new),
@@ -52,7 +62,9 @@ impl Membership {
     }
 
     pub(crate) fn forget_relayed_invites(&mut self, now: Instant) {
-        let EnrolmentRelay { relayed, joiners, .. } = &mut self.relay;
+        let EnrolmentRelay {
+            relayed, joiners, ..
+        } = &mut self.relay;
         let before = relayed.len();
         relayed.retain(|v| now < v.until && !self.is_revoked && self.members.is_admin(&v.admin));
         joiners.retain(|joiner| {
@@ -67,7 +79,11 @@ impl Membership {
 
     /// Invites that we relay for other admins, with their MAC keys.
     pub(crate) fn relayed_invites(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        let relayed = self.relay.relayed.iter().filter(|v| self.members.is_admin(&v.admin));
+        let relayed = self
+            .relay
+            .relayed
+            .iter()
+            .filter(|v| self.members.is_admin(&v.admin));
         relayed.map(|v| (v.invite, v.mac_key))
     }
 
@@ -81,25 +97,39 @@ impl Membership {
     ) -> Option<()> {
         self.forget_relayed_invites(now);
         let own = context.identity.node();
-        let known = self.relay.joiners.iter().position(|joiner| joiner.has_sent(message, remote));
+        let known = self
+            .relay
+            .joiners
+            .iter()
+            .position(|joiner| joiner.has_sent(message, remote));
         let responder = match message.stage {
             1 => self.choose_responder(message, context, now)?,
             3 => known.map_or(own, |at| self.relay.joiners[at].responder),
             _ => return None,
         };
         if responder == own {
-            self.relay.joiners.retain(|joiner| !joiner.has_sent(message, remote));
+            self.relay
+                .joiners
+                .retain(|joiner| !joiner.has_sent(message, remote));
             return self.take_enrolment(message, JoinerPath::Direct(remote), context, now);
         }
         let bytes = [message.covered, &message.mac].concat();
         if bytes.len() > LENGTH_MAX {
             return None;
         }
-        let joiner = self.relay.joiner_of(message, remote, responder, context.random.u64(), now)?;
+        let joiner = self
+            .relay
+            .joiner_of(message, remote, responder, context.random.u64(), now)?;
         if message.stage == 1 {
             self.responders.handle_relayed(responder, now);
         }
-        self.send(responder, Message::Enrolment { joiner, bytes: bytes.into() });
+        self.send(
+            responder,
+            Message::Enrolment {
+                joiner,
+                bytes: bytes.into(),
+            },
+        );
         Some(())
     }
 
@@ -118,9 +148,19 @@ impl Membership {
             }
             Some(Datagram::Enrolment(message)) if matches!(message.stage, 1 | 3) => {
                 // No worker has verified this MAC.
-                let is_valid = self.mac_key(&message.invite).is_some_and(|key| message.passes(&key));
+                let is_valid = self
+                    .mac_key(&message.invite)
+                    .is_some_and(|key| message.passes(&key));
                 if is_valid && context.limiter.take_enrolment(&message, from) {
-                    self.take_enrolment(&message, JoinerPath::Through { member: from, joiner }, context, now)
+                    self.take_enrolment(
+                        &message,
+                        JoinerPath::Through {
+                            member: from,
+                            joiner,
+                        },
+                        context,
+                        now,
+                    )
                 } else {
                     None
                 }
@@ -134,8 +174,18 @@ impl Membership {
     }
 
     /// Sends a responder's answer to the joiner.
-    fn answer_joiner(&mut self, responder: NodeId, number: u64, message: &Enrolment<'_>) -> Option<()> {
-        let announced = self.relay.relayed.iter().find(|v| v.invite == message.invite).map(|v| v.mac_key);
+    fn answer_joiner(
+        &mut self,
+        responder: NodeId,
+        number: u64,
+        message: &Enrolment<'_>,
+    ) -> Option<()> {
+        let announced = self
+            .relay
+            .relayed
+            .iter()
+            .find(|v| v.invite == message.invite)
+            .map(|v| v.mac_key);
         let mac_key = self.mac_key(&message.invite).or(announced)?;
         self.responders.handle_answer(&responder);
         let is_for = |j: &&mut RelayedJoiner| {
@@ -168,7 +218,10 @@ impl RelayedJoiner {
 impl EnrolmentRelay {
     /// The admin that has announced an invite to us.
     pub(in crate::node::membership) fn issuer_of(&self, invite: &InviteId) -> Option<NodeId> {
-        self.relayed.iter().find(|v| v.invite == *invite).map(|v| v.admin)
+        self.relayed
+            .iter()
+            .find(|v| v.invite == *invite)
+            .map(|v| v.admin)
     }
 
     /// The number of a joiner, if it may send now. A new joiner gets `number`.
@@ -180,11 +233,16 @@ impl EnrolmentRelay {
         number: u64,
         now: Instant,
     ) -> Option<u64> {
-        let Self { joiners, window, .. } = self;
+        let Self {
+            joiners, window, ..
+        } = self;
         if !window.take(1, RELAYED_ENROLMENTS_PER_SECOND, now) {
             return None;
         }
-        if let Some(known) = joiners.iter_mut().find(|joiner| joiner.has_sent(message, remote)) {
+        if let Some(known) = joiners
+            .iter_mut()
+            .find(|joiner| joiner.has_sent(message, remote))
+        {
             known.remote = remote;
             known.responder = responder;
             known.unanswered = known.unanswered.saturating_add(1);
@@ -199,7 +257,11 @@ impl EnrolmentRelay {
         if joiners.len() >= JOINERS_MAX {
             joiners.remove(0);
         }
-        let Enrolment { invite, conversation, .. } = *message;
+        let Enrolment {
+            invite,
+            conversation,
+            ..
+        } = *message;
         joiners.push(RelayedJoiner {
             number,
             responder,

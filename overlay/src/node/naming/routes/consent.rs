@@ -60,28 +60,55 @@ impl Consent {
     pub fn new(networks: HostNetworks, accept: Option<Vec<IpNet>>, own: &Claims) -> Self {
         let is_public = own.roles.is_public();
         let is_named = |range: &IpNet| accept.iter().flatten().any(|named| named == range);
-        let unnamed: Vec<IpNet> = own.network_prefixes().into_iter().filter(|it| !is_named(it)).collect();
+        let unnamed: Vec<IpNet> = own
+            .network_prefixes()
+            .into_iter()
+            .filter(|it| !is_named(it))
+            .collect();
         let rivals: Vec<IpNet> = if is_public {
-            let used = || networks.attached.iter().chain(&networks.local).chain(&networks.routed);
+            let used = || {
+                networks
+                    .attached
+                    .iter()
+                    .chain(&networks.local)
+                    .chain(&networks.routed)
+            };
             // While a part of the range is in use, its fallback route in the main table overrides the default
             // route for the whole range.
             let is_far = |server: &&IpAddr| !used().any(|prefix| prefix.contains(*server));
-            let has_far_server =
-                |range: &IpNet| networks.name_servers.iter().filter(is_far).any(|it| range.contains(it));
-            let whole = unnamed.iter().filter(|range| !is_private_range(range) || has_far_server(range));
+            let has_far_server = |range: &IpNet| {
+                networks
+                    .name_servers
+                    .iter()
+                    .filter(is_far)
+                    .any(|it| range.contains(it))
+            };
+            let whole = unnamed
+                .iter()
+                .filter(|range| !is_private_range(range) || has_far_server(range));
             whole.chain(used()).copied().collect()
         } else {
             networks.local.iter().copied().filter(is_narrow).collect()
         };
-        let parts = unnamed.iter().flat_map(|range| rivals.iter().filter_map(|rival| overlap(range, rival)));
+        let parts = unnamed
+            .iter()
+            .flat_map(|range| rivals.iter().filter_map(|rival| overlap(range, rival)));
         let ceded = parts.collect::<BTreeSet<IpNet>>().into_iter().collect();
-        Self { networks, accept, inherited: vec![], is_public, unnamed, ceded }
+        Self {
+            networks,
+            accept,
+            inherited: vec![],
+            is_public,
+            unnamed,
+            ceded,
+        }
     }
 
     /// Keeps what an earlier version has accepted, unless the owner has set `routes.accept` or joined with a link.
     pub(super) fn inherit(&mut self, inherited: Vec<IpNet>) {
         if self.accept.is_none() && !self.is_public {
-            self.ceded.retain(|part| !inherited.iter().any(|prefix| prefix.contains(part)));
+            self.ceded
+                .retain(|part| !inherited.iter().any(|prefix| prefix.contains(part)));
         }
         self.inherited = inherited;
     }
@@ -105,7 +132,9 @@ impl Consent {
 
     /// Whether a prefix within the network's own may lead into the mesh.
     pub(crate) fn grants(&self, prefix: &IpNet) -> bool {
-        self.ceded.iter().all(|part| overlap(part, prefix).is_none())
+        self.ceded
+            .iter()
+            .all(|part| overlap(part, prefix).is_none())
     }
 
     /// Whether routes to subnets within this prefix are accepted.
@@ -115,12 +144,18 @@ impl Consent {
 
     /// The value of `routes.accept` that accepts a prefix in addition to those that are accepted now.
     pub(super) fn accepted_with(&self, prefix: &IpNet) -> Vec<String> {
-        self.accepted().chain([prefix]).map(IpNet::to_string).collect()
+        self.accepted()
+            .chain([prefix])
+            .map(IpNet::to_string)
+            .collect()
     }
 
     /// The value of `routes.accept` that no longer accepts a prefix.
     pub(super) fn accepted_without(&self, prefix: &IpNet) -> Vec<String> {
-        self.accepted().filter(|accepted| !accepted.contains(prefix)).map(IpNet::to_string).collect()
+        self.accepted()
+            .filter(|accepted| !accepted.contains(prefix))
+            .map(IpNet::to_string)
+            .collect()
     }
 
     fn accepted(&self) -> impl Iterator<Item = &IpNet> {

@@ -58,24 +58,39 @@ impl Naming {
 
     pub(crate) fn exits(&self, context: Context<'_>) -> Vec<ExitView> {
         let own = context.own().node;
-        let others = self.subnets.offers.keys().filter(|node| **node != own && self.is_exit(node));
+        let others = self
+            .subnets
+            .offers
+            .keys()
+            .filter(|node| **node != own && self.is_exit(node));
         let mut nodes: Vec<NodeId> = others.copied().collect();
         nodes.extend(self.subnets.exit.filter(|chosen| !nodes.contains(chosen)));
-        let mut views: Vec<ExitView> = nodes.into_iter().map(|node| self.exit_view(node, context)).collect();
+        let mut views: Vec<ExitView> = nodes
+            .into_iter()
+            .map(|node| self.exit_view(node, context))
+            .collect();
         views.sort_by(|one, other| (&one.name, one.node).cmp(&(&other.name, other.node)));
         views
     }
 
     /// The reason why packets to the internet are being dropped.
     pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<Problem> {
-        let ExitView { name, state, problem, .. } = self.exit(context)?;
+        let ExitView {
+            name,
+            state,
+            problem,
+            ..
+        } = self.exit(context)?;
         let cause = match state {
             ExitState::Reached => return problem,
             ExitState::Idle | ExitState::Silent => ExitAbsence::Silent,
             ExitState::NotOffered => ExitAbsence::NotOffered,
             ExitState::Gone => ExitAbsence::Removed,
         };
-        Some(Problem::ExitUnavailable { exit: name.to_string(), cause })
+        Some(Problem::ExitUnavailable {
+            exit: name.to_string(),
+            cause,
+        })
     }
 
     fn exit_view(&self, node: NodeId, context: Context<'_>) -> ExitView {
@@ -88,7 +103,8 @@ impl Naming {
             ExitState::NotOffered
         } else if is_reached {
             ExitState::Reached
-        } else if !is_chosen && peer.is_some_and(|peer| !peer.is_connected() && !peer.is_missing()) {
+        } else if !is_chosen && peer.is_some_and(|peer| !peer.is_connected() && !peer.is_missing())
+        {
             ExitState::Idle
         } else {
             ExitState::Silent
@@ -106,7 +122,11 @@ impl Naming {
 
     /// The address families for which a member advertises itself as an exit.
     fn families_of(&self, node: &NodeId) -> ByFamily<bool> {
-        self.subnets.offers.get(node).map(|offers| families(offers)).unwrap_or_default()
+        self.subnets
+            .offers
+            .get(node)
+            .map(|offers| families(offers))
+            .unwrap_or_default()
     }
 
     /// Adds to the workers' routes the exit that we use, and the address families for which we are one.
@@ -114,14 +134,29 @@ impl Naming {
         routes.network = context.own().network_prefixes().to_vec();
         routes.is_exit = families(&self.subnets.emitted.served);
         // If the node is no longer a member, it has no advertised routes.
-        let Some(exit) = self.subnets.exit else { return };
-        let Some(position) = context.peers.get(&exit).map(|peer| peer.position) else { return };
+        let Some(exit) = self.subnets.exit else {
+            return;
+        };
+        let Some(position) = context.peers.get(&exit).map(|peer| peer.position) else {
+            return;
+        };
         let ByFamily { v4, v6 } = self.families_of(&exit);
-        routes.exit = ByFamily { v4: v4.then_some(position), v6: v6.then_some(position) };
+        routes.exit = ByFamily {
+            v4: v4.then_some(position),
+            v6: v6.then_some(position),
+        };
     }
 }
 
 fn families(offers: &[AdvertisedRoute]) -> ByFamily<bool> {
-    let exits = || offers.iter().filter(|offer| offer.is_exit()).map(|offer| offer.prefix.addr());
-    ByFamily { v4: exits().any(|ip| ip.is_ipv4()), v6: exits().any(|ip| ip.is_ipv6()) }
+    let exits = || {
+        offers
+            .iter()
+            .filter(|offer| offer.is_exit())
+            .map(|offer| offer.prefix.addr())
+    };
+    ByFamily {
+        v4: exits().any(|ip| ip.is_ipv4()),
+        v6: exits().any(|ip| ip.is_ipv6()),
+    }
 }

@@ -9,7 +9,11 @@ use wire::record::{Content, FaultCause, ForwardingFault, Key, ROUTE_OFFERS_MAX};
 use wire::{Kind, Name, NodeId, Record};
 
 impl Naming {
-    pub(crate) fn handle_own_faults(&mut self, mut faults: Vec<ForwardingFault>, context: Context<'_>) {
+    pub(crate) fn handle_own_faults(
+        &mut self,
+        mut faults: Vec<ForwardingFault>,
+        context: Context<'_>,
+    ) {
         faults.sort_unstable();
         faults.truncate(ROUTE_OFFERS_MAX);
         self.subnets.own_faults = faults;
@@ -19,11 +23,22 @@ impl Naming {
     /// Publishes our faults if they have changed. A node that has never had any publishes no record.
     pub(crate) fn announce_faults(&mut self, context: Context<'_>) {
         let node = context.own().node;
-        let key = Key { kind: Kind::ForwardingFaults, owner: node, name: String::new() };
+        let key = Key {
+            kind: Kind::ForwardingFaults,
+            owner: node,
+            name: String::new(),
+        };
         let faults = &self.subnets.own_faults;
-        let content = Content::ForwardingFaults { node, faults: faults.clone() };
-        let is_equivalent = |record: &Record| record.content(&context.members.id()).as_ref() == Ok(&content);
-        let is_published = context.registry.get(&key).map_or(faults.is_empty(), is_equivalent);
+        let content = Content::ForwardingFaults {
+            node,
+            faults: faults.clone(),
+        };
+        let is_equivalent =
+            |record: &Record| record.content(&context.members.id()).as_ref() == Ok(&content);
+        let is_published = context
+            .registry
+            .get(&key)
+            .map_or(faults.is_empty(), is_equivalent);
         if !is_published && !context.is_revoked {
             self.publish_record(content, key, 0);
         }
@@ -33,27 +48,49 @@ impl Naming {
     pub(crate) fn handle_faults(&mut self, node: NodeId, faults: Vec<ForwardingFault>) {
         self.subnets.faults.insert(node, faults);
         // The next review of the routers is soon enough for a node that is not in use.
-        self.routes_are_old |= self.subnets.states.values().any(|state| *state == RouteState::Active(node));
+        self.routes_are_old |= self
+            .subnets
+            .states
+            .values()
+            .any(|state| *state == RouteState::Active(node));
     }
 
     /// Why a node cannot forward a prefix that it advertises.
     pub(super) fn fault(&self, node: &NodeId, prefix: &IpNet) -> Option<FaultCause> {
         self.subnets.offer(node, prefix)?;
         let faults = self.subnets.faults.get(node)?;
-        faults.iter().find(|fault| fault.prefix == *prefix).map(|fault| fault.cause)
+        faults
+            .iter()
+            .find(|fault| fault.prefix == *prefix)
+            .map(|fault| fault.cause)
     }
 
     /// The problem if the router `name` cannot forward `prefix`.
-    pub(super) fn router_problem(&self, node: &NodeId, name: &Name, prefix: &IpNet) -> Option<Problem> {
+    pub(super) fn router_problem(
+        &self,
+        node: &NodeId,
+        name: &Name,
+        prefix: &IpNet,
+    ) -> Option<Problem> {
         let cause = obstacle(self.fault(node, prefix)?);
-        Some(Problem::RouterCannotForward { router: name.to_string(), prefix: prefix.to_string(), cause })
+        Some(Problem::RouterCannotForward {
+            router: name.to_string(),
+            prefix: prefix.to_string(),
+            cause,
+        })
     }
 
     /// The problem if the exit `name` cannot forward an address family. Many networks have no IPv6,
     /// so a missing route for it is normal.
     pub(super) fn exit_fault(&self, node: &NodeId, name: &Name) -> Option<Problem> {
-        let exits = self.subnets.offers.get(node)?.iter().filter(|offer| offer.is_exit());
-        let faults = exits.filter_map(|offer| Some((offer.prefix, self.fault(node, &offer.prefix)?)));
+        let exits = self
+            .subnets
+            .offers
+            .get(node)?
+            .iter()
+            .filter(|offer| offer.is_exit());
+        let faults =
+            exits.filter_map(|offer| Some((offer.prefix, self.fault(node, &offer.prefix)?)));
         let is_abnormal =
             |(prefix, cause): &(IpNet, _)| prefix.addr().is_ipv4() || *cause != FaultCause::NoRoute;
         let (prefix, cause) = faults.filter(is_abnormal).min()?;
@@ -75,8 +112,15 @@ impl Naming {
                 problems.extend(self.router_problem(node, &context.members.name_of(node), prefix));
             }
         }
-        for fault in self.subnets.own_faults.iter().filter(|fault| fault.cause == FaultCause::NoRoute) {
-            let Some(offer) = self.subnets.offer(&context.own().node, &fault.prefix) else { continue };
+        for fault in self
+            .subnets
+            .own_faults
+            .iter()
+            .filter(|fault| fault.cause == FaultCause::NoRoute)
+        {
+            let Some(offer) = self.subnets.offer(&context.own().node, &fault.prefix) else {
+                continue;
+            };
             if !offer.is_exit() {
                 problems.push(Problem::RouterWithoutRoute {
                     subnet: offer.subnet().to_string(),

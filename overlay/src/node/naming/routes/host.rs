@@ -51,50 +51,83 @@ pub struct HostAddresses {
 impl Naming {
     pub(crate) fn host_addresses(&self, claims: &Claims) -> HostAddresses {
         let consent = &self.subnets.consent;
-        let v6 = IpNet::new_assert(claims.ipv6().into(), ipv6_prefix(&claims.network).prefix_len());
+        let v6 = IpNet::new_assert(
+            claims.ipv6().into(),
+            ipv6_prefix(&claims.network).prefix_len(),
+        );
         let both = [IpNet::V4(claims.ipv4), v6].into_iter();
-        let (own, withheld): (Vec<_>, Vec<_>) = both.partition(|own| consent.grants(&own.addr().into()));
+        let (own, withheld): (Vec<_>, Vec<_>) =
+            both.partition(|own| consent.grants(&own.addr().into()));
         // Without an address of our own, no member can be reached in that family.
-        let ceded = withheld.iter().map(IpNet::trunc).chain(consent.ceded.iter().copied()).collect();
+        let ceded = withheld
+            .iter()
+            .map(IpNet::trunc)
+            .chain(consent.ceded.iter().copied())
+            .collect();
         HostAddresses { own, ceded }
     }
 
     pub(super) fn host_routes(&self, carries_broadcast: bool, context: Context<'_>) -> HostRoutes {
         let of = |wanted: fn(&RouteState) -> bool| {
-            self.subnets.states.iter().filter(move |(_, state)| wanted(state)).map(|(prefix, _)| *prefix)
+            self.subnets
+                .states
+                .iter()
+                .filter(move |(_, state)| wanted(state))
+                .map(|(prefix, _)| *prefix)
         };
         let own = context.own();
         let consent = &self.subnets.consent;
-        let exit = self.subnets.own.iter().filter(|offer| offer.is_exit() && !context.is_revoked);
+        let exit = self
+            .subnets
+            .own
+            .iter()
+            .filter(|offer| offer.is_exit() && !context.is_revoked);
         // Approved routers of a prefix do not drop packets to it, because they may reach it without the mesh.
         let is_blocked = |prefix: &IpNet| consent.accepts(prefix) && !own.prefixes.contains(prefix);
         let mut blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
         let network = own.network_prefixes();
-        let parts = network
-            .iter()
-            .flat_map(|prefix| self.subnets.reached().filter_map(|reached| overlap(prefix, &reached)));
+        let parts = network.iter().flat_map(|prefix| {
+            self.subnets
+                .reached()
+                .filter_map(|reached| overlap(prefix, &reached))
+        });
         let taken: Vec<IpNet> = of(|state| matches!(state, RouteState::Active(_))).collect();
-        let subnet_parts = taken
-            .iter()
-            .chain(&blocked)
-            .flat_map(|subnet| self.subnets.rivals_of(*subnet).filter_map(|rival| overlap(subnet, &rival)));
-        let mut local: BTreeSet<IpNet> =
-            parts.chain(subnet_parts).chain(consent.ceded.iter().copied()).collect();
-        let mesh = network.into_iter().filter(|prefix| !local.contains(prefix)).collect();
+        let subnet_parts = taken.iter().chain(&blocked).flat_map(|subnet| {
+            self.subnets
+                .rivals_of(*subnet)
+                .filter_map(|rival| overlap(subnet, &rival))
+        });
+        let mut local: BTreeSet<IpNet> = parts
+            .chain(subnet_parts)
+            .chain(consent.ceded.iter().copied())
+            .collect();
+        let mesh = network
+            .into_iter()
+            .filter(|prefix| !local.contains(prefix))
+            .collect();
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
-        let within = self.member_prefixes(context.members).filter(|it| own.is_of_network(it) && is_local(it));
-        let (members, contested): (Vec<IpNet>, Vec<IpNet>) = within.partition(|it| consent.grants(it));
+        let within = self
+            .member_prefixes(context.members)
+            .filter(|it| own.is_of_network(it) && is_local(it));
+        let (members, contested): (Vec<IpNet>, Vec<IpNet>) =
+            within.partition(|it| consent.grants(it));
         // Neither side gets a contested address: an admin could pose as the router, and a DHCP server as a
         // member. On a public member, the address is not even blocked.
         let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
-        let contested: Vec<IpNet> =
-            contested.into_iter().filter(|it| is_host(it) && !consent.is_public).collect();
+        let contested: Vec<IpNet> = contested
+            .into_iter()
+            .filter(|it| is_host(it) && !consent.is_public)
+            .collect();
         local.retain(|part| !members.contains(part) && !contested.contains(part));
         blocked.extend(contested);
         HostRoutes {
             mesh,
             members,
-            nearby: taken.iter().copied().filter(|subnet| self.subnets.is_nearby(subnet)).collect(),
+            nearby: taken
+                .iter()
+                .copied()
+                .filter(|subnet| self.subnets.is_nearby(subnet))
+                .collect(),
             taken,
             blocked,
             local: local.into_iter().collect(),
@@ -108,7 +141,11 @@ impl Naming {
 
     /// The addresses of members and their guests.
     fn member_prefixes(&self, members: &Members) -> impl Iterator<Item = IpNet> {
-        let guests = self.guests(members).into_iter().flat_map(|guest| guest.addresses()).map(IpNet::from);
+        let guests = self
+            .guests(members)
+            .into_iter()
+            .flat_map(|guest| guest.addresses())
+            .map(IpNet::from);
         members.owners().map(|(prefix, _)| prefix).chain(guests)
     }
 
@@ -118,10 +155,17 @@ impl Naming {
     pub(crate) fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
         let ip = address.ip();
         let consent = &self.subnets.consent;
-        let is_nearby = || consent.networks.attached.iter().any(|prefix| prefix.contains(&ip));
+        let is_nearby = || {
+            consent
+                .networks
+                .attached
+                .iter()
+                .any(|prefix| prefix.contains(&ip))
+        };
         let belongs_to_member = || members.owners().any(|(prefix, _)| prefix.contains(&ip));
-        let is_ours =
-            members.is_inside(ip) && consent.grants(&ip.into()) && (!is_nearby() || belongs_to_member());
+        let is_ours = members.is_inside(ip)
+            && consent.grants(&ip.into())
+            && (!is_nearby() || belongs_to_member());
         is_ours || consent.networks.mesh_addresses.contains(&ip)
     }
 
@@ -131,7 +175,9 @@ impl Naming {
         let ranges = members.own().claims().network_prefixes();
         let overlap_with = |others: &[IpNet]| {
             ranges.into_iter().find_map(|range| {
-                let other = others.iter().find(|other| overlap(&range, other).is_some())?;
+                let other = others
+                    .iter()
+                    .find(|other| overlap(&range, other).is_some())?;
                 Some((range, *other))
             })
         };
@@ -144,7 +190,10 @@ impl Naming {
             });
         }
         let (range, other) = overlap_with(&consent.networks.attached)?;
-        Some(Problem::RangeOverlapsLocalNetwork { range: range.to_string(), local: other.to_string() })
+        Some(Problem::RangeOverlapsLocalNetwork {
+            range: range.to_string(),
+            local: other.to_string(),
+        })
     }
 }
 
@@ -163,5 +212,9 @@ fn is_lost(state: &RouteState) -> bool {
 
 /// The intersection of two prefixes: the longer one, or `None`.
 pub(super) fn overlap(one: &IpNet, other: &IpNet) -> Option<IpNet> {
-    if one.contains(other) { Some(*other) } else { other.contains(one).then_some(*one) }
+    if one.contains(other) {
+        Some(*other)
+    } else {
+        other.contains(one).then_some(*one)
+    }
 }

@@ -61,7 +61,10 @@ pub struct HopParams {
 
 impl Default for HopParams {
     fn default() -> Self {
-        Self { enabled: true, rate_max: None }
+        Self {
+            enabled: true,
+            rate_max: None,
+        }
     }
 }
 
@@ -76,7 +79,12 @@ pub(crate) struct Relay {
 
 impl Relay {
     pub(crate) fn new(params: HopParams, now: Instant) -> Self {
-        Self { params, budgets: Budgets::new(params.rate_max), next_refill: None, next_idle_check: now }
+        Self {
+            params,
+            budgets: Budgets::new(params.rate_max),
+            next_refill: None,
+            next_idle_check: now,
+        }
     }
 
     /// Whether this node relays for others.
@@ -101,13 +109,23 @@ impl Relay {
     ) -> Result<(), CircuitEnd> {
         // The route begins with `next`.
         let others = request.route.get(1..).unwrap_or_default();
-        let Transport { peers, circuits, .. } = &mut *context.transport;
-        let count = circuits.relayed().filter(|(_, relayed)| relayed.from == from).count();
+        let Transport {
+            peers, circuits, ..
+        } = &mut *context.transport;
+        let count = circuits
+            .relayed()
+            .filter(|(_, relayed)| relayed.from == from)
+            .count();
         if !self.params.enabled || count >= RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX {
             return Err(CircuitEnd::Refused);
         }
         peers.direct_remote(&next).ok_or(CircuitEnd::Unreachable)?;
-        let position = |node| peers.get(node).map(|peer| peer.position).ok_or(CircuitEnd::Unreachable);
+        let position = |node| {
+            peers
+                .get(node)
+                .map(|peer| peer.position)
+                .ok_or(CircuitEnd::Unreachable)
+        };
         let mut direction = |from, next, position, is_from_end| RelayedCircuit {
             from,
             next,
@@ -122,9 +140,14 @@ impl Relay {
         };
         let onward = direction(from, next, position(&next)?, request.passed.is_empty());
         let back = direction(next, from, position(&from)?, others.is_empty());
-        let there =
-            circuits.insert(Circuit::Relayed(onward), context.random.u64()).ok_or(CircuitEnd::Refused)?;
-        let twin = Circuit::Relayed(RelayedCircuit { forward: Some(request.label), twin: there, ..back });
+        let there = circuits
+            .insert(Circuit::Relayed(onward), context.random.u64())
+            .ok_or(CircuitEnd::Refused)?;
+        let twin = Circuit::Relayed(RelayedCircuit {
+            forward: Some(request.label),
+            twin: there,
+            ..back
+        });
         let Some(here) = circuits.insert(twin, context.random.u64()) else {
             circuits.entries.remove(there);
             return Err(CircuitEnd::Refused);
@@ -133,10 +156,24 @@ impl Relay {
             relayed.twin = here;
         }
         context.transport.push(PeeringOutput::TablesChanged);
-        let passed = request.passed.iter().copied().chain([context.own]).collect();
+        let passed = request
+            .passed
+            .iter()
+            .copied()
+            .chain([context.own])
+            .collect();
         let route = others.to_vec();
         let origin = request.origin;
-        context.transport.send(&next, &Message::CircuitOpen { label: here, route, origin, passed }, None);
+        context.transport.send(
+            &next,
+            &Message::CircuitOpen {
+                label: here,
+                route,
+                origin,
+                passed,
+            },
+            None,
+        );
         Ok(())
     }
 
@@ -166,7 +203,9 @@ impl Relay {
         let circuits = &mut transport.circuits;
         let labels: Vec<u64> = circuits.relayed().map(|(label, _)| label).collect();
         for label in &labels {
-            let Some(Circuit::Relayed(relayed)) = circuits.entries.get_mut(*label) else { continue };
+            let Some(Circuit::Relayed(relayed)) = circuits.entries.get_mut(*label) else {
+                continue;
+            };
             let bytes = relayed.carried.bytes();
             if std::mem::replace(&mut relayed.seen_bytes, bytes) != bytes {
                 relayed.last_used = now;
@@ -175,8 +214,12 @@ impl Relay {
         let reason = CircuitEnd::Done;
         for label in labels {
             let direction = |label| transport.circuits.entries.get(label)?.relayed();
-            let Some(onward) = direction(label) else { continue };
-            let Some(back) = direction(onward.twin) else { continue };
+            let Some(onward) = direction(label) else {
+                continue;
+            };
+            let Some(back) = direction(onward.twin) else {
+                continue;
+            };
             if now >= onward.last_used.max(back.last_used) + RELAY_IDLE_TIME {
                 if let Some(label) = back.forward {
                     let previous = back.next;
@@ -185,12 +228,21 @@ impl Relay {
                 super::close(label, reason, transport, now);
             }
         }
-        let used: BTreeSet<NodeId> = transport.circuits.relayed().map(|(_, relayed)| relayed.from).collect();
+        let used: BTreeSet<NodeId> = transport
+            .circuits
+            .relayed()
+            .map(|(_, relayed)| relayed.from)
+            .collect();
         self.budgets.retain(|neighbour| used.contains(neighbour));
     }
 
     pub(crate) fn deadline(&self, transport: &Transport) -> Option<Instant> {
-        let look = transport.circuits.relayed().next().is_some().then_some(self.next_idle_check);
+        let look = transport
+            .circuits
+            .relayed()
+            .next()
+            .is_some()
+            .then_some(self.next_idle_check);
         look.into_iter().chain(self.next_refill).min()
     }
 }
@@ -203,8 +255,18 @@ pub(super) fn handle_opened(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let relayed = transport.circuits.entries.get(here).and_then(Circuit::relayed);
-    let Some(&RelayedCircuit { next: before, forward: Some(back), twin: there, .. }) = relayed else {
+    let relayed = transport
+        .circuits
+        .entries
+        .get(here)
+        .and_then(Circuit::relayed);
+    let Some(&RelayedCircuit {
+        next: before,
+        forward: Some(back),
+        twin: there,
+        ..
+    }) = relayed
+    else {
         return;
     };
     if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.get_mut(there) {
@@ -212,8 +274,20 @@ pub(super) fn handle_opened(
     }
     // The workers must know the label before a datagram can arrive with it.
     transport.push(PeeringOutput::PublishTables);
-    transport.send(&before, &Message::CircuitOpened { label: back, forward: there }, None);
-    report_observed(|label, _| [here, there].contains(&label), reachability, transport, now);
+    transport.send(
+        &before,
+        &Message::CircuitOpened {
+            label: back,
+            forward: there,
+        },
+        None,
+    );
+    report_observed(
+        |label, _| [here, there].contains(&label),
+        reachability,
+        transport,
+        now,
+    );
 }
 
 /// Reports the new address of a neighbour on all circuits that it has opened through us.
@@ -223,7 +297,12 @@ pub(crate) fn handle_moved(
     transport: &mut Transport,
     now: Instant,
 ) {
-    report_observed(|_, relayed| relayed.from == node, reachability, transport, now);
+    report_observed(
+        |_, relayed| relayed.from == node,
+        reachability,
+        transport,
+        now,
+    );
 }
 
 /// Tells the far ends of circuits through us at which address we see the near ends. The far end then does not have
@@ -238,7 +317,10 @@ fn report_observed(
         let addresses = addresses_of(&relayed.from, reachability, &transport.peers, now)?;
         Some((relayed.next, relayed.forward?, addresses))
     };
-    let wanted = transport.circuits.relayed().filter(|(label, it)| it.is_from_end && is_wanted(*label, it));
+    let wanted = transport
+        .circuits
+        .relayed()
+        .filter(|(label, it)| it.is_from_end && is_wanted(*label, it));
     for (next, label, addresses) in wanted.filter_map(observed).collect::<Vec<_>>() {
         send_observed(next, label, addresses, transport);
     }
@@ -253,11 +335,18 @@ fn addresses_of(
     now: Instant,
 ) -> Option<Vec<Candidate>> {
     let seen = peers.direct_remote(neighbour)?.candidate()?;
-    let own = reachability.public(now).filter(|_| is_private(seen.socket_address().ip()));
+    let own = reachability
+        .public(now)
+        .filter(|_| is_private(seen.socket_address().ip()));
     Some([seen].into_iter().chain(own).collect())
 }
 
-pub(super) fn send_observed(next: NodeId, label: u64, addresses: Vec<Candidate>, transport: &mut Transport) {
+pub(super) fn send_observed(
+    next: NodeId,
+    label: u64,
+    addresses: Vec<Candidate>,
+    transport: &mut Transport,
+) {
     if transport.revision_with(&next) >= Revision::THIRD {
         transport.send(&next, &Message::Observed { label, addresses }, None);
     }
@@ -268,7 +357,11 @@ pub(super) fn close_twin(relayed: &RelayedCircuit, reason: CircuitEnd, transport
     transport.circuits.entries.remove(relayed.twin);
     transport.push(PeeringOutput::TablesChanged);
     if let Some(label) = relayed.forward {
-        transport.send(&relayed.next, &Message::CircuitClosed { label, reason }, None);
+        transport.send(
+            &relayed.next,
+            &Message::CircuitClosed { label, reason },
+            None,
+        );
     }
 }
 
@@ -278,7 +371,10 @@ mod tests {
 
     #[test]
     fn traffic_in_either_direction_keeps_a_circuit_open() {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let start = Instant::now();
         for used in [0, 1] {
             let mut relay = Relay::new(HopParams::default(), start);
@@ -298,11 +394,18 @@ mod tests {
                     seen_bytes: 0,
                     last_used: start,
                 };
-                assert_eq!(transport.circuits.insert(Circuit::Relayed(direction), 0), Some(side.into()));
+                assert_eq!(
+                    transport.circuits.insert(Circuit::Relayed(direction), 0),
+                    Some(side.into())
+                );
             }
             counters[used].note(None, 100);
             relay.handle_timeout(&mut transport, start + RELAY_IDLE_TIME);
-            assert_eq!(transport.circuits.relayed().count(), 2, "direction {used} has carried a datagram");
+            assert_eq!(
+                transport.circuits.relayed().count(),
+                2,
+                "direction {used} has carried a datagram"
+            );
             relay.handle_timeout(&mut transport, start + RELAY_IDLE_TIME * 2);
             assert_eq!(transport.circuits.relayed().count(), 0);
         }

@@ -27,7 +27,12 @@ pub(crate) struct CircuitSearch {
 
 impl CircuitSearch {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { next: now, failures: 0, tried_hops: vec![], opening: None }
+        Self {
+            next: now,
+            failures: 0,
+            tried_hops: vec![],
+            opening: None,
+        }
     }
 
     /// Allows the next request at this time at the latest.
@@ -86,23 +91,42 @@ pub(crate) fn detour_if_due(
     transport: &mut Transport,
     now: Instant,
 ) -> Option<Route> {
-    let limit = transport.peers.get_mut(&node)?.paths.take_detour_search(now)?;
+    let limit = transport
+        .peers
+        .get_mut(&node)?
+        .paths
+        .take_detour_search(now)?;
     let route = link_states.route_to(&node, &transport.peers, now)?;
-    let exists = transport.circuits.ends().any(|(_, end)| end.peer == node && end.hops == route.hops);
+    let exists = transport
+        .circuits
+        .ends()
+        .any(|(_, end)| end.peer == node && end.hops == route.hops);
     (!exists && Duration::from_millis(route.cost_ms.into()) < limit).then_some(route)
 }
 
 /// When to open a circuit to a peer, or to give one up.
 pub(crate) fn deadline(peer: &Peer, topology: &Topology, transport: &Transport) -> Option<Instant> {
     let setup_at = next_request(peer, topology, transport).filter(|_| !transport.peers.is_alone());
-    setup_at.into_iter().chain(unanswered_circuit(peer, transport).map(|(_, at)| at)).min()
+    setup_at
+        .into_iter()
+        .chain(unanswered_circuit(peer, transport).map(|(_, at)| at))
+        .min()
 }
 
 /// A circuit without a session, and when to give it up.
 fn unanswered_circuit(peer: &Peer, transport: &Transport) -> Option<(u64, Instant)> {
-    let ConnectState::Handshaking { since, .. } = peer.connect_state else { return None };
-    let label = peer.paths.circuit()?.label().filter(|_| !peer.is_connected())?;
-    Some((label, transport.circuits.end(label)?.since.max(since) + CIRCUIT_TRIAL))
+    let ConnectState::Handshaking { since, .. } = peer.connect_state else {
+        return None;
+    };
+    let label = peer
+        .paths
+        .circuit()?
+        .label()
+        .filter(|_| !peer.is_connected())?;
+    Some((
+        label,
+        transport.circuits.end(label)?.since.max(since) + CIRCUIT_TRIAL,
+    ))
 }
 
 /// Whether a circuit over another first hop can take over from a suspect path.
@@ -116,8 +140,11 @@ fn has_spare_circuit(peer: &Peer, transport: &Transport) -> bool {
 /// dialled gets [`DIRECT_DIAL_HEAD_START`] to answer.
 fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Option<Instant> {
     let search = &peer.circuit_search;
-    let is_needed = (peer.is_missing() || peer.paths.is_overdue()) && !has_spare_circuit(peer, transport);
-    let requested = search.opening.and_then(|label| transport.circuits.end(label));
+    let is_needed =
+        (peer.is_missing() || peer.paths.is_overdue()) && !has_spare_circuit(peer, transport);
+    let requested = search
+        .opening
+        .and_then(|label| transport.circuits.end(label));
     if !is_needed || requested.is_some_and(|end| end.forward.is_none()) {
         return None;
     }
@@ -133,13 +160,18 @@ fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Opti
 /// Called if there is no route to a peer. Starts handshakes with idle peers that are linked to it and can be
 /// dialled.
 fn connect_to_its_links(node: &NodeId, topology: &Topology, peers: &mut Peers, now: Instant) {
-    let Some(state) = topology.state(node) else { return };
+    let Some(state) = topology.state(node) else {
+        return;
+    };
     let leads = |peer: &Peer| {
         has_link(state, &peer.node)
             && peer.connect_state == ConnectState::Idle
             && topology.may_be_dialled(&peer.node)
     };
-    peers.matching_mut(leads).take(HOP_CANDIDATES_MAX).for_each(|peer| peer.need_session(now));
+    peers
+        .matching_mut(leads)
+        .take(HOP_CANDIDATES_MAX)
+        .for_each(|peer| peer.need_session(now));
 }
 
 /// Records a failed circuit. The first hop has answered, so the fault is at a later hop or at the peer.
@@ -154,7 +186,12 @@ pub(super) fn handle_failure(
         return;
     }
     link_states.handle_failure(&end.hops[1..], now);
-    let Some(search) = peers.get_mut(&end.peer).map(|peer| &mut peer.circuit_search) else { return };
+    let Some(search) = peers
+        .get_mut(&end.peer)
+        .map(|peer| &mut peer.circuit_search)
+    else {
+        return;
+    };
     search.failures += 1;
     if !search.tried_hops.contains(&end.hop) && search.tried_hops.len() < TRIED_HOPS_MAX {
         search.tried_hops.push(end.hop);
@@ -165,7 +202,10 @@ pub(super) fn handle_failure(
 /// Probes the first hop of a circuit that does not answer. We may have moved ourselves, and the hop must learn our new
 /// address before it can forward answers.
 pub(crate) fn probe_first_hop(node: NodeId, transport: &mut Transport, now: Instant) {
-    let label = transport.peers.get(&node).and_then(|peer| peer.paths.circuit()?.label());
+    let label = transport
+        .peers
+        .get(&node)
+        .and_then(|peer| peer.paths.circuit()?.label());
     let hop = label.and_then(|label| transport.peers.get_mut(&transport.circuits.end(label)?.hop));
     // Skip a hop that is being probed itself: two nodes that are each other's hops would otherwise suspect each other
     // forever, and neither path would ever be declared lost.

@@ -34,11 +34,19 @@ impl Circuit {
     }
 
     pub(super) fn end(&self) -> Option<&End> {
-        if let Self::End(end) = self { Some(end) } else { None }
+        if let Self::End(end) = self {
+            Some(end)
+        } else {
+            None
+        }
     }
 
     pub(super) fn relayed(&self) -> Option<&RelayedCircuit> {
-        if let Self::Relayed(relayed) = self { Some(relayed) } else { None }
+        if let Self::Relayed(relayed) = self {
+            Some(relayed)
+        } else {
+            None
+        }
     }
 }
 
@@ -69,26 +77,35 @@ impl CircuitTable {
 
     /// The first hop of an open circuit that ends here, and the hop's label for it.
     pub(crate) fn first_hop(&self, label: u64) -> Option<(NodeId, u64)> {
-        self.end(label).and_then(|end| Some((end.hop, end.forward?)))
+        self.end(label)
+            .and_then(|end| Some((end.hop, end.forward?)))
     }
 
     /// Hops of a circuit that ends here, nearest first.
     pub(crate) fn hops_of(&self, label: u64) -> Vec<NodeId> {
-        self.end(label).map(|end| end.hops.clone()).unwrap_or_default()
+        self.end(label)
+            .map(|end| end.hops.clone())
+            .unwrap_or_default()
     }
 
     /// Whether a node may send from this remote. On a circuit, only the peer at the other end may.
     pub(crate) fn is_end_of(&self, node: &NodeId, remote: Remote) -> bool {
-        remote.label().is_none_or(|label| self.end(label).is_some_and(|end| end.peer == *node))
+        remote
+            .label()
+            .is_none_or(|label| self.end(label).is_some_and(|end| end.peer == *node))
     }
 
     /// Circuits that end here, with their labels.
     pub(super) fn ends(&self) -> impl Iterator<Item = (u64, &End)> {
-        self.entries.iter().filter_map(|(label, circuit)| Some((label, circuit.end()?)))
+        self.entries
+            .iter()
+            .filter_map(|(label, circuit)| Some((label, circuit.end()?)))
     }
 
     pub(super) fn relayed(&self) -> impl Iterator<Item = (u64, &RelayedCircuit)> {
-        self.entries.iter().filter_map(|(label, circuit)| Some((label, circuit.relayed()?)))
+        self.entries
+            .iter()
+            .filter_map(|(label, circuit)| Some((label, circuit.relayed()?)))
     }
 
     /// Number of circuits through us.
@@ -98,10 +115,17 @@ impl CircuitTable {
     }
 
     /// The neighbours that we relay for, and the first hops of circuits to wanted peers.
-    pub(crate) fn needed_neighbours(&self, peers: &Peers, now: Instant) -> impl Iterator<Item = NodeId> {
-        let wanted =
-            self.ends().filter(move |(_, end)| peers.get(&end.peer).is_some_and(|peer| peer.is_wanted(now)));
-        wanted.map(|(_, end)| end.hop).chain(self.relayed().map(|(_, relayed)| relayed.from))
+    pub(crate) fn needed_neighbours(
+        &self,
+        peers: &Peers,
+        now: Instant,
+    ) -> impl Iterator<Item = NodeId> {
+        let wanted = self
+            .ends()
+            .filter(move |(_, end)| peers.get(&end.peer).is_some_and(|peer| peer.is_wanted(now)));
+        wanted
+            .map(|(_, end)| end.hop)
+            .chain(self.relayed().map(|(_, relayed)| relayed.from))
     }
 
     /// The workers' instructions for all labels.

@@ -74,8 +74,13 @@ impl AddressQueries {
             self.pace = self.pace.map(|_| RetrySchedule::at_once(now));
         } else if let Some(pace) = self.pace.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
-            self.fresh.retain(|address| !peers.is_connected_at(*address));
-            let seeds = if peers.is_alone() { self.seeds.clone() } else { self.fresh.clone() };
+            self.fresh
+                .retain(|address| !peers.is_connected_at(*address));
+            let seeds = if peers.is_alone() {
+                self.seeds.clone()
+            } else {
+                self.fresh.clone()
+            };
             if pace.tries >= SEARCH_PAUSES.len() {
                 self.fresh.clear();
             }
@@ -89,7 +94,10 @@ impl AddressQueries {
 
     pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
         let forget = self.asked.values().min().map(|at| *at + ASK_ROUND_TIME);
-        let pace = self.pace.filter(|_| self.is_searching(peers)).map(|pace| pace.next);
+        let pace = self
+            .pace
+            .filter(|_| self.is_searching(peers))
+            .map(|pace| pace.next);
         forget.into_iter().chain(pace).min()
     }
 
@@ -103,8 +111,12 @@ impl AddressQueries {
     ) {
         let own = reachability.all_candidates(context, now);
         for address in addresses {
-            let is_useless = Candidate::new(*address).is_none_or(|candidate| own.contains(&candidate));
-            let is_recent = self.asked.get(address).is_some_and(|at| now < *at + ASK_AGAIN);
+            let is_useless =
+                Candidate::new(*address).is_none_or(|candidate| own.contains(&candidate));
+            let is_recent = self
+                .asked
+                .get(address)
+                .is_some_and(|at| now < *at + ASK_AGAIN);
             let is_full = self.asked.len() >= ASKED_MAX && !self.asked.contains_key(address);
             if !is_useless && !context.is_inside(*address) && !is_recent && !is_full {
                 self.asked.insert(*address, now);
@@ -131,7 +143,11 @@ impl AddressQueries {
         let sealed = own_address_record(false, reachability, context, now).seal_ask(&who, nonce);
         let datagram = write_address_record(AddressRecordStage::Ask, who.mark(), &sealed);
         self.end_round();
-        self.round = Some(Round { since: now, datagram: datagram.clone(), answers: who.answer_to(&nonce) });
+        self.round = Some(Round {
+            since: now,
+            datagram: datagram.clone(),
+            answers: who.answer_to(&nonce),
+        });
         // Workers must know the key before an answer arrives.
         context.transport.push(PeeringOutput::PublishTables);
         datagram
@@ -139,7 +155,10 @@ impl AddressQueries {
 
     /// The keys of answers to the current and the previous round.
     pub(super) fn answer_keys(&self) -> impl Iterator<Item = &SealKey> {
-        self.round.iter().map(|round| &round.answers).chain(&self.previous)
+        self.round
+            .iter()
+            .map(|round| &round.answers)
+            .chain(&self.previous)
     }
 
     /// Handles an answer. Its sender can be dialled at the address that we asked.
@@ -153,7 +172,11 @@ impl AddressQueries {
             return None;
         }
         let open = |key| AddressRecord::open(key, &context.members.id(), message.sealed).ok();
-        Some(Received::new(&self.answer_keys().find_map(open)?, AddressRecordSource::Seed, Some(address)))
+        Some(Received::new(
+            &self.answer_keys().find_map(open)?,
+            AddressRecordSource::Seed,
+            Some(address),
+        ))
     }
 }
 
@@ -173,7 +196,15 @@ pub(super) fn answer(
         return None;
     }
     let key = who.answer_to(&message.nonce());
-    let sealed = own_address_record(false, reachability, context, now).seal(&key, context.random.bytes());
-    context.transport.transmit(remote, write_address_record(AddressRecordStage::Answer, key.mark(), &sealed));
-    Some(Received::new(&address_record, AddressRecordSource::Seed, None))
+    let sealed =
+        own_address_record(false, reachability, context, now).seal(&key, context.random.bytes());
+    context.transport.transmit(
+        remote,
+        write_address_record(AddressRecordStage::Answer, key.mark(), &sealed),
+    );
+    Some(Received::new(
+        &address_record,
+        AddressRecordSource::Seed,
+        None,
+    ))
 }

@@ -33,7 +33,10 @@ impl Beacons {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if self.deadline(&context.transport.peers).is_none_or(|at| now < at) {
+        if self
+            .deadline(&context.transport.peers)
+            .is_none_or(|at| now < at)
+        {
             return;
         }
         let address_record = own_address_record(true, reachability, context, now);
@@ -47,11 +50,21 @@ impl Beacons {
 
         let burst = BEACON_BURST.get(self.count).copied();
         self.count += 1;
-        let [soon, late] = [BEACON_INTERVAL, BEACON_INTERVAL_IDLE].map(|interval| burst.unwrap_or(interval));
-        self.next = Some((now + context.random.jitter(soon), now + context.random.jitter(late)));
+        let [soon, late] =
+            [BEACON_INTERVAL, BEACON_INTERVAL_IDLE].map(|interval| burst.unwrap_or(interval));
+        self.next = Some((
+            now + context.random.jitter(soon),
+            now + context.random.jitter(late),
+        ));
     }
 
     pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
-        self.next.map(|(soon, late)| if peers.missing().next().is_some() { soon } else { late })
+        self.next.map(|(soon, late)| {
+            if peers.missing().next().is_some() {
+                soon
+            } else {
+                late
+            }
+        })
     }
 }

@@ -106,7 +106,11 @@ pub struct DhtState {
 impl DhtState {
     /// The DHT nodes to ask for our reflexive address.
     pub(crate) fn servers(&self) -> Vec<SocketAddr> {
-        self.contacts.iter().take(DHT_PINGED_MAX).map(|contact| SocketAddr::V4(*contact)).collect()
+        self.contacts
+            .iter()
+            .take(DHT_PINGED_MAX)
+            .map(|contact| SocketAddr::V4(*contact))
+            .collect()
     }
 }
 
@@ -124,7 +128,8 @@ impl DhtPings {
 
     /// Handles a DHT node's answer. Returns the address at which it sees us.
     pub(crate) fn take_answer(&mut self, bytes: &[u8], server: SocketAddr) -> Option<Candidate> {
-        let answer = PingAnswer::parse(bytes).filter(|it| self.0.get(&it.transaction) == Some(&server))?;
+        let answer =
+            PingAnswer::parse(bytes).filter(|it| self.0.get(&it.transaction) == Some(&server))?;
         self.0.remove(&answer.transaction);
         Some(answer.observed)
     }
@@ -171,7 +176,10 @@ struct Lookup {
 impl Dht {
     /// When we last published our address record.
     pub(super) fn last_published(&self) -> Option<Instant> {
-        self.published.as_ref().filter(|published| published.is_stored).map(|p| p.at)
+        self.published
+            .as_ref()
+            .filter(|published| published.is_stored)
+            .map(|p| p.at)
     }
 
     /// Publishes our record again, because its slots have changed.
@@ -190,7 +198,11 @@ impl Dht {
 
     /// Notes on how many DHT nodes a value was stored.
     pub(super) fn handle_put(&mut self, seed: &[u8; 32], nodes: u32) {
-        if let Some(published) = self.published.as_mut().filter(|published| published.seed == *seed) {
+        if let Some(published) = self
+            .published
+            .as_mut()
+            .filter(|published| published.seed == *seed)
+        {
             published.is_stored = nodes > 0;
         }
     }
@@ -207,13 +219,15 @@ impl Dht {
         context: &Context<'_>,
     ) -> Option<Opened> {
         let lookup = self.lookups.get(seed)?;
-        Some(match AddressRecord::open(lookup.slot.seal_key(), &context.members.id(), bytes) {
-            Ok(record) if record.body().node == lookup.node => {
-                Ok(Received::new(&record, AddressRecordSource::Dht, None))
-            }
-            // Any member can write to this slot.
-            Ok(_) | Err(_) => Err(DropReason::AddressRecord),
-        })
+        Some(
+            match AddressRecord::open(lookup.slot.seal_key(), &context.members.id(), bytes) {
+                Ok(record) if record.body().node == lookup.node => {
+                    Ok(Received::new(&record, AddressRecordSource::Dht, None))
+                }
+                // Any member can write to this slot.
+                Ok(_) | Err(_) => Err(DropReason::AddressRecord),
+            },
+        )
     }
 
     pub(super) fn restart(&mut self, is_enabled: bool, now: Instant) {
@@ -223,13 +237,26 @@ impl Dht {
     }
 
     /// Starts to search for missing peers, and ends searches and look-ups that are over.
-    pub(super) fn update_searches(&mut self, discovered: &DiscoveredPeers, peers: &Peers, now: Instant) {
-        self.missing.retain(|node, _| peers.get(node).is_some_and(Peer::is_missing));
-        for peer in peers.missing().filter(|peer| !discovered.is_unknown(&peer.node)) {
-            self.missing.entry(peer.node).or_insert_with(|| RetrySchedule::after_pause(now));
+    pub(super) fn update_searches(
+        &mut self,
+        discovered: &DiscoveredPeers,
+        peers: &Peers,
+        now: Instant,
+    ) {
+        self.missing
+            .retain(|node, _| peers.get(node).is_some_and(Peer::is_missing));
+        for peer in peers
+            .missing()
+            .filter(|peer| !discovered.is_unknown(&peer.node))
+        {
+            self.missing
+                .entry(peer.node)
+                .or_insert_with(|| RetrySchedule::after_pause(now));
         }
-        self.rendezvous =
-            peers.is_alone().then(|| self.rendezvous.unwrap_or_else(|| RetrySchedule::after_pause(now)));
+        self.rendezvous = peers.is_alone().then(|| {
+            self.rendezvous
+                .unwrap_or_else(|| RetrySchedule::after_pause(now))
+        });
         self.lookups.retain(|_, lookup| now < lookup.until);
     }
 
@@ -248,12 +275,30 @@ impl Dht {
             let stream = reachability.stream_port;
             self.candidates.clone_from(&candidates);
             self.stream = stream;
-            let seed = put_address_record(secrets.current(), day, network_s, reachability, context, now);
-            self.published = Some(Published { seed, candidates, stream, day, at: now, is_stored: true });
+            let seed = put_address_record(
+                secrets.current(),
+                day,
+                network_s,
+                reachability,
+                context,
+                now,
+            );
+            self.published = Some(Published {
+                seed,
+                candidates,
+                stream,
+                day,
+                at: now,
+                is_stored: true,
+            });
         }
-        if self.earlier_due(reachability, context, now).is_some_and(|at| now >= at) {
+        if self
+            .earlier_due(reachability, context, now)
+            .is_some_and(|at| now >= at)
+        {
             let count = secrets.earlier().len();
-            self.earlier_at = Some(now + DHT_EARLIER_PUT_PAUSE.max(DHT_REPUBLISH_INTERVAL / count as u32));
+            self.earlier_at =
+                Some(now + DHT_EARLIER_PUT_PAUSE.max(DHT_REPUBLISH_INTERVAL / count as u32));
             self.earlier_place = self.earlier_place % count + 1;
             put_address_record(
                 secrets.in_turn(self.earlier_place),
@@ -295,36 +340,74 @@ impl Dht {
         if self.candidates.is_empty() {
             return None;
         }
-        let Some(last) = &self.published else { return Some(now) };
+        let Some(last) = &self.published else {
+            return Some(now);
+        };
         let is_new = last.candidates != self.candidates
             || last.stream != self.stream
             || last.day != rendezvous::day(context.network_s)
             || !last.is_stored;
-        Some(last.at + if is_new { DHT_PUT_PAUSE } else { DHT_REPUBLISH_INTERVAL })
+        Some(
+            last.at
+                + if is_new {
+                    DHT_PUT_PAUSE
+                } else {
+                    DHT_REPUBLISH_INTERVAL
+                },
+        )
     }
 
     /// Publishes our record where nodes find it even if their clocks show another day than ours. An anchor uses all
     /// secrets in turn, for members that were away.
-    fn publish_undated(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
-        if self.candidates.is_empty() || self.undated_at.is_some_and(|at| now < at + DHT_PUT_PAUSE) {
+    fn publish_undated(
+        &mut self,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if self.candidates.is_empty() || self.undated_at.is_some_and(|at| now < at + DHT_PUT_PAUSE)
+        {
             return;
         }
-        let turn = if reachability.is_anchor { self.undated_count as usize } else { 0 };
+        let turn = if reachability.is_anchor {
+            self.undated_count as usize
+        } else {
+            0
+        };
         self.undated_at = Some(now);
         self.undated_count += 1;
         // The DHT keeps the highest sequence, so it must not depend on the clock.
         let sequence = context.identity.starts << u32::BITS | u64::from(self.undated_count);
         let secret = context.secrets().in_turn(turn);
-        put_address_record(secret, rendezvous::UNDATED, sequence, reachability, context, now);
+        put_address_record(
+            secret,
+            rendezvous::UNDATED,
+            sequence,
+            reachability,
+            context,
+            now,
+        );
     }
 
-    fn look_up_missing(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
+    fn look_up_missing(
+        &mut self,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
         let days = rendezvous::days(context.network_s);
-        while let Some(node) = self.next_lookup().filter(|(at, _)| now >= *at).map(|(_, node)| node) {
-            let Some(pace) = self.missing.get_mut(&node) else { return };
+        while let Some(node) = self
+            .next_lookup()
+            .filter(|(at, _)| now >= *at)
+            .map(|(_, node)| node)
+        {
+            let Some(pace) = self.missing.get_mut(&node) else {
+                return;
+            };
             // The node may also have missed new secrets.
             let undated_turn = pace.tries.checked_sub(UNDATED_AFTER_SEARCHES);
-            let undated = undated_turn.map(|turn| (context.secrets().in_turn(turn), rendezvous::UNDATED));
+            let undated =
+                undated_turn.map(|turn| (context.secrets().in_turn(turn), rendezvous::UNDATED));
             pace.tried(context.random, now);
             if undated.is_some() && reachability.is_anchor {
                 // If the node is behind a NAT, it has to dial us.
@@ -334,9 +417,15 @@ impl Dht {
             for (secret, day) in days.iter().map(|day| (current, *day)).chain(undated) {
                 let slot = Slot::of_address_record(secret, day, &node);
                 let seed = *slot.seed();
-                let lookup = Lookup { node, slot, until: now + DHT_LOOKUP_TIME };
+                let lookup = Lookup {
+                    node,
+                    slot,
+                    until: now + DHT_LOOKUP_TIME,
+                };
                 self.lookups.insert(seed, lookup);
-                context.transport.emit(Output::Dht(DhtRequest::Get { seed }));
+                context
+                    .transport
+                    .emit(Output::Dht(DhtRequest::Get { seed }));
             }
         }
     }
@@ -346,7 +435,10 @@ impl Dht {
         if self.lookups.len() >= DHT_LOOKUPS_MAX {
             return None;
         }
-        self.missing.iter().map(|(node, pace)| (pace.next, *node)).min()
+        self.missing
+            .iter()
+            .map(|(node, pace)| (pace.next, *node))
+            .min()
     }
 
     /// Announces us under the rendezvous key and looks up other nodes there.
@@ -355,16 +447,23 @@ impl Dht {
         for day in rendezvous::days(context.network_s) {
             let info_hash = rendezvous::rendezvous(context.secrets().current(), day);
             if let Some(port) = port {
-                context.transport.emit(Output::Dht(DhtRequest::Announce { info_hash, port }));
+                context
+                    .transport
+                    .emit(Output::Dht(DhtRequest::Announce { info_hash, port }));
             }
-            context.transport.emit(Output::Dht(DhtRequest::Lookup { info_hash }));
+            context
+                .transport
+                .emit(Output::Dht(DhtRequest::Lookup { info_hash }));
         }
     }
 
     /// The port of our public IPv4 address.
     pub(super) fn public_port(&self, reachability: &Reachability, now: Instant) -> Option<u16> {
         let seen = reachability.seen.public(now);
-        let mut all = seen.iter().chain(&self.candidates).map(Candidate::socket_address);
+        let mut all = seen
+            .iter()
+            .chain(&self.candidates)
+            .map(Candidate::socket_address);
         all.find(SocketAddr::is_ipv4).map(|address| address.port())
     }
 
@@ -381,7 +480,10 @@ impl Dht {
         }
         self.pings = DhtPings::default();
         for server in &self.servers {
-            context.transport.transmit(Remote::udp(*server), self.pings.create(*server, context.random));
+            context.transport.transmit(
+                Remote::udp(*server),
+                self.pings.create(*server, context.random),
+            );
         }
         self.next_ping = Some(now + context.random.jitter(DHT_PING_INTERVAL));
     }
@@ -400,10 +502,17 @@ impl Dht {
         let rendezvous = self.rendezvous.map(|pace| pace.next);
         let earlier = self.earlier_due(reachability, context, now);
         let publication = self.publish_due(context, now);
-        [over, lookup, rendezvous, earlier, publication, self.ping_due(reachability)]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            over,
+            lookup,
+            rendezvous,
+            earlier,
+            publication,
+            self.ping_due(reachability),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 
@@ -417,9 +526,13 @@ fn put_address_record(
     now: Instant,
 ) -> [u8; 32] {
     let slot = Slot::of_address_record(secret, day, &context.own);
-    let value =
-        own_address_record(false, reachability, context, now).seal(slot.seal_key(), context.random.bytes());
+    let value = own_address_record(false, reachability, context, now)
+        .seal(slot.seal_key(), context.random.bytes());
     let seed = *slot.seed();
-    context.transport.emit(Output::Dht(DhtRequest::Put { seed, value, sequence }));
+    context.transport.emit(Output::Dht(DhtRequest::Put {
+        seed,
+        value,
+        sequence,
+    }));
     seed
 }

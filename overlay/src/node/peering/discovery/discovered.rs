@@ -3,8 +3,8 @@
 use super::{AddressRecordSource, Received};
 use crate::drops::DropReason;
 use crate::limits::{
-    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_ORDER_TIME, ADDRESS_RECORD_URGENT_PAUSE,
-    ADDRESS_RECORD_URGENT_RETRY, CLOCK_SKEW_S,
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_ORDER_TIME,
+    ADDRESS_RECORD_URGENT_PAUSE, ADDRESS_RECORD_URGENT_RETRY, CLOCK_SKEW_S,
 };
 use crate::members::Members;
 use crate::node::peering::{ConnectionManager, Context, Roster};
@@ -48,15 +48,27 @@ impl DiscoveredPeers {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Received { ref body, source, from } = *received;
+        let Received {
+            ref body,
+            source,
+            from,
+        } = *received;
         if context.membership.is_revoked() || body.node == context.own {
             return;
         }
         if context.members.is_former(&body.node) {
             return context.transport.count_drop(DropReason::Revoked);
         }
-        let known = context.transport.peers.get(&body.node).map(|peer| peer.noise_key);
-        let noise_key = context.members.chain(&body.node).map(|chain| chain.claims().noise_key).or(known);
+        let known = context
+            .transport
+            .peers
+            .get(&body.node)
+            .map(|peer| peer.noise_key);
+        let noise_key = context
+            .members
+            .chain(&body.node)
+            .map(|chain| chain.claims().noise_key)
+            .or(known);
         let last_received = self.last_received.get(&body.node).copied();
         let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
         // A record from a fast clock must not block later ones.
@@ -64,32 +76,55 @@ impl DiscoveredPeers {
             now < last.at + ADDRESS_RECORD_ORDER_TIME
                 && last.unix_s <= context.network_s.saturating_add(CLOCK_SKEW_S)
         };
-        let is_old = last_received.filter(is_binding).is_some_and(|last| body.unix_s < last.unix_s);
+        let is_old = last_received
+            .filter(is_binding)
+            .is_some_and(|last| body.unix_s < last.unix_s);
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
             return context.transport.count_drop(DropReason::AddressRecord);
         }
         if known.is_none() {
             let is_member = noise_key.is_some();
             let has_room = is_member || self.unknown_nodes.len() < ADDRESS_ONLY_PEERS_MAX;
-            if !has_room || roster.ensure_peer(body.node, body.noise_key, context, now).is_none() {
+            if !has_room
+                || roster
+                    .ensure_peer(body.node, body.noise_key, context, now)
+                    .is_none()
+            {
                 return context.transport.count_drop(DropReason::AddressRecord);
             }
             if !is_member {
-                self.unknown_nodes.insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
+                self.unknown_nodes
+                    .insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
             }
         }
         let candidates = advertised_candidates(body, source, from, context);
         let below_min_connections = connections.below_min_connections(&context.transport.peers);
-        let Some(peer) = context.transport.peers.get_mut(&body.node) else { return };
+        let Some(peer) = context.transport.peers.get_mut(&body.node) else {
+            return;
+        };
         let before = peer.paths.targets();
-        let kind = if source == AddressRecordSource::Lan { Source::Lan } else { Source::AddressRecord };
+        let kind = if source == AddressRecordSource::Lan {
+            Source::Lan
+        } else {
+            Source::AddressRecord
+        };
         peer.paths.candidates.replace(kind, &candidates);
-        let at = last_received.filter(|last| last.unix_s == body.unix_s).map_or(now, |last| last.at);
-        self.last_received.insert(body.node, LastReceived { unix_s: body.unix_s, at, stream: body.stream });
+        let at = last_received
+            .filter(|last| last.unix_s == body.unix_s)
+            .map_or(now, |last| last.at);
+        self.last_received.insert(
+            body.node,
+            LastReceived {
+                unix_s: body.unix_s,
+                at,
+                stream: body.stream,
+            },
+        );
         if peer.is_connected() {
             if source == AddressRecordSource::Lan && peer.primary_circuit().is_some() {
                 for candidate in candidates.iter().take(LAN_PROBES_MAX) {
-                    peer.paths.handle_reached(Remote::udp(candidate.socket_address()));
+                    peer.paths
+                        .handle_reached(Remote::udp(candidate.socket_address()));
                 }
             }
         } else {
@@ -123,13 +158,18 @@ impl DiscoveredPeers {
 
     /// Returns the peers that have not proved their membership in time. The caller must remove them.
     pub(crate) fn take_expired(&mut self, members: &Members, now: Instant) -> Vec<NodeId> {
-        self.unknown_nodes.retain(|node, _| members.chain(node).is_none());
-        self.unknown_nodes.extract_if(.., |_, until| now >= *until).map(|(node, _)| node).collect()
+        self.unknown_nodes
+            .retain(|node, _| members.chain(node).is_none());
+        self.unknown_nodes
+            .extract_if(.., |_, until| now >= *until)
+            .map(|(node, _)| node)
+            .collect()
     }
 
     /// Forgets the records of nodes that are no longer peers.
     pub(crate) fn retain_peers(&mut self, peers: &Peers) {
-        self.last_received.retain(|node, _| peers.contains_key(node));
+        self.last_received
+            .retain(|node, _| peers.contains_key(node));
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -151,8 +191,13 @@ fn advertised_candidates(
             Candidate::new(SocketAddr::new(from.ip(), own.socket_address().port()))
         }
         (AddressRecordSource::Lan, ..) => None,
-        (AddressRecordSource::Seed | AddressRecordSource::Dht, from, _) => from.and_then(Candidate::new),
+        (AddressRecordSource::Seed | AddressRecordSource::Dht, from, _) => {
+            from.and_then(Candidate::new)
+        }
     };
     let all = from.iter().chain(&body.candidates).copied();
-    distinct(all.filter(|candidate| !context.is_inside(candidate.socket_address())), usize::MAX)
+    distinct(
+        all.filter(|candidate| !context.is_inside(candidate.socket_address())),
+        usize::MAX,
+    )
 }

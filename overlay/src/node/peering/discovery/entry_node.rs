@@ -45,43 +45,70 @@ impl EntryNode {
         let membership = context.membership;
         let mut requests = vec![];
         let lookups = |hash: fn(&wire::NetworkId, u64) -> [u8; 20]| {
-            let lookup = move |day| DhtRequest::Lookup { info_hash: hash(&network, day) };
+            let lookup = move |day| DhtRequest::Lookup {
+                info_hash: hash(&network, day),
+            };
             days(context.network_s).into_iter().map(lookup)
         };
         if let Some(port) = port.filter(|_| membership.is_entry_node())
-            && self.announced.is_none_or(|(last, at)| last != port || now >= at)
+            && self
+                .announced
+                .is_none_or(|(last, at)| last != port || now >= at)
         {
             self.announced = Some((port, now + ENTRY_NODE_ANNOUNCE_INTERVAL));
-            requests.push(DhtRequest::Announce { info_hash: open::entry_nodes(&network, today), port });
+            requests.push(DhtRequest::Announce {
+                info_hash: open::entry_nodes(&network, today),
+                port,
+            });
         }
         if awaits_joiners(reachability, context) && self.next_lookup.is_none_or(|at| now >= at) {
             self.next_lookup = Some(now + MEETING_INTERVAL);
             requests.extend(lookups(open::joiners));
         }
-        if !std::mem::replace(&mut self.was_renewing, membership.is_renewing()) && self.was_renewing {
+        if !std::mem::replace(&mut self.was_renewing, membership.is_renewing()) && self.was_renewing
+        {
             // A renewal does not wait for the long pauses of an old search.
             self.search = None;
         }
-        let is_searching =
-            membership.is_public() && (context.transport.peers.is_alone() || membership.is_renewing());
-        self.search = is_searching.then(|| self.search.unwrap_or_else(|| RetrySchedule::after_pause(now)));
+        let is_searching = membership.is_public()
+            && (context.transport.peers.is_alone() || membership.is_renewing());
+        self.search = is_searching.then(|| {
+            self.search
+                .unwrap_or_else(|| RetrySchedule::after_pause(now))
+        });
         if let Some(pace) = self.search.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
             requests.extend(lookups(open::entry_nodes));
-            requests.extend(
-                port.map(|port| DhtRequest::Announce { info_hash: open::joiners(&network, today), port }),
-            );
+            requests.extend(port.map(|port| DhtRequest::Announce {
+                info_hash: open::joiners(&network, today),
+                port,
+            }));
         }
-        requests.into_iter().for_each(|request| context.transport.emit(Output::Dht(request)));
+        requests
+            .into_iter()
+            .for_each(|request| context.transport.emit(Output::Dht(request)));
     }
 }
 
 /// Sends one opener to each address from a lookup.
-pub(super) fn open_nat_for(addresses: &[Candidate], reachability: &Reachability, context: &mut Context<'_>) {
+pub(super) fn open_nat_for(
+    addresses: &[Candidate],
+    reachability: &Reachability,
+    context: &mut Context<'_>,
+) {
     if awaits_joiners(reachability, context) {
-        for address in addresses.iter().map(Candidate::socket_address).take(ENTRY_NODES_MAX) {
+        for address in addresses
+            .iter()
+            .map(Candidate::socket_address)
+            .take(ENTRY_NODES_MAX)
+        {
             if !context.is_inside(address) {
-                context.transport.transmit_as("opener", Remote::udp(address), OPENER.to_vec(), None);
+                context.transport.transmit_as(
+                    "opener",
+                    Remote::udp(address),
+                    OPENER.to_vec(),
+                    None,
+                );
             }
         }
     }

@@ -17,9 +17,9 @@ use super::dht::DhtRequest;
 use super::own_address_record;
 use crate::drops::DropReason;
 use crate::limits::{
-    CLOCK_SKEW_S, NEW_INVITE_POLL_INTERVAL, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL, OPENER_ADDRESSES_MAX,
-    OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME, RENDEZVOUS_POINTS_MAX,
-    RENDEZVOUS_PUT_PAUSE,
+    CLOCK_SKEW_S, NEW_INVITE_POLL_INTERVAL, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL,
+    OPENER_ADDRESSES_MAX, OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME,
+    RENDEZVOUS_POINTS_MAX, RENDEZVOUS_PUT_PAUSE,
 };
 use crate::node::Output;
 use crate::node::peering::{Context, Reachability, Transport};
@@ -75,8 +75,12 @@ impl RendezvousPoints {
 
     /// Notes on how many DHT nodes an answer was stored. If there are none, we publish it again.
     pub(super) fn handle_put(&mut self, seed: &[u8; 32], nodes: u32) {
-        let rendezvous = self.0.values_mut().find(|rendezvous| rendezvous.to_joiner.seed() == seed);
-        let published = rendezvous.and_then(|rendezvous| rendezvous.record.as_mut()?.published.as_mut());
+        let rendezvous = self
+            .0
+            .values_mut()
+            .find(|rendezvous| rendezvous.to_joiner.seed() == seed);
+        let published =
+            rendezvous.and_then(|rendezvous| rendezvous.record.as_mut()?.published.as_mut());
         if let (0, Some((published, _))) = (nodes, published) {
             published.clear();
         }
@@ -90,28 +94,47 @@ impl RendezvousPoints {
         context: &mut Context<'_>,
         now: Instant,
     ) -> bool {
-        let Some(rendezvous) = self.0.values_mut().find(|point| point.to_issuer.seed() == seed) else {
+        let Some(rendezvous) = self
+            .0
+            .values_mut()
+            .find(|point| point.to_issuer.seed() == seed)
+        else {
             return false;
         };
-        let address_record =
-            AddressRecord::open(rendezvous.to_issuer.seal_key(), &context.members.id(), bytes);
-        let (Ok(address_record), Some(nonce)) = (address_record, bytes.first_chunk::<NONCE_LENGTH>()) else {
+        let address_record = AddressRecord::open(
+            rendezvous.to_issuer.seal_key(),
+            &context.members.id(),
+            bytes,
+        );
+        let (Ok(address_record), Some(nonce)) =
+            (address_record, bytes.first_chunk::<NONCE_LENGTH>())
+        else {
             context.transport.count_drop(DropReason::AddressRecord);
             return true;
         };
         let body = address_record.body();
-        let is_new = rendezvous.record.as_ref().is_none_or(|record| record.unix_s < body.unix_s);
+        let is_new = rendezvous
+            .record
+            .as_ref()
+            .is_none_or(|record| record.unix_s < body.unix_s);
         // Records stay in the DHT for hours. Ignore old ones.
         if !is_new || body.unix_s.abs_diff(context.network_s) > CLOCK_SKEW_S {
             return true;
         }
         let members = context.members;
-        let outside =
-            body.candidates.iter().filter(|candidate| !members.is_inside(candidate.socket_address().ip()));
-        let addresses: Vec<SocketAddr> =
-            outside.map(Candidate::socket_address).take(OPENER_ADDRESSES_MAX).collect();
+        let outside = body
+            .candidates
+            .iter()
+            .filter(|candidate| !members.is_inside(candidate.socket_address().ip()));
+        let addresses: Vec<SocketAddr> = outside
+            .map(Candidate::socket_address)
+            .take(OPENER_ADDRESSES_MAX)
+            .collect();
         // If the joiner has not moved, do not start again with openers of a low TTL.
-        let openers = rendezvous.record.as_ref().filter(|last| last.addresses == addresses);
+        let openers = rendezvous
+            .record
+            .as_ref()
+            .filter(|last| last.addresses == addresses);
         rendezvous.record = Some(RendezvousRecord {
             unix_s: body.unix_s,
             nonce: *nonce,
@@ -135,10 +158,17 @@ impl RendezvousPoints {
         self.update_invites(context, now);
         for rendezvous in self.0.values_mut() {
             if now >= rendezvous.next {
-                let is_urgent = now < rendezvous.since + NEW_INVITE_TIME || rendezvous.is_awaited(now);
-                let interval = if is_urgent { NEW_INVITE_POLL_INTERVAL } else { OLD_INVITE_POLL_INTERVAL };
+                let is_urgent =
+                    now < rendezvous.since + NEW_INVITE_TIME || rendezvous.is_awaited(now);
+                let interval = if is_urgent {
+                    NEW_INVITE_POLL_INTERVAL
+                } else {
+                    OLD_INVITE_POLL_INTERVAL
+                };
                 rendezvous.next = now + context.random.jitter(interval);
-                context.transport.emit(Output::Dht(DhtRequest::Get { seed: *rendezvous.to_issuer.seed() }));
+                context.transport.emit(Output::Dht(DhtRequest::Get {
+                    seed: *rendezvous.to_issuer.seed(),
+                }));
             }
             // First open our NAT, then publish the address to which the joiner will send.
             rendezvous.send_openers(context.transport, now);
@@ -148,17 +178,26 @@ impl RendezvousPoints {
 
     fn update_invites(&mut self, context: &Context<'_>, now: Instant) {
         let membership = context.membership;
-        let own = membership.open_invites(context.system_s).into_iter().map(|(id, _)| (id, None));
-        let of_others = membership.stand_ins().map(|(id, mac_key)| (id, Some(mac_key)));
+        let own = membership
+            .open_invites(context.system_s)
+            .into_iter()
+            .map(|(id, _)| (id, None));
+        let of_others = membership
+            .stand_ins()
+            .map(|(id, mac_key)| (id, Some(mac_key)));
         let open: Vec<_> = own.chain(of_others).take(RENDEZVOUS_POINTS_MAX).collect();
-        self.0.retain(|invite, _| open.iter().any(|(id, _)| id == invite));
+        self.0
+            .retain(|invite, _| open.iter().any(|(id, _)| id == invite));
         for (id, mac_key) in open {
             if self.0.contains_key(&id) {
                 continue;
             }
             let (to_issuer, to_joiner) = match (mac_key, membership.issued(&id)) {
                 (Some(mac_key), _) => (Slot::to_member(&mac_key), Slot::from_member(&mac_key)),
-                (None, Some(issued)) => (Slot::to_issuer(&issued.secret), Slot::to_joiner(&issued.secret)),
+                (None, Some(issued)) => (
+                    Slot::to_issuer(&issued.secret),
+                    Slot::to_joiner(&issued.secret),
+                ),
                 (None, None) => continue,
             };
             let rendezvous = Rendezvous {
@@ -176,10 +215,16 @@ impl RendezvousPoints {
 
     pub(super) fn deadline(&self, own: &[Candidate], now: Instant) -> Option<Instant> {
         let of = |rendezvous: &Rendezvous| {
-            let record = rendezvous.record.as_ref().filter(|_| rendezvous.is_awaited(now));
+            let record = rendezvous
+                .record
+                .as_ref()
+                .filter(|_| rendezvous.is_awaited(now));
             let answer = record.and_then(|record| record.answer_due(own, now));
             let opener = record.and_then(RendezvousRecord::opener_due);
-            [Some(rendezvous.next), answer, opener].into_iter().flatten().min()
+            [Some(rendezvous.next), answer, opener]
+                .into_iter()
+                .flatten()
+                .min()
         };
         self.0.values().filter_map(of).min()
     }
@@ -187,11 +232,15 @@ impl RendezvousPoints {
 
 impl Rendezvous {
     fn is_awaited(&self, now: Instant) -> bool {
-        self.record.as_ref().is_some_and(|record| now < record.until)
+        self.record
+            .as_ref()
+            .is_some_and(|record| now < record.until)
     }
 
     fn send_openers(&mut self, transport: &mut Transport, now: Instant) {
-        let Some(record) = self.record.as_mut() else { return };
+        let Some(record) = self.record.as_mut() else {
+            return;
+        };
         if record.opener_due().is_none_or(|at| now < at) {
             return;
         }
@@ -214,15 +263,20 @@ impl Rendezvous {
         let is_due = |record: &&mut RendezvousRecord| {
             now < record.until && record.answer_due(own, now).is_some_and(|at| now >= at)
         };
-        let Some(record) = self.record.as_mut().filter(is_due) else { return };
+        let Some(record) = self.record.as_mut().filter(is_due) else {
+            return;
+        };
         let address_record = own_address_record(false, reachability, context, now);
         let nonce = context.random.bytes();
         self.sequence = context.network_s.max(self.sequence + 1);
         record.published = Some((own.to_vec(), now));
         let key = self.to_joiner.seal_key().answer_to(&record.nonce);
         let seed = *self.to_joiner.seed();
-        let request =
-            DhtRequest::Put { seed, value: address_record.seal(&key, nonce), sequence: self.sequence };
+        let request = DhtRequest::Put {
+            seed,
+            value: address_record.seal(&key, nonce),
+            sequence: self.sequence,
+        };
         context.transport.emit(Output::Dht(request));
     }
 }

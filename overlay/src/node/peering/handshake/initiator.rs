@@ -3,8 +3,8 @@
 use crate::drops::DropReason;
 use crate::identity::Identity;
 use crate::limits::{
-    COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED, HANDSHAKE_LIFE,
-    HANDSHAKE_RETRY,
+    COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED,
+    HANDSHAKE_LIFE, HANDSHAKE_RETRY,
 };
 use crate::node::peering::{Context, LinkStates, PeeringOutput, SessionTable, Transport};
 use crate::node::{ClockReading, Params};
@@ -54,14 +54,23 @@ pub(crate) struct Answered {
 impl Answered {
     /// The address at which the responder sees us.
     pub(crate) fn observed(&self) -> Option<Candidate> {
-        if let ResponsePayload::Accepted { observed, .. } = self.payload { observed } else { None }
+        if let ResponsePayload::Accepted { observed, .. } = self.payload {
+            observed
+        } else {
+            None
+        }
     }
 }
 
 impl Initiator {
     pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
         let run = u32::from_be_bytes(random.bytes());
-        Self { suites: params.suites.clone(), revisions: params.revisions, run, started: now }
+        Self {
+            suites: params.suites.clone(),
+            revisions: params.revisions,
+            run,
+            started: now,
+        }
     }
 
     /// Sends an initiation to all addresses where a peer may be reached, if one is due.
@@ -73,8 +82,13 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        while let Some(old) = peer.attempts.pop_front_if(|attempt| now >= attempt.sent + HANDSHAKE_LIFE) {
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
+        while let Some(old) = peer
+            .attempts
+            .pop_front_if(|attempt| now >= attempt.sent + HANDSHAKE_LIFE)
+        {
             sessions.indices.free(old.local_index);
         }
         if !matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
@@ -82,16 +96,26 @@ impl Initiator {
         }
         // The peer becomes idle if no session has been needed for a while.
         peer.start_handshake(now);
-        let Some(attempts) = peer.unanswered() else { return };
+        let Some(attempts) = peer.unanswered() else {
+            return;
+        };
         let secrets = secrets_for(peer, attempts as usize, &context.members.network.secrets);
         let avoids_nat = attempts <= DIRECT_INITIATION_AFTER
             && has_hop_to_nat(&node, link_states, &context.transport.peers, now);
         let is_alone = context.transport.peers.is_alone();
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
         let fallback = peer.take_fallback();
         let mut targets = fallback.map_or_else(|| peer.paths.targets(), |remote| vec![remote]);
         // If the fallback leads nowhere, the other addresses must not wait for long.
-        let pause = |wait| context.random.jitter(if fallback.is_some() { HANDSHAKE_RETRY } else { wait });
+        let pause = |wait| {
+            context.random.jitter(if fallback.is_some() {
+                HANDSHAKE_RETRY
+            } else {
+                wait
+            })
+        };
         peer.note_initiation(pause, now);
         if peer.is_connected() && attempts == 0 {
             // A rekey first uses only the primary path, and all addresses if that fails.
@@ -99,10 +123,12 @@ impl Initiator {
         }
         if avoids_nat {
             let remembered = peer.paths.candidates.remembered();
-            let is_safe = |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);
+            let is_safe =
+                |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);
             targets.retain(|remote| remote.candidate().is_none_or(is_safe));
         }
-        peer.paths.limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
+        peer.paths
+            .limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
         if targets.is_empty() {
             return;
         }
@@ -121,11 +147,17 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        let hybrid = peer.secrecy.latest().map(|(id, shared)| (id, secret.hybrid_psk(shared)));
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
+        let hybrid = peer
+            .secrecy
+            .latest()
+            .map(|(id, shared)| (id, secret.hybrid_psk(shared)));
         // Also exceed the timestamps that only the peer remembers, from a run that we have forgotten.
-        peer.shown_timestamp =
-            self.timestamp(context.identity, now).max(peer.shown_timestamp.saturating_add(1));
+        peer.shown_timestamp = self
+            .timestamp(context.identity, now)
+            .max(peer.shown_timestamp.saturating_add(1));
         let payload = InitiationPayload {
             timestamp: peer.shown_timestamp,
             unix_s: context.system_s,
@@ -137,10 +169,19 @@ impl Initiator {
         };
         let noise = Noise::session(&context.identity.noise, &context.members.id(), secret.psk());
         let mut handshake = noise.initiator(Some(&peer.noise_key), context.random);
-        let Ok(message) = handshake.write(&wire::cbor::encode(&payload)) else { return };
-        let Some(local_index) = sessions.indices.reserve(node, context.random) else { return };
+        let Ok(message) = handshake.write(&wire::cbor::encode(&payload)) else {
+            return;
+        };
+        let Some(local_index) = sessions.indices.reserve(node, context.random) else {
+            return;
+        };
         let macs = MacKeys::of_receiver(secret, &peer.noise_key);
-        let bytes = write_initiation(local_index, &message, &macs, peer.fresh_cookie(now).as_ref());
+        let bytes = write_initiation(
+            local_index,
+            &message,
+            &macs,
+            peer.fresh_cookie(now).as_ref(),
+        );
         peer.last_initiation = Some(now);
         peer.attempts.push_back(SentInitiation {
             handshake,
@@ -173,19 +214,34 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<(NodeId, Remote)> {
-        let Answered { node, remote, attempt, remote_index, payload, is_post_quantum } = answered;
+        let Answered {
+            node,
+            remote,
+            attempt,
+            remote_index,
+            payload,
+            is_post_quantum,
+        } = answered;
         let outcome = self.judge_response(node, payload, context, now);
         let position = context.transport.peers.get(&node).map(|peer| peer.position);
         let (Ok((suite, revision)), Ok(keys), Some(position)) =
             (outcome, attempt.handshake.finish(), position)
         else {
             sessions.indices.free(attempt.local_index);
-            context.transport.count_drop(outcome.err().unwrap_or(DropReason::Handshake));
+            context
+                .transport
+                .count_drop(outcome.err().unwrap_or(DropReason::Handshake));
             return None;
         };
         let local_index = attempt.local_index;
-        let session =
-            Arc::new(Session::new(&keys, Role::Initiator, suite, local_index, remote_index, position));
+        let session = Arc::new(Session::new(
+            &keys,
+            Role::Initiator,
+            suite,
+            local_index,
+            remote_index,
+            position,
+        ));
         sessions.install(node, session, revision, is_post_quantum, context, now);
         Some((node, remote))
     }
@@ -197,11 +253,19 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(Suite, Revision), DropReason> {
-        let peer = context.transport.peers.get_mut(&node).ok_or(DropReason::Handshake)?;
+        let peer = context
+            .transport
+            .peers
+            .get_mut(&node)
+            .ok_or(DropReason::Handshake)?;
         let (suite, bytes, unix_s, revisions) = match payload {
-            ResponsePayload::Accepted { suite, chain, unix_s, revisions, .. } => {
-                (suite, chain, unix_s, revisions)
-            }
+            ResponsePayload::Accepted {
+                suite,
+                chain,
+                unix_s,
+                revisions,
+                ..
+            } => (suite, chain, unix_s, revisions),
             ResponsePayload::Refused {
                 refusal: HandshakeRefusal::Stale,
                 latest: Some(latest),
@@ -217,7 +281,12 @@ impl Initiator {
                 }
                 return Err(DropReason::Handshake);
             }
-            ResponsePayload::Refused { refusal, unix_s, revisions, .. } => {
+            ResponsePayload::Refused {
+                refusal,
+                unix_s,
+                revisions,
+                ..
+            } => {
                 peer.revisions = Some(revisions);
                 peer.clock = Some(ClockReading { unix_s, at: now });
                 let is_new = peer.refusal.replace(refusal) != Some(refusal);
@@ -225,7 +294,9 @@ impl Initiator {
                     context.transport.push(PeeringOutput::Duplicate);
                 }
                 if is_new {
-                    context.transport.push(PeeringOutput::RefusedBy(node, refusal));
+                    context
+                        .transport
+                        .push(PeeringOutput::RefusedBy(node, refusal));
                 }
                 return Err(DropReason::Handshake);
             }
@@ -239,7 +310,10 @@ impl Initiator {
         }
         // Note this first: if its lease seems to have ended, our own clock may be the reason.
         peer.clock = Some(ClockReading { unix_s, at: now });
-        match context.membership.refusal(&chain, context.network_s, context.system_s) {
+        match context
+            .membership
+            .refusal(&chain, context.network_s, context.system_s)
+        {
             None => {}
             Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
             Some(_) => return Err(DropReason::Credential),
@@ -250,7 +324,9 @@ impl Initiator {
             return Err(DropReason::Revision);
         };
         peer.revisions = Some(revisions);
-        context.transport.push(PeeringOutput::Credential(Box::new(chain)));
+        context
+            .transport
+            .push(PeeringOutput::Credential(Box::new(chain)));
         Ok((suite, revision))
     }
 }
@@ -264,25 +340,42 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
     // A peer that answers under none of the secrets is probably offline. From then on, one secret per attempt
     // is enough.
     let first = again.saturating_sub(1) * EARLIER_TRIED;
-    let turns = if first < earlier.len() { first..first + EARLIER_TRIED } else { again..again + 1 };
+    let turns = if first < earlier.len() {
+        first..first + EARLIER_TRIED
+    } else {
+        again..again + 1
+    };
     // A peer with a session has our epoch, or gets it through the session. Two new sessions at once would end the
     // current one.
     let has_session = peer.is_connected() && again < EARLIER_IN_USE_AFTER;
-    let in_turn = |place: usize| again > 0 && turns.clone().any(|turn| turn % earlier.len() == place);
+    let in_turn =
+        |place: usize| again > 0 && turns.clone().any(|turn| turn % earlier.len() == place);
     let is_tried = |(place, secret): &(usize, &&NetworkSecret)| {
         let is_shown = shown == Some(secret.epoch()) && shown != Some(secrets.current().epoch());
         !has_session && (is_shown || in_turn(*place))
     };
-    let tried = earlier.iter().enumerate().filter(is_tried).map(|(_, secret)| (*secret).clone());
+    let tried = earlier
+        .iter()
+        .enumerate()
+        .filter(is_tried)
+        .map(|(_, secret)| (*secret).clone());
     tried.chain([secrets.current().clone()]).collect()
 }
 
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited datagrams to
 /// its NAT. Those make some NATs assign another port to the path to us (Linux with an open input chain does).
-fn has_hop_to_nat(node: &NodeId, link_states: &mut LinkStates, peers: &Peers, now: Instant) -> bool {
+fn has_hop_to_nat(
+    node: &NodeId,
+    link_states: &mut LinkStates,
+    peers: &Peers,
+    now: Instant,
+) -> bool {
     // The peer's link state, which describes its NAT, arrives shortly after its addresses. If the hops do not help,
     // we try all addresses.
-    let may_translate = link_states.topology().state(node).is_none_or(LinkState::may_translate);
+    let may_translate = link_states
+        .topology()
+        .state(node)
+        .is_none_or(LinkState::may_translate);
     may_translate && (link_states.route_to(node, peers, now).is_some() || !peers.links().is_empty())
 }
 
@@ -294,19 +387,32 @@ pub(crate) fn read_response(
     sessions: &mut SessionTable,
     transport: &mut Transport,
 ) -> Result<Answered, DropReason> {
-    let node = sessions.indices.attempt(response.receiver).ok_or(DropReason::Handshake)?;
+    let node = sessions
+        .indices
+        .attempt(response.receiver)
+        .ok_or(DropReason::Handshake)?;
     if !transport.circuits.is_end_of(&node, remote) {
         return Err(DropReason::NoCircuit);
     }
-    let peer = transport.peers.get_mut(&node).ok_or(DropReason::Handshake)?;
+    let peer = transport
+        .peers
+        .get_mut(&node)
+        .ok_or(DropReason::Handshake)?;
     let mine = |attempt: &SentInitiation| attempt.local_index == response.receiver;
-    let place = peer.attempts.iter().position(mine).ok_or(DropReason::Handshake)?;
-    let (payload, is_post_quantum) =
-        peer.attempts[place].read_response(response.noise).map_err(|_| DropReason::Handshake)?;
+    let place = peer
+        .attempts
+        .iter()
+        .position(mine)
+        .ok_or(DropReason::Handshake)?;
+    let (payload, is_post_quantum) = peer.attempts[place]
+        .read_response(response.noise)
+        .map_err(|_| DropReason::Handshake)?;
     let attempt = peer.attempts.remove(place).ok_or(DropReason::Handshake)?;
     // The responder keeps only its latest session. If it has also answered a later attempt, we must finish that one
     // too.
-    peer.attempts.drain(..place).for_each(|earlier| sessions.indices.free(earlier.local_index));
+    peer.attempts
+        .drain(..place)
+        .for_each(|earlier| sessions.indices.free(earlier.local_index));
     // The responder has now proved its key, so its answer ends the attempt in any case.
     peer.epoch = Some(attempt.secret.epoch());
     if !is_post_quantum && let Some((forgotten, _)) = attempt.hybrid {
@@ -316,7 +422,14 @@ pub(crate) fn read_response(
         sessions.indices.free(attempt.local_index);
         return Err(DropReason::Handshake);
     };
-    Ok(Answered { node, remote, attempt, remote_index: response.sender, payload, is_post_quantum })
+    Ok(Answered {
+        node,
+        remote,
+        attempt,
+        remote_index: response.sender,
+        payload,
+        is_post_quantum,
+    })
 }
 
 /// Sends an initiation again with the cookie that the peer requires.
@@ -327,8 +440,13 @@ pub(crate) fn handle_cookie_reply(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let peer = sessions.indices.attempt(reply.receiver).and_then(|node| transport.peers.get_mut(&node));
-    let Some(peer) = peer else { return transport.count_drop(DropReason::Handshake) };
+    let peer = sessions
+        .indices
+        .attempt(reply.receiver)
+        .and_then(|node| transport.peers.get_mut(&node));
+    let Some(peer) = peer else {
+        return transport.count_drop(DropReason::Handshake);
+    };
     // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources could make us
     // flood a third party.
     let asked = peer.paths.targets().contains(&remote);
@@ -336,10 +454,14 @@ pub(crate) fn handle_cookie_reply(
         asked && attempt.local_index == reply.receiver && attempt.cookies < COOKIES_PER_ATTEMPT_MAX
     };
     let opened = peer.attempts.iter_mut().find(ours).and_then(|attempt| {
-        let cookie = attempt.macs.open_cookie(&reply.sealed, &reply.nonce, &attempt.mac1)?;
+        let cookie = attempt
+            .macs
+            .open_cookie(&reply.sealed, &reply.nonce, &attempt.mac1)?;
         Some((cookie, attempt))
     });
-    let Some((cookie, attempt)) = opened else { return transport.count_drop(DropReason::Handshake) };
+    let Some((cookie, attempt)) = opened else {
+        return transport.count_drop(DropReason::Handshake);
+    };
     attempt.cookies += 1;
     peer.cookie = Some((cookie, now));
     let bytes = attempt.initiation(Some(&cookie));
@@ -348,5 +470,7 @@ pub(crate) fn handle_cookie_reply(
 
 fn mac1_of(initiation: &[u8]) -> [u8; MAC_LENGTH] {
     let start = initiation.len() - 2 * MAC_LENGTH;
-    initiation[start..start + MAC_LENGTH].try_into().expect("an initiation ends with two MACs")
+    initiation[start..start + MAC_LENGTH]
+        .try_into()
+        .expect("an initiation ends with two MACs")
 }

@@ -23,7 +23,10 @@ use wire::{Chain, Claims, NetworkSecret, Revision, Revisions};
 /// fields with an IPv6 address and one-byte revisions.
 const RESPONSE_OVERHEAD: usize = 12 + 32 + 16 + 2 * MAC_LENGTH + 37 + 3;
 
-const _: () = assert!(Revision::CURRENT.number() < 24, "CBOR needs more bytes for revisions from 24 on");
+const _: () = assert!(
+    Revision::CURRENT.number() < 24,
+    "CBOR needs more bytes for revisions from 24 on"
+);
 
 /// The terms that we accept, and the protection against floods of initiations.
 pub(crate) struct Responder {
@@ -39,7 +42,10 @@ impl Responder {
     pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
         Self {
             limiter: Arc::new(HandshakeLimiter::new(random, now)),
-            mac1_keys: Arc::new(Mac1Keys::new(&params.network.secrets, &params.identity.noise_key())),
+            mac1_keys: Arc::new(Mac1Keys::new(
+                &params.network.secrets,
+                &params.identity.noise_key(),
+            )),
             suites: params.suites.clone(),
             revisions: params.revisions,
         }
@@ -52,7 +58,10 @@ impl Responder {
 
     /// Derives the keys again from the network's secrets.
     pub(crate) fn handle_secrets(&mut self, context: &Context<'_>) {
-        self.mac1_keys = Arc::new(Mac1Keys::new(context.secrets(), &context.identity.noise_key()));
+        self.mac1_keys = Arc::new(Mac1Keys::new(
+            context.secrets(),
+            &context.identity.noise_key(),
+        ));
     }
 
     /// Lets workers pass on more initiations: under previous secrets each time the Node runs, and under the budgets of
@@ -93,16 +102,24 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), DropReason> {
-        let place = self.mac1_keys.place(initiation.macs.mark, |keys| initiation.macs.passes(keys));
+        let place = self
+            .mac1_keys
+            .place(initiation.macs.mark, |keys| initiation.macs.passes(keys));
         // The secrets are in the same order as their keys.
-        let secret = place.and_then(|place| context.secrets().all().nth(place)).ok_or(DropReason::BadMac1)?;
+        let secret = place
+            .and_then(|place| context.secrets().all().nth(place))
+            .ok_or(DropReason::BadMac1)?;
         let (mut handshake, payload, chain) = read_initiation(initiation, secret, context)?;
         let node = chain.claims().node;
         if !context.transport.circuits.is_end_of(&node, remote) {
             return Err(DropReason::NoCircuit);
         }
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
-        let latest = context.transport.peers.get(&node).map_or(0, |peer| peer.highest_timestamp);
+        let latest = context
+            .transport
+            .peers
+            .get(&node)
+            .map_or(0, |peer| peer.highest_timestamp);
         let is_stale = payload.timestamp <= latest;
         if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
             // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
@@ -119,7 +136,12 @@ impl Responder {
             Err(refusal) => {
                 let latest = is_stale.then_some(latest);
                 let unix_s = context.system_s;
-                let answer = ResponsePayload::Refused { refusal, unix_s, revisions, latest };
+                let answer = ResponsePayload::Refused {
+                    refusal,
+                    unix_s,
+                    revisions,
+                    latest,
+                };
                 let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
                 context.transport.transmit(remote, bytes);
                 return Err(drop_reason(refusal));
@@ -129,10 +151,17 @@ impl Responder {
             return Err(DropReason::HandshakeFlood);
         }
         let noise_key = chain.claims().noise_key;
-        context.transport.push(PeeringOutput::Credential(Box::new(chain)));
-        let peer = roster.ensure_peer(node, noise_key, context, now).ok_or(DropReason::HandshakeFlood)?;
+        context
+            .transport
+            .push(PeeringOutput::Credential(Box::new(chain)));
+        let peer = roster
+            .ensure_peer(node, noise_key, context, now)
+            .ok_or(DropReason::HandshakeFlood)?;
         peer.highest_timestamp = payload.timestamp;
-        peer.clock = Some(ClockReading { unix_s: payload.unix_s, at: now });
+        peer.clock = Some(ClockReading {
+            unix_s: payload.unix_s,
+            at: now,
+        });
         peer.epoch = Some(secret.epoch());
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
@@ -142,7 +171,10 @@ impl Responder {
             handshake.set_psk(&secret.hybrid_psk(shared));
         }
         let is_post_quantum = named.is_some();
-        let local_index = sessions.indices.reserve(node, context.random).ok_or(DropReason::HandshakeFlood)?;
+        let local_index = sessions
+            .indices
+            .reserve(node, context.random)
+            .ok_or(DropReason::HandshakeFlood)?;
         let suite = choose_suite(&self.suites, &payload.suites);
         let answer = ResponsePayload::Accepted {
             suite,
@@ -151,13 +183,25 @@ impl Responder {
             unix_s: context.system_s,
             revisions,
         };
-        let answered = write_answer(&mut handshake, &answer, local_index, initiation.sender, &keys);
+        let answered = write_answer(
+            &mut handshake,
+            &answer,
+            local_index,
+            initiation.sender,
+            &keys,
+        );
         let (Ok(bytes), Ok(raw)) = (answered, handshake.finish()) else {
             sessions.indices.free(local_index);
             return Err(DropReason::Handshake);
         };
-        let session =
-            Arc::new(Session::new(&raw, Role::Responder, suite, local_index, initiation.sender, position));
+        let session = Arc::new(Session::new(
+            &raw,
+            Role::Responder,
+            suite,
+            local_index,
+            initiation.sender,
+            position,
+        ));
         sessions.install(node, session, revision, is_post_quantum, context, now);
         // Workers must know the session before the initiator can use it.
         context.transport.push(PeeringOutput::PublishTables);
@@ -174,13 +218,22 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<Revision, HandshakeRefusal> {
-        if let Some(refusal) = context.membership.refusal(shown, context.network_s, context.system_s) {
+        if let Some(refusal) =
+            context
+                .membership
+                .refusal(shown, context.network_s, context.system_s)
+        {
             return Err(refusal);
         }
         let node = shown.claims().node;
-        let revision =
-            context.members.usable(self.revisions).common(asked.revisions).ok_or(HandshakeRefusal::Revision);
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return revision };
+        let revision = context
+            .members
+            .usable(self.revisions)
+            .common(asked.revisions)
+            .ok_or(HandshakeRefusal::Revision);
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return revision;
+        };
         if revision.is_err() {
             // Otherwise a replayed initiation would report an outdated revision of the peer.
             peer.highest_timestamp = asked.timestamp;
@@ -215,7 +268,9 @@ fn read_initiation(
     let network = context.members.id();
     let mut handshake =
         Noise::session(&context.identity.noise, &network, secret.psk()).responder(context.random);
-    let payload = handshake.read(initiation.noise).map_err(|_| DropReason::Handshake)?;
+    let payload = handshake
+        .read(initiation.noise)
+        .map_err(|_| DropReason::Handshake)?;
     let payload = InitiationPayload::decode(&payload).map_err(|_| DropReason::Handshake)?;
     let chain = Chain::verify(&payload.chain, &network).map_err(|_| DropReason::Credential)?;
     let proved = handshake.remote() == Some(chain.claims().noise_key);
@@ -244,7 +299,10 @@ fn drop_reason(refusal: HandshakeRefusal) -> DropReason {
 
 /// Our fastest cipher that the initiator supports too, or else the one that all nodes support.
 fn choose_suite(own: &[Suite], offered: &[Suite]) -> Suite {
-    own.iter().copied().find(|suite| offered.contains(suite)).unwrap_or(Suite::ChaCha20Poly1305)
+    own.iter()
+        .copied()
+        .find(|suite| offered.contains(suite))
+        .unwrap_or(Suite::ChaCha20Poly1305)
 }
 
 /// The datagram of a response.
@@ -255,8 +313,13 @@ fn write_answer(
     receiver: u32,
     keys: &MacKeys,
 ) -> Result<Vec<u8>, DropReason> {
-    let message = handshake.write(&wire::cbor::encode(answer)).map_err(|_| DropReason::Handshake)?;
+    let message = handshake
+        .write(&wire::cbor::encode(answer))
+        .map_err(|_| DropReason::Handshake)?;
     let bytes = write_response(sender, receiver, &message, keys);
-    debug_assert!(bytes.len() < INITIATION_LENGTH, "a response must be shorter than its initiation");
+    debug_assert!(
+        bytes.len() < INITIATION_LENGTH,
+        "a response must be shorter than its initiation"
+    );
     Ok(bytes)
 }

@@ -9,7 +9,8 @@ use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::sent::kind_of;
 use nat::{
-    Attempt, EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Remote, Side, SocketId, Strategy,
+    Attempt, EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Remote, Side, SocketId,
+    Strategy,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
@@ -43,8 +44,19 @@ pub(super) struct Plan {
 }
 
 impl Puncher {
-    pub(super) fn begin(&mut self, node: NodeId, plan: Plan, context: &mut Context<'_>, now: Instant) {
-        let Plan { level, ours, theirs, start } = plan;
+    pub(super) fn begin(
+        &mut self,
+        node: NodeId,
+        plan: Plan,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let Plan {
+            level,
+            ours,
+            theirs,
+            start,
+        } = plan;
         let strategy = nat::strategy_on(level, &ours, &theirs);
         if strategy.is_hard() && is_punching_hard(&node, &context.transport.peers) {
             // The attempt is harder than the peer's records suggested.
@@ -53,15 +65,38 @@ impl Puncher {
             }
             return;
         }
-        let Some(first_socket) = self.allocate(&context.transport.peers) else { return };
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let Some(first_socket) = self.allocate(&context.transport.peers) else {
+            return;
+        };
+        let Some(peer) = context.transport.peers.get_mut(&node) else {
+            return;
+        };
         let seed = context.random.u64();
         let token = context.random.u64();
         // Send openers, probes with a short TTL, in easy attempts too. They cost two datagrams. Some NATs need them and
         // cannot be told apart from the others, and such a NAT blocks the peer for half a minute if they were missing.
-        let means = if strategy == Strategy::Plain { Strategy::LowTtl } else { strategy };
-        let punch = Punch::new(&PunchParams { ours, theirs, strategy: means, first_socket, seed, start });
-        let running = Running { punch, first_socket, token, level, strategy, begun: now, next: now };
+        let means = if strategy == Strategy::Plain {
+            Strategy::LowTtl
+        } else {
+            strategy
+        };
+        let punch = Punch::new(&PunchParams {
+            ours,
+            theirs,
+            strategy: means,
+            first_socket,
+            seed,
+            start,
+        });
+        let running = Running {
+            punch,
+            first_socket,
+            token,
+            level,
+            strategy,
+            begun: now,
+            next: now,
+        };
         peer.punching.state = PunchingState::Running(Box::new(running));
         self.run(node, context, now);
     }
@@ -69,22 +104,32 @@ impl Puncher {
     /// Carries out the actions of an attempt.
     pub(super) fn run(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         loop {
-            let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-            let PunchingState::Running(running) = &mut peer.punching.state else { return };
+            let Some(peer) = context.transport.peers.get_mut(&node) else {
+                return;
+            };
+            let PunchingState::Running(running) = &mut peer.punching.state else {
+                return;
+            };
             let token = running.token;
             match running.punch.poll_output(now) {
                 PunchOutput::OpenSockets { first, count } => {
                     context.transport.emit(Output::OpenSockets { first, count });
                 }
                 PunchOutput::CloseSockets { first, count } => {
-                    self.closing.push_back((now + PUNCH_CLOSE_DELAY, first, count));
+                    self.closing
+                        .push_back((now + PUNCH_CLOSE_DELAY, first, count));
                 }
-                PunchOutput::Probe { socket, address, ttl } => {
+                PunchOutput::Probe {
+                    socket,
+                    address,
+                    ttl,
+                } => {
                     // A probe with a short TTL never reaches the address, so it needs no permission.
                     let may_send = ttl.is_some() || peer.paths.may_punch(address.ip(), now);
                     let ping = context.directory.ping_to(&node, token);
                     if may_send
-                        && let Some(bytes) = context.transport.seal_control(&node, &cbor::encode(&ping))
+                        && let Some(bytes) =
+                            context.transport.seal_control(&node, &cbor::encode(&ping))
                     {
                         context.transport.transmit_as(
                             kind_of(&ping),
@@ -104,10 +149,25 @@ impl Puncher {
     }
 
     fn finish(&mut self, peer: &mut Peer, result: PunchResult, now: Instant) {
-        let PunchingState::Running(running) = std::mem::take(&mut peer.punching.state) else { return };
-        let Running { punch, level, strategy, begun, .. } = *running;
+        let PunchingState::Running(running) = std::mem::take(&mut peer.punching.state) else {
+            return;
+        };
+        let Running {
+            punch,
+            level,
+            strategy,
+            begun,
+            ..
+        } = *running;
         let lasted = now.saturating_duration_since(begun);
-        let attempt = Attempt { level, strategy, begun, lasted, probes: punch.probes(), result };
+        let attempt = Attempt {
+            level,
+            strategy,
+            begun,
+            lasted,
+            probes: punch.probes(),
+            result,
+        };
         peer.punching.escalation.handle_over(attempt, now);
         if let PunchResult::Won { socket, .. } = result
             && socket != SocketId::MAIN
@@ -119,15 +179,23 @@ impl Puncher {
     /// The first socket of a free range; `None` if all ranges are taken.
     fn allocate(&mut self, peers: &Peers) -> Option<SocketId> {
         let of_peers = peers.values().flat_map(|peer| peer.punching.sockets());
-        let taken = of_peers.chain(self.closing.iter().map(|(_, first, _)| *first)).map(range_of).collect();
+        let taken = of_peers
+            .chain(self.closing.iter().map(|(_, first, _)| *first))
+            .map(range_of)
+            .collect();
         self.last_range = free_range(self.last_range, &taken)?;
         Some(SocketId(PUNCH_FIRST + self.last_range * PUNCH_SOCKETS))
     }
 
     /// Keeps a socket open for a peer, and schedules the closing of the one that it held before.
     fn hold(&mut self, peer: &mut Peer, socket: SocketId, close_at: Instant) {
-        let before = peer.punching.held.replace(socket).filter(|before| *before != socket);
-        self.closing.extend(before.map(|before| (close_at, before, 1)));
+        let before = peer
+            .punching
+            .held
+            .replace(socket)
+            .filter(|before| *before != socket);
+        self.closing
+            .extend(before.map(|before| (close_at, before, 1)));
     }
 
     /// Closes sockets that finished attempts have left open.
@@ -143,14 +211,25 @@ impl Puncher {
 
     /// Closes sockets, except those that the primary path of a peer uses. A peer may have chosen another socket than
     /// the one that won here, and behind a shared NAT even one that was opened for another peer.
-    fn close_unused(&mut self, first: SocketId, count: u16, transport: &mut Transport, now: Instant) {
+    fn close_unused(
+        &mut self,
+        first: SocketId,
+        count: u16,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
         let mut next = first.0;
         let end = first.0.saturating_add(count);
         let used = |peer: &Peer| {
-            let Remote::Udp { socket, .. } = peer.paths.primary()? else { return None };
-            (next..end).contains(&socket.0).then_some((socket, peer.node))
+            let Remote::Udp { socket, .. } = peer.paths.primary()? else {
+                return None;
+            };
+            (next..end)
+                .contains(&socket.0)
+                .then_some((socket, peer.node))
         };
-        let used: BTreeSet<(SocketId, NodeId)> = transport.peers.values().filter_map(used).collect();
+        let used: BTreeSet<(SocketId, NodeId)> =
+            transport.peers.values().filter_map(used).collect();
         let mut unused = vec![];
         for (socket, node) in used {
             unused.push((next, socket.0));
@@ -162,7 +241,10 @@ impl Puncher {
         }
         unused.push((next, end));
         for (start, end) in unused.into_iter().filter(|(start, end)| start < end) {
-            transport.emit(Output::CloseSockets { first: SocketId(start), count: end - start });
+            transport.emit(Output::CloseSockets {
+                first: SocketId(start),
+                count: end - start,
+            });
         }
     }
 
@@ -174,11 +256,16 @@ impl Puncher {
         transport: &mut Transport,
         now: Instant,
     ) {
-        let Some(peer) = transport.peers.get_mut(&node) else { return };
-        let in_use =
-            |socket: &SocketId| matches!(primary, Some(Remote::Udp { socket: used, .. }) if used == *socket);
+        let Some(peer) = transport.peers.get_mut(&node) else {
+            return;
+        };
+        let in_use = |socket: &SocketId| matches!(primary, Some(Remote::Udp { socket: used, .. }) if used == *socket);
         let is_connected = peer.is_connected();
-        if let Some(first) = peer.punching.held.take_if(|held| is_connected && !in_use(held)) {
+        if let Some(first) = peer
+            .punching
+            .held
+            .take_if(|held| is_connected && !in_use(held))
+        {
             self.close_unused(first, 1, transport, now);
         }
     }
@@ -186,7 +273,9 @@ impl Puncher {
 
 /// Handles an authenticated ping, which may be one of the peer's probes.
 pub(crate) fn handle_ping(node: NodeId, remote: Remote, peers: &mut Peers, now: Instant) {
-    let Some(peer) = peers.get_mut(&node) else { return };
+    let Some(peer) = peers.get_mut(&node) else {
+        return;
+    };
     if let PunchingState::Running(running) = &mut peer.punching.state
         && let Remote::Udp { socket, address } = remote
     {
@@ -196,10 +285,22 @@ pub(crate) fn handle_ping(node: NodeId, remote: Remote, peers: &mut Peers, now: 
 }
 
 /// Handles a pong. Returns whether it answers a probe of an attempt.
-pub(crate) fn handle_pong(node: NodeId, token: u64, remote: Remote, peers: &mut Peers, now: Instant) -> bool {
-    let Some(peer) = peers.get_mut(&node) else { return false };
-    let PunchingState::Running(running) = &mut peer.punching.state else { return false };
-    let Remote::Udp { socket, address } = remote else { return false };
+pub(crate) fn handle_pong(
+    node: NodeId,
+    token: u64,
+    remote: Remote,
+    peers: &mut Peers,
+    now: Instant,
+) -> bool {
+    let Some(peer) = peers.get_mut(&node) else {
+        return false;
+    };
+    let PunchingState::Running(running) = &mut peer.punching.state else {
+        return false;
+    };
+    let Remote::Udp { socket, address } = remote else {
+        return false;
+    };
     if running.token != token {
         return false;
     }
@@ -216,7 +317,9 @@ fn range_of(socket: SocketId) -> u16 {
 /// The next range without open sockets, so that one attempt never closes the sockets of another; `None` if all are
 /// taken.
 fn free_range(last: u16, taken: &BTreeSet<u16>) -> Option<u16> {
-    (1..=PUNCH_RANGES).map(|step| (last + step) % PUNCH_RANGES).find(|range| !taken.contains(range))
+    (1..=PUNCH_RANGES)
+        .map(|step| (last + step) % PUNCH_RANGES)
+        .find(|range| !taken.contains(range))
 }
 
 #[cfg(test)]
@@ -235,7 +338,9 @@ mod tests {
         taken.remove(&7);
         assert_eq!(free_range(last, &taken), Some(7));
         assert!(
-            PUNCH_FIRST.checked_add(PUNCH_RANGES * PUNCH_SOCKETS).is_some(),
+            PUNCH_FIRST
+                .checked_add(PUNCH_RANGES * PUNCH_SOCKETS)
+                .is_some(),
             "all socket IDs must fit their type"
         );
     }

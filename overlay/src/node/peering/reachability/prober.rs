@@ -39,7 +39,10 @@ pub(crate) struct Changes {
 
 impl Prober {
     pub(crate) fn new(test_port: u16) -> Self {
-        Self { test_port, ..Self::default() }
+        Self {
+            test_port,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn reachability(&self) -> &Reachability {
@@ -71,7 +74,9 @@ impl Prober {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let (Remote::Udp { socket, address }, Some(observed)) = (remote, observed) else { return };
+        let (Remote::Udp { socket, address }, Some(observed)) = (remote, observed) else {
+            return;
+        };
         let observed = observed.socket_address();
         // A neighbour in the same private network cannot tell how we look from outside. An uplink may have another NAT.
         if socket.is_uplink()
@@ -82,11 +87,19 @@ impl Prober {
         }
         // A host with several addresses has several sockets on the main port.
         let is_main_port = socket == SocketId::MAIN || self.reachability.is_local(observed);
-        if is_main_port && self.reachability.observed_by.insert(node, observed).is_none() {
+        if is_main_port
+            && self
+                .reachability
+                .observed_by
+                .insert(node, observed)
+                .is_none()
+        {
             // The node can be asked to dial back now.
             self.next_ask = Some(now);
         }
-        self.reachability.seen.insert(Observer::Member(node), address, socket, observed, now);
+        self.reachability
+            .seen
+            .insert(Observer::Member(node), address, socket, observed, now);
         self.update(context, now);
     }
 
@@ -101,7 +114,13 @@ impl Prober {
         let members = self.reachability.observed_by.len();
         // Servers count only while too few members have reported.
         if members < 2 && !context.is_inside(observed) {
-            self.reachability.seen.insert(Observer::Server(server), server, SocketId::MAIN, observed, now);
+            self.reachability.seen.insert(
+                Observer::Server(server),
+                server,
+                SocketId::MAIN,
+                observed,
+                now,
+            );
             self.update(context, now);
         }
     }
@@ -137,10 +156,19 @@ impl Prober {
 
     /// Updates the NAT profile and the candidates that we advertise.
     pub(crate) fn update(&mut self, context: &mut Context<'_>, now: Instant) {
-        let local: Vec<SocketAddr> = self.reachability.local.iter().map(Candidate::socket_address).collect();
+        let local: Vec<SocketAddr> = self
+            .reachability
+            .local
+            .iter()
+            .map(Candidate::socket_address)
+            .collect();
         let mut profile = self.reachability.seen.profile(&local, now);
         if !profile.translates
-            && self.reachability.observed_by.values().any(|seen| self.reachability.is_local(*seen))
+            && self
+                .reachability
+                .observed_by
+                .values()
+                .any(|seen| self.reachability.is_local(*seen))
         {
             // Our address is not translated, so there is no mapping that could depend on the destination.
             profile.mapping = Dependence::EndpointIndependent;
@@ -174,9 +202,18 @@ impl Prober {
         if places == 0 || self.next_ask.is_none_or(|at| now < at) {
             return;
         }
-        let is_due =
-            |node: &&NodeId| self.last_asked.get(node).is_none_or(|last| now >= *last + DIAL_BACK_INTERVAL);
-        let due: Vec<NodeId> = self.reachability.observed_by.keys().filter(is_due).copied().collect();
+        let is_due = |node: &&NodeId| {
+            self.last_asked
+                .get(node)
+                .is_none_or(|last| now >= *last + DIAL_BACK_INTERVAL)
+        };
+        let due: Vec<NodeId> = self
+            .reachability
+            .observed_by
+            .keys()
+            .filter(is_due)
+            .copied()
+            .collect();
         let may_ask = |node: &&NodeId| self.may_dial_back(node, topology, &context.transport.peers);
         let asked: Vec<NodeId> = due.iter().filter(may_ask).take(places).copied().collect();
         if asked.len() < places {
@@ -188,10 +225,16 @@ impl Prober {
         }
         for node in asked {
             self.last_asked.insert(node, now);
-            let Some(observed) = self.reachability.observed_by.get(&node).copied() else { continue };
+            let Some(observed) = self.reachability.observed_by.get(&node).copied() else {
+                continue;
+            };
             let token = context.random.u64();
             self.asked.insert(token, (node, now));
-            let request = Message::DialBack { token, port: observed.port(), is_same_port: false };
+            let request = Message::DialBack {
+                token,
+                port: observed.port(),
+                is_same_port: false,
+            };
             context.transport.send(&node, &request, None);
         }
     }
@@ -203,7 +246,9 @@ impl Prober {
         let has_known_ports = topology.state(node).is_some_and(|state| {
             !state.profile.translates || state.profile.mapping == Dependence::EndpointIndependent
         });
-        let remote = peers.direct_remote(node).and_then(|remote| remote.address());
+        let remote = peers
+            .direct_remote(node)
+            .and_then(|remote| remote.address());
         !self.sampler.has_opened_nat_for(node)
             && has_known_ports
             && remote.is_some_and(|remote| !self.reachability.is_neighbour(remote.ip()))
@@ -227,13 +272,21 @@ impl Prober {
         remote: Remote,
         context: &mut Context<'_>,
     ) {
-        let Some(address) = remote.address() else { return };
+        let Some(address) = remote.address() else {
+            return;
+        };
         if is_for_tests(remote) {
             // The request arrived at our test port. The peer wants to know how we see it from there.
-            let pong = context.directory.pong_to(&node, token, remote.candidate(), false);
+            let pong = context
+                .directory
+                .pong_to(&node, token, remote.candidate(), false);
             return context.transport.send(&node, &pong, Some(remote));
         }
-        let socket = if is_same_port { SocketId::MAIN } else { SocketId::TEST };
+        let socket = if is_same_port {
+            SocketId::MAIN
+        } else {
+            SocketId::TEST
+        };
         let address = SocketAddr::new(address.ip(), port);
         context.ping(&node, token, Some(Remote::Udp { socket, address }));
         // Behind a NAT, the external number of our test port is unknown.
@@ -241,7 +294,13 @@ impl Prober {
             && !self.reachability.profile.translates
             && context.transport.revision_with(&node) >= Revision::THIRD
         {
-            context.transport.send(&node, &Message::OtherPort { port: self.test_port }, Some(remote));
+            context.transport.send(
+                &node,
+                &Message::OtherPort {
+                    port: self.test_port,
+                },
+                Some(remote),
+            );
         }
     }
 
@@ -254,7 +313,9 @@ impl Prober {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some((asked, _)) = self.asked.get(&token) else { return };
+        let Some((asked, _)) = self.asked.get(&token) else {
+            return;
+        };
         if let (true, Some(address)) = (*asked == node, remote.address()) {
             self.asked.remove(&token);
             self.dialled.insert(node, (address.ip(), now));
@@ -272,14 +333,18 @@ impl Prober {
         context: &mut Context<'_>,
         now: Instant,
     ) -> bool {
-        let Some((socket, address)) = self.sampler.samples.remove(&token) else { return false };
+        let Some((socket, address)) = self.sampler.samples.remove(&token) else {
+            return false;
+        };
         if remote != (Remote::Udp { socket, address }) {
             return true;
         }
         if let (SocketId::MAIN, Some(observed)) = (socket, observed) {
             // This is how the node's other port sees us, so it does not replace the address in `observed_by`.
             let observed = observed.socket_address();
-            self.reachability.seen.insert(Observer::Member(node), address, socket, observed, now);
+            self.reachability
+                .seen
+                .insert(Observer::Member(node), address, socket, observed, now);
             self.update(context, now);
         } else {
             self.handle_member_report(node, remote, observed, context, now);
@@ -299,15 +364,23 @@ impl Prober {
     fn note_dial_back(&mut self, has_arrived: bool, context: &mut Context<'_>, now: Instant) {
         self.reachability.seen.handle_dial_back(has_arrived, now);
         self.dialled.retain(|_, (_, at)| now < *at + ANCHOR_LIFE);
-        let networks: BTreeSet<IpAddr> =
-            self.dialled.values().map(|(ip, _)| OPERATOR.block_of(*ip)).collect();
+        let networks: BTreeSet<IpAddr> = self
+            .dialled
+            .values()
+            .map(|(ip, _)| OPERATOR.block_of(*ip))
+            .collect();
         let is_anchor = networks.len() >= 2;
         self.changes.link_state |=
             std::mem::replace(&mut self.reachability.is_anchor, is_anchor) != is_anchor;
         self.update(context, now);
     }
 
-    pub(crate) fn handle_timeout(&mut self, topology: &Topology, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn handle_timeout(
+        &mut self,
+        topology: &Topology,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
         if self.sampler.deadline().is_some_and(|until| now >= until) {
             self.sampler.finish(context.transport);
         }
@@ -320,10 +393,17 @@ impl Prober {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let asked = self.asked.values().map(|(_, at)| *at + DIAL_BACK_TIME).min();
+        let asked = self
+            .asked
+            .values()
+            .map(|(_, at)| *at + DIAL_BACK_TIME)
+            .min();
         // If the maximum number of requests is in progress, wait for one of them to finish.
         let may_ask = self.asked.len() < DIAL_BACKS_MAX;
         let again = self.next_ask.filter(|_| may_ask);
-        [self.sampler.deadline(), asked, again].into_iter().flatten().min()
+        [self.sampler.deadline(), asked, again]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

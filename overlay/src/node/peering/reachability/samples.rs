@@ -47,21 +47,33 @@ impl Sampler {
         let peers = &context.transport.peers;
         let mut observers: Vec<(NodeId, SocketAddr)> = vec![];
         for (node, _) in peers.links() {
-            let Some(address) = peers.direct_remote(&node).and_then(|remote| remote.address()) else {
+            let Some(address) = peers
+                .direct_remote(&node)
+                .and_then(|remote| remote.address())
+            else {
                 continue;
             };
             let operator = OPERATOR.block_of(address.ip());
-            let is_new = observers.iter().all(|(_, other)| OPERATOR.block_of(other.ip()) != operator);
+            let is_new = observers
+                .iter()
+                .all(|(_, other)| OPERATOR.block_of(other.ip()) != operator);
             if address.is_ipv4() && !is_local(address.ip()) && is_new {
                 observers.push((node, address));
             }
         }
         observers.truncate(2);
-        let Some(count) = reachability.seen.wants_samples(now).filter(|_| !observers.is_empty()) else {
+        let Some(count) = reachability
+            .seen
+            .wants_samples(now)
+            .filter(|_| !observers.is_empty())
+        else {
             return false;
         };
         let count = count.min(SAMPLES_MAX);
-        context.transport.emit(Output::OpenSockets { first: SocketId(SAMPLE_FIRST), count });
+        context.transport.emit(Output::OpenSockets {
+            first: SocketId(SAMPLE_FIRST),
+            count,
+        });
         for socket in (SAMPLE_FIRST..SAMPLE_FIRST + count).map(SocketId) {
             for &(node, address) in &observers {
                 let token = context.random.u64();
@@ -76,7 +88,10 @@ impl Sampler {
     pub(super) fn finish(&mut self, transport: &mut Transport) {
         self.samples.clear();
         if let Some((count @ 1.., _)) = self.sampling.take() {
-            transport.emit(Output::CloseSockets { first: SocketId(SAMPLE_FIRST), count });
+            transport.emit(Output::CloseSockets {
+                first: SocketId(SAMPLE_FIRST),
+                count,
+            });
         }
     }
 
@@ -86,7 +101,13 @@ impl Sampler {
 
     /// Stores the other port of a peer, which we can use for measurements.
     pub(crate) fn handle_other_port(&mut self, node: NodeId, port: u16, remote: Remote) {
-        let Remote::Udp { socket: SocketId::MAIN, address } = remote else { return };
+        let Remote::Udp {
+            socket: SocketId::MAIN,
+            address,
+        } = remote
+        else {
+            return;
+        };
         if port != 0 && port != address.port() && !is_local(address.ip()) {
             let other = SocketAddr::new(address.ip(), port);
             self.other_ports.entry(node).or_insert((other, None)).0 = other;
@@ -95,7 +116,9 @@ impl Sampler {
 
     /// Whether we have sent to a member's other port, so that our NAT lets its datagrams in.
     pub(super) fn has_opened_nat_for(&self, node: &NodeId) -> bool {
-        self.other_ports.get(node).is_some_and(|(_, asked)| asked.is_some())
+        self.other_ports
+            .get(node)
+            .is_some_and(|(_, asked)| asked.is_some())
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) {
@@ -108,13 +131,23 @@ impl Sampler {
     fn ask_other_ports(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         let is_due = |asked: &Option<Instant>| asked.is_none_or(|at| now >= at + OTHER_PORT_PAUSE);
         let mut has_asked = false;
-        for (node, (other, asked)) in self.other_ports.iter_mut().filter(|(_, (_, asked))| is_due(asked)) {
+        for (node, (other, asked)) in self
+            .other_ports
+            .iter_mut()
+            .filter(|(_, (_, asked))| is_due(asked))
+        {
             *asked = Some(now);
             has_asked = true;
             let token = context.random.u64();
             self.samples.insert(token, (SocketId::MAIN, *other));
-            let request = Message::DialBack { token, port: other.port(), is_same_port: true };
-            context.transport.send(node, &request, Some(Remote::udp(*other)));
+            let request = Message::DialBack {
+                token,
+                port: other.port(),
+                is_same_port: true,
+            };
+            context
+                .transport
+                .send(node, &request, Some(Remote::udp(*other)));
         }
         has_asked
     }

@@ -71,8 +71,15 @@ fn network_of(founder: &Network, admin: &Identity, identity: &Identity, number: 
         roles: Roles::default(),
         ..founder.chain.claims().clone()
     };
-    let chain = founder.chain.extend(claims, identity.binding(&founder.id()), &admin.signing).unwrap();
-    Network { chain, root: None, ..founder.clone() }
+    let chain = founder
+        .chain
+        .extend(claims, identity.binding(&founder.id()), &admin.signing)
+        .unwrap();
+    Network {
+        chain,
+        root: None,
+        ..founder.clone()
+    }
 }
 
 impl Machine {
@@ -102,23 +109,46 @@ impl Machine {
 impl World {
     /// Creates `count` machines that know each other and have not sent anything yet.
     pub(super) fn new(count: usize) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
         let now = Instant::now();
         let identities = [1, 2, 3].map(|seed| Identity::generate([seed; 32]));
         let name = "home".parse().unwrap();
         let range = "10.7.0.0/24".parse().unwrap();
-        let founder = found(name, "m1".parse().unwrap(), range, &identities[0], UNIX_S, [9; 32]);
-        let mut world = Self { now, machines: vec![], apart: vec![], sent: vec![], flights: BTreeMap::new() };
+        let founder = found(
+            name,
+            "m1".parse().unwrap(),
+            range,
+            &identities[0],
+            UNIX_S,
+            [9; 32],
+        );
+        let mut world = Self {
+            now,
+            machines: vec![],
+            apart: vec![],
+            sent: vec![],
+            flights: BTreeMap::new(),
+        };
         for (at, identity) in identities.iter().take(count).enumerate() {
             let network = match at {
                 0 => founder.clone(),
                 _ => network_of(&founder, &identities[0], identity, at as u8 + 1),
             };
-            world.machines.push(Machine::new(identity.clone(), &network, ADDRESSES[at].into(), now));
+            world.machines.push(Machine::new(
+                identity.clone(),
+                &network,
+                ADDRESSES[at].into(),
+                now,
+            ));
         }
         for at in 0..count {
             let own = Candidate::new((world.machines[at].ip, PORT).into()).unwrap();
-            world.enter(at, |peering, context, now| peering.handle_candidates(vec![own], context, now));
+            world.enter(at, |peering, context, now| {
+                peering.handle_candidates(vec![own], context, now)
+            });
             for other in (0..count).filter(|other| *other != at) {
                 world.introduce(at, other);
             }
@@ -137,7 +167,9 @@ impl World {
         self.machines[at].membership.handle_credential(chain);
         let candidates = [Candidate::new((ip, PORT).into()).unwrap()];
         self.enter(at, |peering, context, now| {
-            peering.roster.handle_member(node, noise_key, &candidates, context, now);
+            peering
+                .roster
+                .handle_member(node, noise_key, &candidates, context, now);
         });
     }
 
@@ -162,8 +194,11 @@ impl World {
         };
         let result = input(&mut machine.peering, &mut context, self.now);
         let outputs: Vec<_> = std::iter::from_fn(|| machine.transport.poll_output()).collect();
-        machine.tables =
-            machine.peering.tables(Default::default(), &machine.membership, &mut machine.transport);
+        machine.tables = machine.peering.tables(
+            Default::default(),
+            &machine.membership,
+            &mut machine.transport,
+        );
         for output in outputs {
             self.carry_out(at, output);
         }
@@ -173,9 +208,12 @@ impl World {
     fn carry_out(&mut self, at: usize, output: PeeringOutput) {
         match output {
             PeeringOutput::External(
-                Output::Transmit { remote, bytes, .. } | Output::TransmitWhole { remote, bytes, .. },
+                Output::Transmit { remote, bytes, .. }
+                | Output::TransmitWhole { remote, bytes, .. },
             ) => self.fly(at, remote, bytes),
-            PeeringOutput::Credential(chain) => _ = self.machines[at].membership.handle_credential(*chain),
+            PeeringOutput::Credential(chain) => {
+                _ = self.machines[at].membership.handle_credential(*chain)
+            }
             PeeringOutput::LinkState(state) => {
                 let node = self.machines[at].id;
                 for other in 0..self.machines.len() {
@@ -185,8 +223,13 @@ impl World {
                     });
                 }
             }
-            PeeringOutput::Added(_) => self.machines[at].peering.connections.handle_change(self.now),
-            PeeringOutput::TablesChanged | PeeringOutput::RoutesChanged | PeeringOutput::PublishTables => {}
+            PeeringOutput::Added(_) => self.machines[at]
+                .peering
+                .connections
+                .handle_change(self.now),
+            PeeringOutput::TablesChanged
+            | PeeringOutput::RoutesChanged
+            | PeeringOutput::PublishTables => {}
             PeeringOutput::External(_)
             | PeeringOutput::Dropped(_)
             | PeeringOutput::Retry { .. }
@@ -205,26 +248,47 @@ impl World {
     }
 
     fn fly(&mut self, at: usize, remote: Remote, bytes: Vec<u8>) {
-        let Remote::Udp { socket, address: to } = remote else { panic!("not sent by a host: {remote:?}") };
+        let Remote::Udp {
+            socket,
+            address: to,
+        } = remote
+        else {
+            panic!("not sent by a host: {remote:?}")
+        };
         let from = SocketAddr::new(self.machines[at].ip, PORT + socket.0);
         self.sent.push(bytes.clone());
-        self.flights.insert((self.now + LATENCY, self.sent.len()), Flight { from, to, bytes });
+        self.flights.insert(
+            (self.now + LATENCY, self.sent.len()),
+            Flight { from, to, bytes },
+        );
     }
 
     fn arrive(&mut self, flight: Flight) {
         let machine = |address: SocketAddr| self.machines.iter().position(|m| m.ip == address.ip());
-        let (Some(from), Some(at)) = (machine(flight.from), machine(flight.to)) else { return };
-        if self.apart.iter().any(|pair| pair.contains(&from) && pair.contains(&at)) {
+        let (Some(from), Some(at)) = (machine(flight.from), machine(flight.to)) else {
+            return;
+        };
+        if self
+            .apart
+            .iter()
+            .any(|pair| pair.contains(&from) && pair.contains(&at))
+        {
             return;
         }
-        let remote = Remote::Udp { socket: SocketId(flight.to.port() - PORT), address: flight.from };
+        let remote = Remote::Udp {
+            socket: SocketId(flight.to.port() - PORT),
+            address: flight.from,
+        };
         let mut bytes = flight.bytes;
         match fastpath::inbound(&self.machines[at].tables, &mut bytes, remote) {
             Inbound::Slow(input, remote) => self.handle(at, input, remote),
             Inbound::Forward(to, _) => self.fly(at, to, bytes),
             Inbound::Answer(bytes) => self.fly(at, remote, bytes),
             Inbound::Drop(_) => {}
-            Inbound::Packet(..) | Inbound::Fragment(..) | Inbound::Shaped(..) | Inbound::WireGuard => {
+            Inbound::Packet(..)
+            | Inbound::Fragment(..)
+            | Inbound::Shaped(..)
+            | Inbound::WireGuard => {
                 panic!("no machine in this test sends packets")
             }
         }
@@ -234,19 +298,22 @@ impl World {
         match input {
             SlowInput::Datagram(bytes) => self.handle_datagram(at, &bytes, remote),
             SlowInput::Control { session, message } => {
-                let node = self
-                    .enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
+                let node = self.enter(at, |peering, context, now| {
+                    peering.session_used(session, remote, context, now)
+                });
                 if let Some(node) = node {
                     self.handle_message(at, node, cbor::decode(&message).unwrap(), remote);
                 }
             }
             SlowInput::Stalled { .. } => panic!("no machine here shapes"),
             SlowInput::Notice { session } => {
-                self.enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
+                self.enter(at, |peering, context, now| {
+                    peering.session_used(session, remote, context, now)
+                });
             }
-            SlowInput::Answer(bytes) => {
-                self.enter(at, |_, context, _| context.transport.transmit(remote, bytes))
-            }
+            SlowInput::Answer(bytes) => self.enter(at, |_, context, _| {
+                context.transport.transmit(remote, bytes)
+            }),
             SlowInput::Rejected { .. } | SlowInput::HopBudgetExhausted => {
                 self.enter(at, |peering, _, now| peering.relay.refill_budgets(now))
             }
@@ -258,7 +325,12 @@ impl World {
     pub(super) fn handle_datagram(&mut self, at: usize, bytes: &[u8], remote: Remote) {
         match Datagram::parse(bytes) {
             Some(Datagram::Initiation(initiation)) => self.enter(at, |peering, context, now| {
-                let Peering { responder, roster, sessions, .. } = peering;
+                let Peering {
+                    responder,
+                    roster,
+                    sessions,
+                    ..
+                } = peering;
                 responder.handle_initiation(&initiation, remote, roster, sessions, context, now);
             }),
             Some(Datagram::Response(response)) => {
@@ -266,7 +338,9 @@ impl World {
                     peering.handle_response(&response, remote, context, now)
                 });
                 if let Some(answered) = answered {
-                    self.enter(at, |peering, context, now| peering.finish_handshake(answered, context, now));
+                    self.enter(at, |peering, context, now| {
+                        peering.finish_handshake(answered, context, now)
+                    });
                 }
             }
             Some(Datagram::CookieReply(reply)) => {
@@ -282,7 +356,10 @@ impl World {
         self.enter(at, |peering, context, now| {
             if let Message::Ping { token, .. } = message {
                 peering.handle_ping(node, token, remote, context, now);
-            } else if let Message::Pong { token, observed, .. } = message {
+            } else if let Message::Pong {
+                token, observed, ..
+            } = message
+            {
                 if peering.handle_pong(node, token, remote, observed, context, now) {
                     peering.handle_answer_on_path(node, token, remote, context.transport, now);
                 }
@@ -296,14 +373,21 @@ impl World {
     pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         loop {
-            let deadline = (0..self.machines.len()).map(|at| self.poll(at)).min().unwrap();
+            let deadline = (0..self.machines.len())
+                .map(|at| self.poll(at))
+                .min()
+                .unwrap();
             let arrival = self.flights.keys().next().map_or(end, |(at, _)| *at);
             let next = deadline.min(arrival);
             if next >= end {
                 break;
             }
             self.now = next;
-            while let Some(entry) = self.flights.first_entry().filter(|entry| entry.key().0 <= next) {
+            while let Some(entry) = self
+                .flights
+                .first_entry()
+                .filter(|entry| entry.key().0 <= next)
+            {
                 let flight = entry.remove();
                 self.arrive(flight);
             }
@@ -314,7 +398,9 @@ impl World {
     /// Does what is due on a machine, and returns its next deadline.
     fn poll(&mut self, at: usize) -> Instant {
         for _ in 0..100 {
-            while self.enter(at, |peering, context, now| peering.handle_timeout(context, now)) {}
+            while self.enter(at, |peering, context, now| {
+                peering.handle_timeout(context, now)
+            }) {}
             let deadline = self.enter(at, |peering, context, now| peering.deadline(context, now));
             let (deadline, _) = deadline.expect("links are advertised again at some time");
             if deadline > self.now {
@@ -326,11 +412,17 @@ impl World {
 
     /// How machine `at` sees machine `other`.
     pub(super) fn peer(&self, at: usize, other: usize) -> &Peer {
-        self.machines[at].transport.peers.get(&self.machines[other].id).unwrap()
+        self.machines[at]
+            .transport
+            .peers
+            .get(&self.machines[other].id)
+            .unwrap()
     }
 
     /// Whether a machine has produced a matching output since the last check. Clears its outputs.
     pub(super) fn had(&mut self, at: usize, is_it: impl Fn(&PeeringOutput) -> bool) -> bool {
-        std::mem::take(&mut self.machines[at].outputs).iter().any(is_it)
+        std::mem::take(&mut self.machines[at].outputs)
+            .iter()
+            .any(is_it)
     }
 }

@@ -80,12 +80,18 @@ fn class(profile: &NatProfile) -> Class {
         (_, Dependence::EndpointIndependent, _) => Class::Steady,
         (_, _, Ports::Sequential { .. }) => Class::Stepping,
         (_, _, Ports::Block { first, last }) => Class::Block(u64::from(last.abs_diff(first)) + 1),
-        (_, _, Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Random) => Class::Scattered,
+        (_, _, Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Random) => {
+            Class::Scattered
+        }
     }
 }
 
 fn class_of(side: &Side) -> Class {
-    if side.has_port_mapping { Class::Open } else { side.profile.as_ref().map_or(Class::Unknown, class) }
+    if side.has_port_mapping {
+        Class::Open
+    } else {
+        side.profile.as_ref().map_or(Class::Unknown, class)
+    }
 }
 
 fn prospects(ours: &Side, theirs: &Side) -> Prospects {
@@ -95,8 +101,12 @@ fn prospects(ours: &Side, theirs: &Side) -> Prospects {
     match (class_of(ours), class_of(theirs)) {
         (Class::Open, _) | (_, Class::Open) => Prospects::Plain,
         (Class::Unknown, _) | (_, Class::Unknown) => Prospects::Unknown,
-        (Class::Lenient, _) | (_, Class::Lenient) | (Class::Steady, Class::Steady) => Prospects::Plain,
-        (Class::Steady, _) | (_, Class::Steady) | (Class::Stepping, Class::Stepping) => Prospects::Search,
+        (Class::Lenient, _) | (_, Class::Lenient) | (Class::Steady, Class::Steady) => {
+            Prospects::Plain
+        }
+        (Class::Steady, _) | (_, Class::Steady) | (Class::Stepping, Class::Stepping) => {
+            Prospects::Search
+        }
         (Class::Block(a), Class::Block(b)) if a * b <= BLOCKS_PRODUCT_MAX => Prospects::Search,
         (
             Class::Stepping | Class::Block(_) | Class::Scattered,
@@ -113,7 +123,9 @@ pub fn describe_nat(profile: &NatProfile) -> &'static str {
         (Class::Unknown, false) => "not known yet",
         (Class::Open, true) => "a NAT that accepts packets from any sender",
         (Class::Open, false) => "none: any node can connect directly",
-        (Class::Lenient | Class::Steady, true) => "a NAT with one port for all peers: direct paths are easy",
+        (Class::Lenient | Class::Steady, true) => {
+            "a NAT with one port for all peers: direct paths are easy"
+        }
         (Class::Steady, false) if profile.filtering == Dependence::Unknown => {
             "no NAT; a firewall is possible, but not known yet"
         }
@@ -133,15 +145,28 @@ pub fn describe_nat(profile: &NatProfile) -> &'static str {
 /// The reason and the advice for a peer that has no path because of a problem.
 pub(super) fn for_problem(problem: &Problem) -> (String, Vec<String>) {
     let description = problem.describe();
-    (description.summary.trim_end_matches('.').to_owned(), Vec::from_iter(description.remedy))
+    (
+        description.summary.trim_end_matches('.').to_owned(),
+        Vec::from_iter(description.remedy),
+    )
 }
 
 /// Explains the current path: one sentence without a full stop.
 pub(super) fn reason(situation: &Situation<'_>) -> String {
-    let Situation { peer, path, state, ours, theirs, addresses, .. } = situation;
+    let Situation {
+        peer,
+        path,
+        state,
+        ours,
+        theirs,
+        addresses,
+        ..
+    } = situation;
     match path {
         _ if *state == PeerState::Revoked => return format!("{peer} was removed from the network"),
-        PathView::Direct { remote: Remote::Stream(_) } => {
+        PathView::Direct {
+            remote: Remote::Stream(_),
+        } => {
             return "UDP is blocked, so datagrams use a TCP connection".to_owned();
         }
         PathView::Direct { .. } => return "the path is direct".to_owned(),
@@ -174,13 +199,28 @@ pub(super) fn reason(situation: &Situation<'_>) -> String {
 /// Ways to get a direct path, or any path at all, one per sentence. Each is sufficient. Empty if the path is direct or
 /// will become direct without help.
 pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
-    let Situation { peer, path, state, ours, theirs, has_anchor, has_web_port, .. } = situation;
+    let Situation {
+        peer,
+        path,
+        state,
+        ours,
+        theirs,
+        has_anchor,
+        has_web_port,
+        ..
+    } = situation;
     if *state == PeerState::Revoked {
         return vec![
-            "To readmit it, run `hopmesh leave` there, then `hopmesh join` with a new invite.".to_owned(),
+            "To readmit it, run `hopmesh leave` there, then `hopmesh join` with a new invite."
+                .to_owned(),
         ];
     }
-    if matches!(path, PathView::Direct { remote: Remote::Udp { .. } }) {
+    if matches!(
+        path,
+        PathView::Direct {
+            remote: Remote::Udp { .. }
+        }
+    ) {
         return vec![];
     }
     let mut advice = vec![];
@@ -192,7 +232,9 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
         advice.push(format!("Allow outgoing UDP on {peer}'s network."));
     }
     if is_stream && advice.is_empty() {
-        advice.push(format!("Allow UDP between this machine and {peer}, on both networks."));
+        advice.push(format!(
+            "Allow UDP between this machine and {peer}, on both networks."
+        ));
     }
     if !advice.is_empty() {
         // Nothing else can help while UDP does not get out.
@@ -200,8 +242,9 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     }
     let prospects = prospects(ours, theirs);
     if **path == PathView::None && prospects != Prospects::Hopeless {
-        advice
-            .push(format!("Check that {peer} is up and connected to a network: run `hopmesh status` there."));
+        advice.push(format!(
+            "Check that {peer} is up and connected to a network: run `hopmesh status` there."
+        ));
     }
     if matches!(prospects, Prospects::Hopeless | Prospects::Search) {
         advice.push(

@@ -9,33 +9,65 @@ use wire::record::{Content, Key};
 #[test]
 fn it_cannot_become_an_admin() {
     let mut lab = lab_with_runner();
-    let request = InviteRequest { role: InviteRole::Admin, ..ephemeral() };
-    assert_eq!(lab.command(0, |node, now| node.invite(&request, now)), Err(CommandError::EphemeralAdmin));
-    let keys = lab.command(0, |node, now| node.recovery_keys(None, now)).unwrap();
-    assert_eq!(lab.command(2, |node, now| node.recover(&keys, now)), Err(CommandError::EphemeralAdmin));
+    let request = InviteRequest {
+        role: InviteRole::Admin,
+        ..ephemeral()
+    };
+    assert_eq!(
+        lab.command(0, |node, now| node.invite(&request, now)),
+        Err(CommandError::EphemeralAdmin)
+    );
+    let keys = lab
+        .command(0, |node, now| node.recovery_keys(None, now))
+        .unwrap();
+    assert_eq!(
+        lab.command(2, |node, now| node.recover(&keys, now)),
+        Err(CommandError::EphemeralAdmin)
+    );
     assert!(!lab.view(2).has_root_key);
 }
 
 #[test]
 fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
     let mut lab = lab_with_runner();
-    lab.command(0, |node, now| node.access_mut().tag("ci", vec![name("build")], now)).unwrap();
-    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now)).unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().tag("ci", vec![name("build")], now)
+    })
+    .unwrap();
+    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now))
+        .unwrap();
     lab.run(2 * LEASE);
     lab.restart(1);
     lab.run(5 * SECOND);
-    let claims = lab.machines[1].node.members().credentials(&lab.id(2)).unwrap();
-    assert_eq!((&claims.name, &claims.tags[..]), (&name("runner"), &[name("build")][..]));
+    let claims = lab.machines[1]
+        .node
+        .members()
+        .credentials(&lab.id(2))
+        .unwrap();
+    assert_eq!(
+        (&claims.name, &claims.tags[..]),
+        (&name("runner"), &[name("build")][..])
+    );
     shut_down(&mut lab, 2);
     lab.run(MINUTE);
     assert!(!knows(&lab, 0, 2) && !knows(&lab, 1, 2));
-    assert!((0..2).all(|at| lab.machines[at].node.directory.reissues_for(lab.id(2)).next().is_none()));
+    assert!((0..2).all(|at| {
+        lab.machines[at]
+            .node
+            .directory
+            .reissues_for(lab.id(2))
+            .next()
+            .is_none()
+    }));
 }
 
 #[test]
 fn the_log_shows_only_the_commands_of_admins_about_it() {
     let mut lab = lab_with_runner();
-    lab.command(0, |node, now| node.access_mut().tag("ci", vec![name("build")], now)).unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().tag("ci", vec![name("build")], now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
     let read = |lab: &Lab| {
         let mut log = lab.machines[1].node.log_sources().unwrap().read();
@@ -44,7 +76,10 @@ fn the_log_shows_only_the_commands_of_admins_about_it() {
     };
     let log = read(&lab);
     let sentences: Vec<String> = log.events.iter().map(|event| event.sentence()).collect();
-    assert_eq!((sentences, &log.gaps), (vec!["tagged ci with build".to_owned()], &vec![]));
+    assert_eq!(
+        (sentences, &log.gaps),
+        (vec!["tagged ci with build".to_owned()], &vec![])
+    );
     shut_down(&mut lab, 2);
     lab.run(MINUTE);
     assert_eq!(read(&lab), log);
@@ -53,10 +88,19 @@ fn the_log_shows_only_the_commands_of_admins_about_it() {
 #[test]
 fn it_cannot_return_with_a_tag_that_was_removed() {
     let mut lab = Lab::with(&["b"]);
-    let runner = join(&mut lab, &InviteRequest { tags: vec![name("deploy")], ..ephemeral() }, "ci");
+    let runner = join(
+        &mut lab,
+        &InviteRequest {
+            tags: vec![name("deploy")],
+            ..ephemeral()
+        },
+        "ci",
+    );
     lab.machines[runner].is_up = false;
-    lab.command(0, |node, now| node.access_mut().tag("ci", vec![], now)).unwrap();
-    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("ci", vec![], now))
+        .unwrap();
+    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now))
+        .unwrap();
     lab.run(2 * LEASE);
     lab.machines[0].is_up = false;
     lab.restart(1);
@@ -66,22 +110,46 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
     while !knows(&lab, 1, runner) {
         lab.run(Duration::from_millis(1));
     }
-    assert_eq!(lab.machines[1].node.members().credentials(&lab.id(runner)).unwrap().tags, []);
+    assert_eq!(
+        lab.machines[1]
+            .node
+            .members()
+            .credentials(&lab.id(runner))
+            .unwrap()
+            .tags,
+        []
+    );
 }
 
 #[test]
 fn the_removal_of_a_tag_outlasts_the_admin_that_removed_it() {
     for pause in [SECOND, 2 * LEASE] {
         let mut lab = Lab::with_two_admins();
-        let runner = join(&mut lab, &InviteRequest { tags: vec![name("deploy")], ..ephemeral() }, "ci");
+        let runner = join(
+            &mut lab,
+            &InviteRequest {
+                tags: vec![name("deploy")],
+                ..ephemeral()
+            },
+            "ci",
+        );
         lab.machines[runner].is_up = false;
-        lab.command(1, |node, now| node.access_mut().tag("ci", vec![], now)).unwrap();
+        lab.command(1, |node, now| node.access_mut().tag("ci", vec![], now))
+            .unwrap();
         lab.run(pause);
         lab.command(0, |node, now| node.demote("b", now)).unwrap();
         lab.run(2 * LEASE);
         lab.restart(runner);
         lab.run(MINUTE);
-        assert_eq!(lab.machines[2].node.members().credentials(&lab.id(runner)).unwrap().tags, []);
+        assert_eq!(
+            lab.machines[2]
+                .node
+                .members()
+                .credentials(&lab.id(runner))
+                .unwrap()
+                .tags,
+            []
+        );
     }
 }
 
@@ -91,8 +159,13 @@ fn a_revoked_one_disappears_and_stays_out() {
         let mut lab = lab_with_runner();
         shut_down(&mut lab, 2);
         lab.run(if has_vanished { MINUTE } else { SECOND });
-        let selector = if has_vanished { lab.id(2).to_string() } else { "ci".to_owned() };
-        lab.command(0, |node, now| node.revoke(&selector, now)).unwrap();
+        let selector = if has_vanished {
+            lab.id(2).to_string()
+        } else {
+            "ci".to_owned()
+        };
+        lab.command(0, |node, now| node.revoke(&selector, now))
+            .unwrap();
         lab.run(MINUTE);
         lab.restart(2);
         lab.run(MINUTE);
@@ -106,18 +179,34 @@ fn it_cannot_leave_a_revocation_behind() {
     let mut lab = lab_with_runner();
     let node = lab.id(2);
     let by = Box::new(lab.machines[2].node.members().own().clone());
-    let content = Content::Revocation { node, by, by_root: false };
-    let record = content.sign(1, lab.unix_s(), &lab.machines[2].identity.signing, None).unwrap();
-    lab.command(0, |admin, now| admin.consume_record(record.bytes(), None, Some(node), now));
-    let key = Key { kind: Kind::Revocation, owner: node, name: node.to_string() };
+    let content = Content::Revocation {
+        node,
+        by,
+        by_root: false,
+    };
+    let record = content
+        .sign(1, lab.unix_s(), &lab.machines[2].identity.signing, None)
+        .unwrap();
+    lab.command(0, |admin, now| {
+        admin.consume_record(record.bytes(), None, Some(node), now)
+    });
+    let key = Key {
+        kind: Kind::Revocation,
+        owner: node,
+        name: node.to_string(),
+    };
     assert_eq!(lab.machines[0].node.directory.registry().get(&key), None);
 }
 
 #[test]
 fn it_does_not_keep_a_service_name_that_the_policy_uses() {
     let mut lab = lab_with_runner();
-    policy::publish(&mut lab, 0, "default = 'allow'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n")
-        .unwrap();
+    policy::publish(
+        &mut lab,
+        0,
+        "default = 'allow'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n",
+    )
+    .unwrap();
     lab.run(MINUTE);
     shut_down(&mut lab, 2);
     lab.run(MINUTE);

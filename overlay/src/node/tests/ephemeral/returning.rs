@@ -43,7 +43,12 @@ fn a_quick_restart_goes_unnoticed() {
     lab.run(SECOND);
     lab.restart(2);
     lab.run(MINUTE);
-    assert!(!lab.machines[1].events.iter().any(|event| matches!(event, Event::Vanished(..))));
+    assert!(
+        !lab.machines[1]
+            .events
+            .iter()
+            .any(|event| matches!(event, Event::Vanished(..)))
+    );
     assert!(lab.machines[1].node.directory.has_lease(lab.id(2)));
 }
 
@@ -53,24 +58,37 @@ fn it_never_takes_back_what_another_machine_has_got() {
         let mut lab = lab_with_runner();
         let address = lab.mesh(2)[0];
         cut_off(&mut lab);
-        let request = InviteRequest { address: Some(address), is_ephemeral, ..any_member() };
+        let request = InviteRequest {
+            address: Some(address),
+            is_ephemeral,
+            ..any_member()
+        };
         let next = join(&mut lab, &request, "ci");
         lab.machines[0].is_up = false;
         publish(&mut lab, next, web()).unwrap();
         lab.run(15 * SECOND);
         heal(&mut lab);
         assert!(lab.connected(1, 2));
-        assert_eq!(lab.machines[1].node.select("ci").unwrap().node, lab.id(next));
+        assert_eq!(
+            lab.machines[1].node.select("ci").unwrap().node,
+            lab.id(next)
+        );
         assert_eq!(seen(&lab, 1), Some((lab.id(next), vec![lab.id(next)])));
         assert!(reaches(&mut lab, 1, next) && !reaches(&mut lab, 2, 1));
         let problems = lab.problems(2);
-        assert!(problems[0].starts_with("Another machine has got the name ci"), "{problems:?}");
+        assert!(
+            problems[0].starts_with("Another machine has got the name ci"),
+            "{problems:?}"
+        );
 
         lab.restart(0);
         lab.run(MINUTE);
         let own = lab.view(2).own;
         assert_eq!((own.name, own.former_name), (name("ci-2"), None));
-        assert_eq!((lab.view(next).own.name, lab.mesh(next)[0]), (name("ci"), address));
+        assert_eq!(
+            (lab.view(next).own.name, lab.mesh(next)[0]),
+            (name("ci"), address)
+        );
         assert!(reaches(&mut lab, 1, 2) && reaches(&mut lab, 1, next));
     }
 }
@@ -81,9 +99,13 @@ fn it_does_not_take_its_name_from_an_older_machine_that_was_renamed() {
     let older = join(&mut lab, &ephemeral(), "b");
     join(&mut lab, &ephemeral(), "ci");
     cut_off(&mut lab);
-    lab.command(0, |node, now| node.rename(Some("b"), name("ci"), now)).unwrap();
+    lab.command(0, |node, now| node.rename(Some("b"), name("ci"), now))
+        .unwrap();
     heal(&mut lab);
-    assert_eq!((lab.view(older).own.name, lab.view(2).own.name), (name("ci"), name("ci-2")));
+    assert_eq!(
+        (lab.view(older).own.name, lab.view(2).own.name),
+        (name("ci"), name("ci-2"))
+    );
 }
 
 #[test]
@@ -99,16 +121,27 @@ fn it_gets_the_secret_that_it_has_missed() {
 #[test]
 fn it_does_not_take_addresses_from_guests() {
     let add_guest = |lab: &mut Lab, at: usize| {
-        let guest =
-            GuestRequest { name: name(&format!("phone-{at}")), key: GuestKey([at as u8; 32]), address: None };
-        lab.command(at, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
+        let guest = GuestRequest {
+            name: name(&format!("phone-{at}")),
+            key: GuestKey([at as u8; 32]),
+            address: None,
+        };
+        lab.command(at, |node, now| node.naming_mut().add_guest(guest, now))
+            .unwrap();
         lab.run(10 * SECOND);
         lab.view(at).own.guest_blocks().next().unwrap()
     };
     for has_guest in [false, true] {
         let mut lab = Lab::with(&["b"]);
         let address = (!has_guest).then(|| [10, 7, 0, 225].into());
-        join(&mut lab, &InviteRequest { address, ..ephemeral() }, "ci");
+        join(
+            &mut lab,
+            &InviteRequest {
+                address,
+                ..ephemeral()
+            },
+            "ci",
+        );
         if has_guest {
             add_guest(&mut lab, 2);
         }
@@ -122,7 +155,11 @@ fn it_does_not_take_addresses_from_guests() {
         lab.machines[0].is_up = false;
         heal(&mut lab);
         let mut owners = lab.machines[1].node.members().owners();
-        assert!(owners.all(|(prefix, node)| node == lab.id(1) || !ipnet::IpNet::V4(block).contains(&prefix)));
+        assert!(
+            owners
+                .all(|(prefix, node)| node == lab.id(1)
+                    || !ipnet::IpNet::V4(block).contains(&prefix))
+        );
         drop(owners);
 
         lab.restart(0);
@@ -137,7 +174,13 @@ fn it_does_not_take_addresses_from_guests() {
 fn a_provisional_one_does_not_take_its_name_back_either() {
     for uses in [None, Some(2)] {
         let mut lab = Lab::with(&["b"]);
-        let invite = lab.invite(0, &InviteRequest { uses, ..ephemeral() });
+        let invite = lab.invite(
+            0,
+            &InviteRequest {
+                uses,
+                ..ephemeral()
+            },
+        );
         lab.run(SECOND);
         lab.machines[0].is_up = false;
         let join_provisionally = |lab: &mut Lab| {
@@ -155,11 +198,18 @@ fn a_provisional_one_does_not_take_its_name_back_either() {
         let next = join_provisionally(&mut lab);
         lab.restart(first);
         lab.run(MINUTE);
-        assert_eq!(lab.machines[1].node.select("ci").unwrap().node, lab.id(next));
+        assert_eq!(
+            lab.machines[1].node.select("ci").unwrap().node,
+            lab.id(next)
+        );
 
         lab.restart(0);
         lab.run(2 * MINUTE);
-        assert_eq!([next, first].map(|at| lab.view(at).own.name), [name("ci"), name("ci-2")], "{uses:?}");
+        assert_eq!(
+            [next, first].map(|at| lab.view(at).own.name),
+            [name("ci"), name("ci-2")],
+            "{uses:?}"
+        );
         assert!(reaches(&mut lab, 1, first) && reaches(&mut lab, 1, next));
     }
 }

@@ -31,7 +31,10 @@ fn assert_revoked(lab: &mut Lab, puppet: usize, case: &str) {
     lab.run(SYNC_DELAY);
     for at in [0, MEMBER, UNAWARE] {
         assert!(
-            lab.machines[at].node.members().is_revoked_by_others(&lab.id(puppet), false),
+            lab.machines[at]
+                .node
+                .members()
+                .is_revoked_by_others(&lab.id(puppet), false),
             "{case} at {at}"
         );
     }
@@ -42,8 +45,13 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
     for case in ["revoked", "demoted", "ephemeral", "provisional"] {
         let mut lab = three_admins();
         end_unnoticed(&mut lab, case == "demoted");
-        let invite =
-            lab.invite(FORMER, &InviteRequest { is_ephemeral: case == "ephemeral", ..with_uses(None) });
+        let invite = lab.invite(
+            FORMER,
+            &InviteRequest {
+                is_ephemeral: case == "ephemeral",
+                ..with_uses(None)
+            },
+        );
         lab.run(SECOND);
         lab.machines[FORMER].is_up = false;
         lab.machines[UNAWARE].is_up = case != "provisional";
@@ -60,7 +68,9 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
         assert_revoked(&mut lab, puppet, case);
         let refusals = sentences(&log(&lab, MEMBER));
         assert!(
-            refusals.iter().any(|line| line.ends_with("only a former admin had vouched for it")),
+            refusals
+                .iter()
+                .any(|line| line.ends_with("only a former admin had vouched for it")),
             "{case}"
         );
     }
@@ -73,11 +83,15 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
     let honest = join(&mut lab, &invite, "honest");
     end_unnoticed(&mut lab, false);
     let puppet = join(&mut lab, &invite, "puppet");
-    lab.command(FORMER, |node, now| node.rename(Some("c"), name("victim"), now)).unwrap();
+    lab.command(FORMER, |node, now| {
+        node.rename(Some("c"), name("victim"), now)
+    })
+    .unwrap();
     lab.run(120 * SECOND);
     lab.machines[FORMER].is_up = false;
     for (at, wish) in [(MEMBER, "c"), (honest, "nas"), (puppet, "harmless")] {
-        lab.command(at, |node, now| node.rename(None, name(wish), now)).unwrap();
+        lab.command(at, |node, now| node.rename(None, name(wish), now))
+            .unwrap();
         lab.run(30 * SECOND);
         assert_eq!(lab.view(at).own.name, name(wish));
     }
@@ -88,7 +102,14 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
 
 /// Lets `nas` join through [`UNAWARE`] with an invite of [`FORMER`], which is off afterwards.
 fn join_on_its_word(lab: &mut Lab, is_ephemeral: bool) -> usize {
-    let invite = lab.invite(FORMER, &InviteRequest { life: 7200 * SECOND, is_ephemeral, ..any_member() });
+    let invite = lab.invite(
+        FORMER,
+        &InviteRequest {
+            life: 7200 * SECOND,
+            is_ephemeral,
+            ..any_member()
+        },
+    );
     lab.run(SECOND);
     lab.machines[FORMER].is_up = false;
     partition(lab, &[0]);

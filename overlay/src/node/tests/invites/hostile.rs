@@ -20,7 +20,13 @@ use wire::{cbor, secret};
 const EVIL: usize = 1;
 
 fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
-    lab.machines[EVIL].node.members().invite(&invite.id).unwrap().made.clone()
+    lab.machines[EVIL]
+        .node
+        .members()
+        .invite(&invite.id)
+        .unwrap()
+        .made
+        .clone()
 }
 
 /// Answers a joiner in place of the hostile member, faster than any other. Returns the number of requests.
@@ -33,7 +39,12 @@ fn intercept(
     let mac_key = invite.mac_key();
     let evil = lab.machines[EVIL].identity();
     let address = lab.machines[EVIL].remote;
-    let noise = Noise::enrolment(&evil.noise, &invite.network, &invite.id, member_psk(&mac_key));
+    let noise = Noise::enrolment(
+        &evil.noise,
+        &invite.network,
+        &invite.id,
+        member_psk(&mac_key),
+    );
     let end = lab.now + JOIN_TIME;
     let mut seen = 0;
     let mut requests = 0;
@@ -43,7 +54,9 @@ fn intercept(
             continue;
         };
         seen += 1;
-        let Some(Datagram::Enrolment(message)) = Datagram::parse(&flight.bytes) else { continue };
+        let Some(Datagram::Enrolment(message)) = Datagram::parse(&flight.bytes) else {
+            continue;
+        };
         if flight.to != address || flight.from != lab.applicants[applicant].remote {
             continue;
         }
@@ -52,19 +65,41 @@ fn intercept(
         handshake.read(first).unwrap();
         let mut body = handshake.write(&evil.node().0).unwrap();
         if message.stage == 3 {
-            let Ok(payload) = handshake.read(third) else { continue };
+            let Ok(payload) = handshake.read(third) else {
+                continue;
+            };
             requests += 1;
-            let Some(answer) = lie(&cbor::decode(&payload).unwrap()) else { continue };
+            let Some(answer) = lie(&cbor::decode(&payload).unwrap()) else {
+                continue;
+            };
             body = seal_answer(&handshake.finish().unwrap(), &answer, [0; 12]);
         }
-        let bytes = write_enrolment(message.stage + 1, &invite.id, message.conversation, &body, &mac_key);
-        lab.arrive(&Flight { from: address, to: flight.from, bytes, ttl: None });
+        let bytes = write_enrolment(
+            message.stage + 1,
+            &invite.id,
+            message.conversation,
+            &body,
+            &mac_key,
+        );
+        lab.arrive(&Flight {
+            from: address,
+            to: flight.from,
+            bytes,
+            ttl: None,
+        });
     }
     requests
 }
 
 /// A provisional chain for new keys, which the holder of the invite signs without asking any member.
-fn forge(lab: &Lab, invite: &Invite, seed: u8, wish: &str, host: u8, joined_s: u64) -> (Identity, Chain) {
+fn forge(
+    lab: &Lab,
+    invite: &Invite,
+    seed: u8,
+    wish: &str,
+    host: u8,
+    joined_s: u64,
+) -> (Identity, Chain) {
     let identity = Identity::generate([seed; 32]);
     let place = Place {
         node: identity.node(),
@@ -76,14 +111,21 @@ fn forge(lab: &Lab, invite: &Invite, seed: u8, wish: &str, host: u8, joined_s: u
     };
     let made = made(lab, invite);
     let proof = InviteProof::sign(invite, &place.node, &place.noise_key);
-    let chain = Chain::provisional(&made.maker, &made.terms, proof, &place, &identity.signing).unwrap();
+    let chain =
+        Chain::provisional(&made.maker, &made.terms, proof, &place, &identity.signing).unwrap();
     (identity, chain)
 }
 
 /// Sends a record that the hostile member has signed to all other machines.
 fn publish(lab: &mut Lab, invite: &Invite, fact: InviteFact) {
-    let content = Content::Invite { by: lab.id(EVIL), invite: invite.id, fact };
-    let record = content.sign(1, lab.unix_s(), &lab.machines[EVIL].identity.signing, None).unwrap();
+    let content = Content::Invite {
+        by: lab.id(EVIL),
+        invite: invite.id,
+        fact,
+    };
+    let record = content
+        .sign(1, lab.unix_s(), &lab.machines[EVIL].identity.signing, None)
+        .unwrap();
     inject(lab, record.bytes());
 }
 
@@ -91,7 +133,9 @@ fn inject(lab: &mut Lab, record: &[u8]) {
     let evil = lab.id(EVIL);
     for at in (0..lab.machines.len()).filter(|at| *at != EVIL) {
         if lab.machines[at].is_up {
-            lab.command(at, |node, now| node.consume_record(record, None, Some(evil), now));
+            lab.command(at, |node, now| {
+                node.consume_record(record, None, Some(evil), now)
+            });
         }
     }
     lab.run(SECOND);
@@ -103,24 +147,50 @@ fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> I
     lab.run(SECOND);
     lab.machines[EVIL].is_up = false;
     let MadeInvite { maker, terms } = made(lab, &model);
-    let invite = Invite { id: wire::InviteId([7; 16]), role, ..model };
-    let terms = Terms { id: invite.id, role, replaces, ..terms.terms().clone() };
+    let invite = Invite {
+        id: wire::InviteId([7; 16]),
+        role,
+        ..model
+    };
+    let terms = Terms {
+        id: invite.id,
+        role,
+        replaces,
+        ..terms.terms().clone()
+    };
     let terms = terms.sign(&invite.network, &lab.machines[EVIL].identity.signing);
-    publish(lab, &invite, InviteFact::Made(Box::new(MadeInvite { maker, terms })));
+    publish(
+        lab,
+        &invite,
+        InviteFact::Made(Box::new(MadeInvite { maker, terms })),
+    );
     publish(lab, &invite, InviteFact::MacKey(invite.mac_key().into()));
     through(lab, 0, &invite)
 }
 
 fn is_accepted(lab: &Lab, at: usize, chain: &Chain) -> bool {
     let node = &lab.machines[at].node;
-    let has_session = node.membership.refusal(chain, lab.unix_s(), lab.unix_s()).is_none();
-    assert_eq!(has_session, node.members().credentials(&chain.claims().node).is_some());
+    let has_session = node
+        .membership
+        .refusal(chain, lab.unix_s(), lab.unix_s())
+        .is_none();
+    assert_eq!(
+        has_session,
+        node.members().credentials(&chain.claims().node).is_some()
+    );
     has_session
 }
 
 #[test]
 fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
-    for lie in ["refusal", "silence", "offers", "name", "secret", "credential"] {
+    for lie in [
+        "refusal",
+        "silence",
+        "offers",
+        "name",
+        "secret",
+        "credential",
+    ] {
         let mut lab = Lab::with(&["evil", "c"]);
         let invite = invite_and_sleep(&mut lab, &any_member());
         let made = made(&lab, &invite);
@@ -133,9 +203,11 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
             joined_s: invite.expires_s - 1,
         };
         let applicant = lab.apply(&invite, "nas");
-        let requests =
-            intercept(&mut lab, &invite, applicant, |request| match (lie, request.chain.clone()) {
-                ("refusal", _) => Some(Answer::Refused { refusal: EnrolmentRefusal::Used }),
+        let requests = intercept(&mut lab, &invite, applicant, |request| {
+            match (lie, request.chain.clone()) {
+                ("refusal", _) => Some(Answer::Refused {
+                    refusal: EnrolmentRefusal::Used,
+                }),
                 ("silence", _) => None,
                 ("secret", Some(_)) => Some(Answer::Provisional {
                     epoch: 1,
@@ -151,12 +223,21 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
                     contacts: vec![],
                     policy_number: None,
                 }),
-                _ => Some(Answer::Offered { offer: offer.clone() }),
-            });
-        assert!(requests > 0 && chain_of(&lab, applicant).is_some(), "false {lie}");
+                _ => Some(Answer::Offered {
+                    offer: offer.clone(),
+                }),
+            }
+        });
+        assert!(
+            requests > 0 && chain_of(&lab, applicant).is_some(),
+            "false {lie}"
+        );
         let nas = lab.move_in(applicant);
         lab.run(3 * SECOND);
-        assert!(lab.connected(nas, 2) && lab.view(nas).own.name == name("nas"), "false {lie}");
+        assert!(
+            lab.connected(nas, 2) && lab.view(nas).own.name == name("nas"),
+            "false {lie}"
+        );
     }
 }
 
@@ -185,28 +266,54 @@ fn a_member_cannot_use_an_invite_with_its_record_or_with_a_joiners_proof() {
     lab.lose = Box::new(|_| true);
     for (at, claimed) in [(0, &puppet), (2, &puppet), (2, &victim)] {
         lab.run(60 * SECOND);
-        let noise = Noise::enrolment(&puppet.noise, &invite.network, &invite.id, member_psk(&mac_key));
-        let mut handshake =
-            noise.initiator(None, &mut Random::new(secret::derive(&claimed.node().0, b"seed")));
+        let noise = Noise::enrolment(
+            &puppet.noise,
+            &invite.network,
+            &invite.id,
+            member_psk(&mac_key),
+        );
+        let mut handshake = noise.initiator(
+            None,
+            &mut Random::new(secret::derive(&claimed.node().0, b"seed")),
+        );
         let first = handshake.write(b"").unwrap();
         let conversation = Routing::AdminsOnly.conversation(&first);
         let ask = |lab: &mut Lab, stage, body: &[u8]| {
             let bytes = write_enrolment(stage, &invite.id, conversation, body, &mac_key);
             let before = lab.sent.len();
-            lab.arrive(&Flight { from, to: lab.machines[at].remote, bytes, ttl: None });
-            lab.sent[before..].iter().find(|flight| flight.to == from).cloned()
+            lab.arrive(&Flight {
+                from,
+                to: lab.machines[at].remote,
+                bytes,
+                ttl: None,
+            });
+            lab.sent[before..]
+                .iter()
+                .find(|flight| flight.to == from)
+                .cloned()
         };
         ask(&mut lab, 1, &first);
         lab.run(3 * SECOND);
         let second = ask(&mut lab, 1, &first).unwrap();
-        let Some(Datagram::Enrolment(second)) = Datagram::parse(&second.bytes) else { panic!() };
+        let Some(Datagram::Enrolment(second)) = Datagram::parse(&second.bytes) else {
+            panic!()
+        };
         handshake.read(second.body).unwrap();
         let binding = claimed.binding(&invite.network);
-        let request = Request { node: claimed.node(), binding, name: name("x"), requires_exact_name: false };
+        let request = Request {
+            node: claimed.node(),
+            binding,
+            name: name("x"),
+            requires_exact_name: false,
+        };
         let payload = if at == 0 {
             cbor::encode(&request)
         } else {
-            cbor::encode(&SignedRequest { request, proof, chain: None })
+            cbor::encode(&SignedRequest {
+                request,
+                proof,
+                chain: None,
+            })
         };
         let third = [first.clone(), handshake.write(&payload).unwrap()].concat();
         assert!(ask(&mut lab, 3, &third).is_none());
@@ -217,9 +324,30 @@ fn a_member_cannot_use_an_invite_with_its_record_or_with_a_joiners_proof() {
 fn a_member_can_neither_cancel_an_invite_nor_use_it_up() {
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = invite_and_sleep(&mut lab, &any_member());
-    publish(&mut lab, &invite, InviteFact::Status(InviteStatus { count: 0, closed_s: Some(1) }));
-    publish(&mut lab, &invite, InviteFact::Used { node: wire::NodeId([9; 32]), at_s: 1 });
-    publish(&mut lab, &invite, InviteFact::Status(InviteStatus { count: 9, closed_s: None }));
+    publish(
+        &mut lab,
+        &invite,
+        InviteFact::Status(InviteStatus {
+            count: 0,
+            closed_s: Some(1),
+        }),
+    );
+    publish(
+        &mut lab,
+        &invite,
+        InviteFact::Used {
+            node: wire::NodeId([9; 32]),
+            at_s: 1,
+        },
+    );
+    publish(
+        &mut lab,
+        &invite,
+        InviteFact::Status(InviteStatus {
+            count: 9,
+            closed_s: None,
+        }),
+    );
     assert_eq!(state(&lab, 2, &invite), (InviteState::Open, 0));
 }
 
@@ -229,33 +357,77 @@ fn a_holder_and_a_member_together_get_no_more_uses_and_displace_no_confirmed_mac
     let invite = lab.invite(0, &with_uses(Some(2)));
     let honest = join(&mut lab, &invite, "honest");
     lab.machines[0].is_up = false;
-    let forged = [1, 2, 3].map(|n| forge(&lab, &invite, 50 + n, &format!("x{n}"), 50 + n, n.into()));
+    let forged =
+        [1, 2, 3].map(|n| forge(&lab, &invite, 50 + n, &format!("x{n}"), 50 + n, n.into()));
     let (identity, unrecorded) = &forged[0];
-    let member = Content::Member { chain: unrecorded.clone(), candidates: vec![] };
-    inject(&mut lab, member.sign(1, 1, &identity.signing, None).unwrap().bytes());
-    assert!(!is_accepted(&lab, 2, unrecorded), "a use without a record must not count");
+    let member = Content::Member {
+        chain: unrecorded.clone(),
+        candidates: vec![],
+    };
+    inject(
+        &mut lab,
+        member.sign(1, 1, &identity.signing, None).unwrap().bytes(),
+    );
+    assert!(
+        !is_accepted(&lab, 2, unrecorded),
+        "a use without a record must not count"
+    );
     for (_, chain) in forged.iter().rev() {
-        publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+        publish(
+            &mut lab,
+            &invite,
+            InviteFact::Provisional(Box::new(chain.clone())),
+        );
     }
-    assert_eq!(forged.each_ref().map(|(_, chain)| is_accepted(&lab, 2, chain)), [true, false, false]);
+    assert_eq!(
+        forged
+            .each_ref()
+            .map(|(_, chain)| is_accepted(&lab, 2, chain)),
+        [true, false, false]
+    );
     wake(&mut lab);
     lab.command(0, |node, now| node.revoke("x1", now)).unwrap();
     let (_, earlier) = forge(&lab, &invite, 60, "x0", 60, 0);
-    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(earlier.clone())));
+    publish(
+        &mut lab,
+        &invite,
+        InviteFact::Provisional(Box::new(earlier.clone())),
+    );
     assert!(!is_accepted(&lab, 2, &earlier) && is_member(&lab, 2, honest));
 }
 
 #[test]
 fn a_provisional_member_takes_no_name_or_address_of_others() {
     let mut lab = Lab::with(&["evil", "c", "db"]);
-    set_rules(&mut lab, "default = \"deny\"\n[[allow]]\nfrom = [\"node:boss\"]\nto = [\"*\"]\n");
-    lab.command(0, |node, now| node.rename(Some("db"), name("store"), now)).unwrap();
-    lab.invite(0, &InviteRequest { name: Some(name("printer")), ..any_member() });
+    set_rules(
+        &mut lab,
+        "default = \"deny\"\n[[allow]]\nfrom = [\"node:boss\"]\nto = [\"*\"]\n",
+    );
+    lab.command(0, |node, now| node.rename(Some("db"), name("store"), now))
+        .unwrap();
+    lab.invite(
+        0,
+        &InviteRequest {
+            name: Some(name("printer")),
+            ..any_member()
+        },
+    );
     let invite = invite_and_sleep(&mut lab, &with_uses(None));
-    let wishes = [("c", 51), ("x", 3), ("boss", 53), ("db", 54), ("printer", 55), ("free", 56)];
+    let wishes = [
+        ("c", 51),
+        ("x", 3),
+        ("boss", 53),
+        ("db", 54),
+        ("printer", 55),
+        ("free", 56),
+    ];
     for (seed, (wish, host)) in (50..).zip(wishes) {
         let (_, chain) = forge(&lab, &invite, seed, wish, host, 1);
-        publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+        publish(
+            &mut lab,
+            &invite,
+            InviteFact::Provisional(Box::new(chain.clone())),
+        );
         assert_eq!(is_accepted(&lab, 2, &chain), wish == "free", "{wish}");
     }
 }
@@ -263,13 +435,23 @@ fn a_provisional_member_takes_no_name_or_address_of_others() {
 #[test]
 fn an_admin_closes_an_expired_invite_against_backdating() {
     let mut lab = Lab::with(&["evil", "c"]);
-    let invite = lab.invite(0, &InviteRequest { life: 10 * SECOND, ..any_member() });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            life: 10 * SECOND,
+            ..any_member()
+        },
+    );
     lab.run(90 * SECOND);
     lab.machines[0].is_up = false;
     assert_eq!(state(&lab, 2, &invite), (InviteState::Expired, 0));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Expired);
     let (_, chain) = forge(&lab, &invite, 50, "x", 50, invite.expires_s - 5);
-    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+    publish(
+        &mut lab,
+        &invite,
+        InviteFact::Provisional(Box::new(chain.clone())),
+    );
     assert!(!is_accepted(&lab, 2, &chain));
 }
 
@@ -281,10 +463,17 @@ fn a_credential_for_any_reason_takes_the_use_of_a_provisional_member() {
     let (first, chain) = forge(&lab, &invite, 50, "x", 50, 2);
     publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain)));
     lab.command(0, |node, now| {
-        node.with_membership(|it, context| it.handle_rename(first.node(), name("y"), context), now);
+        node.with_membership(
+            |it, context| it.handle_rename(first.node(), name("y"), context),
+            now,
+        );
     });
     let (_, earlier) = forge(&lab, &invite, 51, "z", 51, 1);
-    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(earlier.clone())));
+    publish(
+        &mut lab,
+        &invite,
+        InviteFact::Provisional(Box::new(earlier.clone())),
+    );
     assert!(!is_accepted(&lab, 2, &earlier));
 }
 
@@ -302,15 +491,29 @@ fn the_root_key_makes_no_admin_for_the_invite_of_another_admin() {
 #[test]
 fn a_new_admin_believes_only_the_issuer() {
     let mut lab = Lab::with(&["evil", "c"]);
-    let invite = invite_and_sleep(&mut lab, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let invite = invite_and_sleep(
+        &mut lab,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     lab.machines[EVIL].is_up = false;
     let applicant = lab.apply(&invite, "nas");
     let joiner = lab.identity_of(applicant);
     // A member finds this chain in the records once the issuer has signed it.
     let founder = &lab.machines[0].node.members().network;
     let claims = founder.chain.claims().clone();
-    let claims = wire::Claims { node: joiner.node(), noise_key: joiner.noise_key(), ..claims };
-    let chain = Chain::of_root(claims, joiner.binding(&invite.network), founder.root.as_ref().unwrap());
+    let claims = wire::Claims {
+        node: joiner.node(),
+        noise_key: joiner.noise_key(),
+        ..claims
+    };
+    let chain = Chain::of_root(
+        claims,
+        joiner.binding(&invite.network),
+        founder.root.as_ref().unwrap(),
+    );
     let requests = intercept(&mut lab, &invite, applicant, |_| {
         Some(Answer::Accepted {
             network_name: name("home"),
@@ -330,9 +533,19 @@ fn a_made_up_replacement_revokes_nobody() {
         let mut lab = Lab::with_two_admins();
         let replaces = Some(lab.id(victim));
         let invite = make_up(&mut lab, InviteRole::Member, replaces);
-        publish(&mut lab, &invite, InviteFact::Used { node: wire::NodeId([9; 32]), at_s: 1 });
+        publish(
+            &mut lab,
+            &invite,
+            InviteFact::Used {
+                node: wire::NodeId([9; 32]),
+                at_s: 1,
+            },
+        );
         lab.run(60 * SECOND);
-        assert!(is_member(&lab, 0, victim) && is_member(&lab, 2, victim), "{victim}");
+        assert!(
+            is_member(&lab, 0, victim) && is_member(&lab, 2, victim),
+            "{victim}"
+        );
     }
 }
 
@@ -353,7 +566,10 @@ fn a_made_up_use_revokes_nobody() {
 #[test]
 fn a_made_up_use_with_a_credential_revokes_no_member_of_another_admin() {
     let mut lab = Lab::with_two_admins();
-    lab.command(EVIL, |node, now| node.rename(Some("c"), name("victim"), now)).unwrap();
+    lab.command(EVIL, |node, now| {
+        node.rename(Some("c"), name("victim"), now)
+    })
+    .unwrap();
     let invite = make_up(&mut lab, InviteRole::Member, None);
     for (at_s, node) in (0..).zip([wire::NodeId([9; 32]), lab.id(2)]) {
         publish(&mut lab, &invite, InviteFact::Used { node, at_s });
@@ -369,12 +585,20 @@ fn a_member_with_a_used_invite_fills_neither_the_log_nor_the_revocations_of_an_a
     join(&mut lab, &invite, "honest");
     for seed in (100..).take(RECENT_REFUSALS_MAX + 5) {
         let (_, chain) = forge(&lab, &invite, seed, &format!("x{seed}"), seed, 1);
-        publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+        publish(
+            &mut lab,
+            &invite,
+            InviteFact::Provisional(Box::new(chain.clone())),
+        );
         assert!(!is_accepted(&lab, 2, &chain));
     }
     lab.restart(0);
     lab.run(60 * SECOND);
-    let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
+    let revocations = lab.machines[0]
+        .node
+        .directory
+        .registry()
+        .of_kind(Kind::Revocation);
     assert_eq!(revocations.count(), RECENT_REFUSALS_MAX);
 }
 
@@ -386,15 +610,24 @@ fn neither_a_made_up_use_nor_a_backdated_closing_revokes_a_member_when_their_adm
         let honest = join(&mut lab, &invite, "honest");
         lab.machines[EVIL].is_up = false;
         let fact = if is_closing {
-            InviteFact::Status(InviteStatus { count: 0, closed_s: Some(0) })
+            InviteFact::Status(InviteStatus {
+                count: 0,
+                closed_s: Some(0),
+            })
         } else {
-            InviteFact::Used { node: lab.id(2), at_s: lab.unix_s() + 1 }
+            InviteFact::Used {
+                node: lab.id(2),
+                at_s: lab.unix_s() + 1,
+            }
         };
         publish(&mut lab, &invite, fact);
         lab.run(60 * SECOND);
         lab.command(0, |node, now| node.revoke("b", now)).unwrap();
         lab.run(60 * SECOND);
-        assert!(is_member(&lab, 0, 2) && is_member(&lab, 0, honest), "closing: {is_closing}");
+        assert!(
+            is_member(&lab, 0, 2) && is_member(&lab, 0, honest),
+            "closing: {is_closing}"
+        );
     }
 }
 
@@ -402,18 +635,31 @@ fn neither_a_made_up_use_nor_a_backdated_closing_revokes_a_member_when_their_adm
 fn made_up_uses_fill_neither_the_log_nor_the_revocations_of_another_admin() {
     for maker in [0, EVIL] {
         let mut lab = Lab::with_two_admins();
-        let invite = lab.invite(maker, &InviteRequest { is_ephemeral: true, ..any_member() });
+        let invite = lab.invite(
+            maker,
+            &InviteRequest {
+                is_ephemeral: true,
+                ..any_member()
+            },
+        );
         lab.run(SECOND);
         lab.machines[EVIL].is_up = false;
         for seed in 100..110 {
             publish(
                 &mut lab,
                 &invite,
-                InviteFact::Used { node: wire::NodeId([seed; 32]), at_s: seed.into() },
+                InviteFact::Used {
+                    node: wire::NodeId([seed; 32]),
+                    at_s: seed.into(),
+                },
             );
         }
         lab.run(60 * SECOND);
-        let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
+        let revocations = lab.machines[0]
+            .node
+            .directory
+            .registry()
+            .of_kind(Kind::Revocation);
         assert_eq!(revocations.count(), 0, "maker {maker}");
     }
 }

@@ -17,7 +17,11 @@ fn history(lab: &Lab, machines: &[usize], invite: &Invite) -> Vec<String> {
     let log = agreed(lab, machines);
     assert_eq!(log.gaps, []);
     let id = short_id(invite);
-    sentences(&log).iter().filter(|line| line.contains(&id)).map(|line| line.replace(&id, "X")).collect()
+    sentences(&log)
+        .iter()
+        .filter(|line| line.contains(&id))
+        .map(|line| line.replace(&id, "X"))
+        .collect()
 }
 
 /// Moves all clocks to this many seconds after the expiry of an invite.
@@ -63,7 +67,13 @@ fn an_invite_without_an_entry_is_a_gap() {
     // The entry is deleted before it is sent.
     let node = &mut lab.machines[0].node;
     let invite = node.invite(&any_member(), lab.now).unwrap();
-    let entry = node.directory.registry().of_kind(Kind::LogEntry).next().unwrap().key();
+    let entry = node
+        .directory
+        .registry()
+        .of_kind(Kind::LogEntry)
+        .next()
+        .unwrap()
+        .key();
     node.directory.forget(&entry);
     lab.command(0, |_, _| ());
     lab.run(SECOND);
@@ -74,9 +84,22 @@ fn an_invite_without_an_entry_is_a_gap() {
 #[test]
 fn the_log_keeps_only_a_count_of_ephemeral_machines() {
     let mut lab = Lab::with(&["b"]);
-    let invite = lab.invite(0, &InviteRequest { is_ephemeral: true, ..with_uses(None) });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            is_ephemeral: true,
+            ..with_uses(None)
+        },
+    );
     lab.run(SECOND);
-    let entries = |lab: &Lab| lab.machines[0].node.directory.registry().of_kind(Kind::LogEntry).count();
+    let entries = |lab: &Lab| {
+        lab.machines[0]
+            .node
+            .directory
+            .registry()
+            .of_kind(Kind::LogEntry)
+            .count()
+    };
     let before = entries(&lab);
     let with_a = through(&lab, 0, &invite);
     for name in ["x", "y", "z"] {
@@ -85,12 +108,18 @@ fn the_log_keeps_only_a_count_of_ephemeral_machines() {
     let created = "a created the invite X (machines ephemeral, uses any)";
     assert_eq!(
         history(&lab, &[0, 1], &invite),
-        [created, "somebody counted ephemeral machines of the invite X: 3"]
+        [
+            created,
+            "somebody counted ephemeral machines of the invite X: 3"
+        ]
     );
     assert_eq!(entries(&lab), before);
     outlive(&mut lab, &invite, EPHEMERAL_COUNT_DELAY_S);
     lab.restart(0);
     lab.run(JOIN_TIME);
     outlive(&mut lab, &invite, MEMORY_S + 1);
-    assert_eq!(history(&lab, &[0, 1], &invite), [created, "a counted ephemeral machines of the invite X: 3"]);
+    assert_eq!(
+        history(&lab, &[0, 1], &invite),
+        [created, "a counted ephemeral machines of the invite X: 3"]
+    );
 }

@@ -16,25 +16,43 @@ pub(super) fn wake(lab: &mut Lab) {
 
 pub(super) fn set_rules(lab: &mut Lab, rules: &str) {
     let files = PolicyFiles::from([(policy::files::RULES.to_owned(), rules.to_owned())]);
-    lab.command(0, |node, now| node.access_mut().set_policy(&files, vec![], now)).unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().set_policy(&files, vec![], now)
+    })
+    .unwrap();
     lab.run(SECOND);
 }
 
 fn may_host(lab: &Lab, at: usize, other: usize) -> bool {
     let table = lab.machines[at].node.access().policy_table();
     let machine = table.inventory().position_of(lab.id(other)).unwrap();
-    table.grants(machine).iter().any(policy::Grant::is_for_workloads)
+    table
+        .grants(machine)
+        .iter()
+        .any(policy::Grant::is_for_workloads)
 }
 
 #[test]
 fn a_member_admits_a_machine_and_an_admin_confirms_it_later() {
     let mut lab = Lab::with(&["b", "c"]);
-    set_rules(&mut lab, "default = \"allow\"\n[[allow]]\nfrom = [\"everyone\"]\nto = [\"host:*\"]\n");
-    let invite = invite_and_sleep(&mut lab, &InviteRequest { tags: vec![name("server")], ..any_member() });
+    set_rules(
+        &mut lab,
+        "default = \"allow\"\n[[allow]]\nfrom = [\"everyone\"]\nto = [\"host:*\"]\n",
+    );
+    let invite = invite_and_sleep(
+        &mut lab,
+        &InviteRequest {
+            tags: vec![name("server")],
+            ..any_member()
+        },
+    );
     let nas = join(&mut lab, &invite, "nas");
     let before = lab.view(nas).own;
     assert!(before.roles.is_provisional && before.tags == [name("server")]);
-    assert!(may_host(&lab, 1, 2) && !may_host(&lab, 1, nas), "it must receive no secrets of workloads");
+    assert!(
+        may_host(&lab, 1, 2) && !may_host(&lab, 1, nas),
+        "it must receive no secrets of workloads"
+    );
     // It stays a member through restarts, and long after the invite has expired.
     (1..=nas).for_each(|at| lab.set_clock(at, 7 * 24 * 3600));
     (1..=nas).for_each(|at| lab.restart(at));
@@ -48,8 +66,14 @@ fn a_member_admits_a_machine_and_an_admin_confirms_it_later() {
     wake(&mut lab);
     let after = lab.view(nas).own;
     assert!(!after.roles.is_provisional && may_host(&lab, 1, nas) && lab.connected(0, nas));
-    assert_eq!((after.name, after.ipv4, after.tags), (before.name, before.ipv4, before.tags));
-    assert_eq!((state(&lab, 0, &invite), lab.view(0).epoch), ((InviteState::UsedUp, 1), 1));
+    assert_eq!(
+        (after.name, after.ipv4, after.tags),
+        (before.name, before.ipv4, before.tags)
+    );
+    assert_eq!(
+        (state(&lab, 0, &invite), lab.view(0).epoch),
+        ((InviteState::UsedUp, 1), 1)
+    );
 }
 
 #[test]
@@ -66,7 +90,13 @@ fn a_provisional_member_admits_nobody() {
 #[test]
 fn invites_for_admins_and_replacements_are_never_provisional() {
     let mut lab = Lab::with(&["b"]);
-    let for_admin = lab.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let for_admin = lab.invite(
+        0,
+        &InviteRequest {
+            role: InviteRole::Admin,
+            ..any_member()
+        },
+    );
     let replacement = invite_and_sleep(&mut lab, &replacing("b"));
     for invite in [for_admin, replacement] {
         assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
@@ -100,23 +130,44 @@ fn all_nodes_agree_on_who_stays_after_a_partition_and_an_admin_revokes_the_other
             "at {at}"
         );
     }
-    assert!(lab.problems(late)[0].contains("used up the invite"), "{:?}", lab.problems(late));
+    assert!(
+        lab.problems(late)[0].contains("used up the invite"),
+        "{:?}",
+        lab.problems(late)
+    );
     let id = &invite.id.to_string()[..8];
     let log = agreed(&lab, &[1, 2, early]);
-    assert_has(&log, &format!("c admitted early provisionally (invite {id})"));
+    assert_has(
+        &log,
+        &format!("c admitted early provisionally (invite {id})"),
+    );
     let reason = format!("other machines have used up the invite (invite {id})");
-    assert_has(&log, &format!("b admitted late provisionally, but {reason}"));
+    assert_has(
+        &log,
+        &format!("b admitted late provisionally, but {reason}"),
+    );
     wake(&mut lab);
     let log = agreed(&lab, &[0, 1, 2, early]);
     assert_has(&log, &format!("a confirmed early (invite {id})"));
     assert_has(&log, &format!("a refused late, because {reason}"));
     assert!(
         log.gaps.is_empty()
-            && log.events.iter().any(|it| it.sentence() == format!("created the invite {id}"))
+            && log
+                .events
+                .iter()
+                .any(|it| it.sentence() == format!("created the invite {id}"))
     );
     assert!(!is_provisional(&lab, early));
-    assert!(lab.machines[1].node.members().is_revoked_by_others(&lab.id(late), false));
-    assert_eq!([0, 1, 2, early, late].map(|at| lab.view(at).epoch), [2, 2, 2, 2, 1]);
+    assert!(
+        lab.machines[1]
+            .node
+            .members()
+            .is_revoked_by_others(&lab.id(late), false)
+    );
+    assert_eq!(
+        [0, 1, 2, early, late].map(|at| lab.view(at).epoch),
+        [2, 2, 2, 2, 1]
+    );
 }
 
 #[test]
@@ -130,7 +181,10 @@ fn a_cancellation_in_another_partition_ends_a_provisional_membership() {
     let with_b = through(&lab, 1, &invite);
     let d = join(&mut lab, &with_b, "d");
     heal(&mut lab);
-    assert!(!is_member(&lab, 1, d) && !is_member(&lab, 2, d), "members must not need an admin for this");
+    assert!(
+        !is_member(&lab, 1, d) && !is_member(&lab, 2, d),
+        "members must not need an admin for this"
+    );
     wake(&mut lab);
     assert_eq!((lab.view(1).epoch, lab.view(d).epoch), (2, 1));
 }
@@ -145,19 +199,24 @@ fn a_provisional_member_gives_way_to_a_machine_that_an_admin_has_named() {
     let provisional = join(&mut lab, &with_b, "nas");
     let admitted = join(&mut lab, &with_a, "nas");
     heal(&mut lab);
-    assert_eq!([admitted, provisional].map(|at| lab.view(at).own.name), [name("nas"), name("nas-2")]);
+    assert_eq!(
+        [admitted, provisional].map(|at| lab.view(at).own.name),
+        [name("nas"), name("nas-2")]
+    );
     assert!(lab.connected(provisional, admitted));
 }
 
 #[test]
 fn a_network_switches_provisional_admission_off_and_on() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(0, |node, now| node.allow_provisional(false, now)).unwrap();
+    lab.command(0, |node, now| node.allow_provisional(false, now))
+        .unwrap();
     let invite = invite_and_sleep(&mut lab, &any_member());
     assert_eq!(lab.machines[1].node.allows_provisional(), Ok(false));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
     wake(&mut lab);
-    lab.command(0, |node, now| node.allow_provisional(true, now)).unwrap();
+    lab.command(0, |node, now| node.allow_provisional(true, now))
+        .unwrap();
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     let c = join(&mut lab, &invite, "c");
@@ -197,7 +256,13 @@ fn older_nodes_meet_a_provisional_member_only_after_its_confirmation() {
 #[test]
 fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
     let mut lab = Lab::with(&["b"]);
-    let invite = lab.invite(0, &InviteRequest { is_ephemeral: true, ..with_uses(None) });
+    let invite = lab.invite(
+        0,
+        &InviteRequest {
+            is_ephemeral: true,
+            ..with_uses(None)
+        },
+    );
     let before = held(&lab, 0);
     for number in 0..6 {
         lab.machines[0].is_up = number < 3;
@@ -212,8 +277,16 @@ fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
     let runner = join(&mut lab, &invite, "ci");
     wake(&mut lab);
     assert!(!is_provisional(&lab, runner) && lab.view(runner).own.roles.is_ephemeral);
-    assert_eq!((state(&lab, 0, &invite), held(&lab, 0)), ((InviteState::Open, 7), before + 2));
-    assert!(!lab.machines[1].events.iter().any(|event| matches!(event, Event::Epoch(_))));
+    assert_eq!(
+        (state(&lab, 0, &invite), held(&lab, 0)),
+        ((InviteState::Open, 7), before + 2)
+    );
+    assert!(
+        !lab.machines[1]
+            .events
+            .iter()
+            .any(|event| matches!(event, Event::Epoch(_)))
+    );
 }
 
 #[test]

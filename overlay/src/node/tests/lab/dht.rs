@@ -10,8 +10,17 @@ use wire::bep5::PingAnswer;
 
 /// The state of a bootstrapped DHT.
 pub(crate) fn entered() -> DhtState {
-    let contacts = ["11.0.0.1:6881", "12.0.0.1:6881", "13.0.0.1:6881", "14.0.0.1:6881"];
-    DhtState { is_entered: true, nodes: 4, contacts: contacts.map(|c| c.parse().unwrap()).to_vec() }
+    let contacts = [
+        "11.0.0.1:6881",
+        "12.0.0.1:6881",
+        "13.0.0.1:6881",
+        "14.0.0.1:6881",
+    ];
+    DhtState {
+        is_entered: true,
+        nodes: 4,
+        contacts: contacts.map(|c| c.parse().unwrap()).to_vec(),
+    }
 }
 
 /// Passes a DHT event to a machine.
@@ -22,21 +31,46 @@ pub(crate) fn tell(lab: &mut Lab, at: usize, event: DhtEvent) {
 /// Connects all machines to the DHT, with no other carrier.
 pub(crate) fn enter_dht(lab: &mut Lab) {
     for at in 0..lab.machines.len() {
-        let carriers = Carriers { lan: false, dht: true };
-        lab.command(at, |node, now| node.peering_mut().handle_carriers(carriers, now));
+        let carriers = Carriers {
+            lan: false,
+            dht: true,
+        };
+        lab.command(at, |node, now| {
+            node.peering_mut().handle_carriers(carriers, now)
+        });
         tell(lab, at, DhtEvent::State(entered()));
     }
 }
 
 /// A DHT node's answer to a ping, with the address at which it sees the sender.
 pub(crate) fn ping_answer(ping: &Flight, seen: SocketAddrV4) -> Flight {
-    let at = ping.bytes.windows(4).position(|part| part == b"1:t4").unwrap() + 5;
+    let at = ping
+        .bytes
+        .windows(4)
+        .position(|part| part == b"1:t4")
+        .unwrap()
+        + 5;
     let transaction = &ping.bytes[at..at + 4];
-    let ip = [b"d2:ip6:".as_slice(), &seen.ip().octets(), &seen.port().to_be_bytes()].concat();
-    let rest = [b"1:rd2:id20:abcdefghij0123456789e1:t4:", transaction, b"1:y1:re"].concat();
+    let ip = [
+        b"d2:ip6:".as_slice(),
+        &seen.ip().octets(),
+        &seen.port().to_be_bytes(),
+    ]
+    .concat();
+    let rest = [
+        b"1:rd2:id20:abcdefghij0123456789e1:t4:",
+        transaction,
+        b"1:y1:re",
+    ]
+    .concat();
     let bytes = [ip, rest].concat();
     assert!(PingAnswer::parse(&bytes).is_some());
-    Flight { from: ping.to, to: ping.from, bytes, ttl: None }
+    Flight {
+        from: ping.to,
+        to: ping.from,
+        bytes,
+        ttl: None,
+    }
 }
 
 /// The stored values and the lookups.
@@ -53,7 +87,9 @@ impl Store {
         for at in 0..lab.machines.len() {
             let address = lab.machines[at].remote.address().unwrap();
             for request in std::mem::take(&mut lab.machines[at].dht) {
-                self.carry_out(request, address).into_iter().for_each(|event| tell(lab, at, event));
+                self.carry_out(request, address)
+                    .into_iter()
+                    .for_each(|event| tell(lab, at, event));
             }
         }
         for at in 0..lab.applicants.len() {
@@ -74,17 +110,24 @@ impl Store {
             }
             DhtRequest::Get { seed } => {
                 self.gets.push(seed);
-                let value =
-                    self.values.get(&seed).map(|bytes| DhtEvent::Value { seed, bytes: bytes.clone() });
+                let value = self.values.get(&seed).map(|bytes| DhtEvent::Value {
+                    seed,
+                    bytes: bytes.clone(),
+                });
                 value.into_iter().chain([DhtEvent::Got { seed }]).collect()
             }
             DhtRequest::Announce { info_hash, port } => {
-                self.announced.push((info_hash, SocketAddr::new(by.ip(), port)));
+                self.announced
+                    .push((info_hash, SocketAddr::new(by.ip(), port)));
                 vec![]
             }
             DhtRequest::Lookup { info_hash } => {
                 let there = self.announced.iter().filter(|(hash, _)| *hash == info_hash);
-                vec![DhtEvent::Peers(there.filter_map(|(_, address)| Candidate::new(*address)).collect())]
+                vec![DhtEvent::Peers(
+                    there
+                        .filter_map(|(_, address)| Candidate::new(*address))
+                        .collect(),
+                )]
             }
             DhtRequest::Refresh => vec![],
         }

@@ -12,7 +12,8 @@ use wire::offload::Offload;
 use wire::packet::Packet;
 
 /// The group of the LAN that all machines are on.
-pub(crate) const GROUP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(239, 255, 104, 109)), 41_819);
+pub(crate) const GROUP: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(239, 255, 104, 109)), 41_819);
 /// Added to the latency of each datagram from and to a machine that is far away.
 const FAR: Duration = Duration::from_millis(30);
 
@@ -23,22 +24,44 @@ impl Lab {
         let machine = &mut self.machines[at];
         let mut bytes = packet.to_vec();
         let source = Packet::parse(packet).map(|parsed| parsed.source);
-        let from = source.ok().and_then(|source| machine.tables.port(source)).unwrap_or(Port::Host);
+        let from = source
+            .ok()
+            .and_then(|source| machine.tables.port(source))
+            .unwrap_or(Port::Host);
         let batches = &mut self.batches;
-        let outcome =
-            fastpath::outbound(&machine.tables, from, Offload::NONE, &mut bytes, batches, &mut |_| {});
+        let outcome = fastpath::outbound(
+            &machine.tables,
+            from,
+            Offload::NONE,
+            &mut bytes,
+            batches,
+            &mut |_| {},
+        );
         match &outcome {
             Outbound::Sealed | Outbound::Split(_) => {
                 let from = machine.remote;
                 for (to, bytes) in self.batches.take() {
-                    self.fly(Flight { from, to, bytes, ttl: None });
+                    self.fly(Flight {
+                        from,
+                        to,
+                        bytes,
+                        ttl: None,
+                    });
                 }
             }
             Outbound::Stage(position) => {
-                machine.node.peering_mut().handle_packet(*position, packet.to_vec(), now)
+                machine
+                    .node
+                    .peering_mut()
+                    .handle_packet(*position, packet.to_vec(), now)
             }
-            Outbound::Broadcast => machine.node.broadcast_mut().handle_broadcast(packet.to_vec(), now),
-            Outbound::Deliver(Port::Guest(guest)) => machine.for_guests.push((*guest, packet.to_vec())),
+            Outbound::Broadcast => machine
+                .node
+                .broadcast_mut()
+                .handle_broadcast(packet.to_vec(), now),
+            Outbound::Deliver(Port::Guest(guest)) => {
+                machine.for_guests.push((*guest, packet.to_vec()))
+            }
             Outbound::Deliver(Port::Vwire(_)) => panic!("no address is behind a wire"),
             Outbound::Deliver(Port::Host) => machine.tun.push(packet.to_vec()),
             Outbound::Unreachable(reason, drop) => {
@@ -56,9 +79,15 @@ impl Lab {
         let from = self.machines[at].remote;
         for position in peers {
             let tables = &self.machines[at].tables;
-            fastpath::outbound_copy(tables, *position, packet, &mut self.batches, &mut |_| {}).unwrap();
+            fastpath::outbound_copy(tables, *position, packet, &mut self.batches, &mut |_| {})
+                .unwrap();
             for (to, bytes) in self.batches.take() {
-                self.fly(Flight { from, to, bytes, ttl: None });
+                self.fly(Flight {
+                    from,
+                    to,
+                    bytes,
+                    ttl: None,
+                });
             }
         }
     }
@@ -66,9 +95,16 @@ impl Lab {
     /// Puts a datagram on the wire.
     pub(crate) fn fly(&mut self, flight: Flight) {
         if !(self.lose)(&flight) {
-            let is_far = [flight.from, flight.to].iter().any(|end| self.far == Some(*end));
-            let latency = if is_far { self.latency + FAR } else { self.latency };
-            self.flights.insert((self.now + latency, self.sent.len()), flight.clone());
+            let is_far = [flight.from, flight.to]
+                .iter()
+                .any(|end| self.far == Some(*end));
+            let latency = if is_far {
+                self.latency + FAR
+            } else {
+                self.latency
+            };
+            self.flights
+                .insert((self.now + latency, self.sent.len()), flight.clone());
         }
         self.sent.push(flight);
     }
@@ -76,7 +112,12 @@ impl Lab {
     /// Sends a datagram to the multicast group of the machine's LAN.
     fn beacon(&mut self, at: usize, bytes: &[u8]) {
         let from = self.machines[at].remote;
-        self.fly(Flight { from, to: Remote::udp(GROUP), bytes: bytes.to_vec(), ttl: None });
+        self.fly(Flight {
+            from,
+            to: Remote::udp(GROUP),
+            bytes: bytes.to_vec(),
+            ttl: None,
+        });
     }
 
     /// Delivers a multicast datagram to the other machines.
@@ -84,7 +125,10 @@ impl Lab {
         let from = flight.from.address().expect("machines have addresses");
         for at in 0..self.machines.len() {
             if self.machines[at].is_up && self.machines[at].remote != flight.from {
-                self.machines[at].node.peering_mut().handle_group(&flight.bytes, from, self.now);
+                self.machines[at]
+                    .node
+                    .peering_mut()
+                    .handle_group(&flight.bytes, from, self.now);
                 self.poll(at);
             }
         }
@@ -94,7 +138,11 @@ impl Lab {
     pub(crate) fn arrive(&mut self, flight: &Flight) {
         if flight.to == Remote::udp(GROUP) {
             self.arrive_at_all(flight);
-        } else if let Some(at) = self.machines.iter().position(|m| m.remote == flight.to && m.is_up) {
+        } else if let Some(at) = self
+            .machines
+            .iter()
+            .position(|m| m.remote == flight.to && m.is_up)
+        {
             let machine = &mut self.machines[at];
             let mut bytes = flight.bytes.clone();
             match fastpath::inbound(&machine.tables, &mut bytes, flight.from) {
@@ -105,25 +153,39 @@ impl Lab {
                         Port::Vwire(_) => panic!("this lab has no devices for wires"),
                         Port::Host => machine.tun.push(packet),
                     }
-                    slow_input
-                        .into_iter()
-                        .for_each(|(slow_input, from)| machine.node.handle_slow(slow_input, from, self.now));
+                    slow_input.into_iter().for_each(|(slow_input, from)| {
+                        machine.node.handle_slow(slow_input, from, self.now)
+                    });
                 }
                 Inbound::Fragment(packet, slow_input) => {
-                    machine.tun.extend(packet.map(|(opened, bytes)| bytes[opened.range].to_vec()));
-                    slow_input
-                        .into_iter()
-                        .for_each(|(slow_input, from)| machine.node.handle_slow(slow_input, from, self.now));
+                    machine
+                        .tun
+                        .extend(packet.map(|(opened, bytes)| bytes[opened.range].to_vec()));
+                    slow_input.into_iter().for_each(|(slow_input, from)| {
+                        machine.node.handle_slow(slow_input, from, self.now)
+                    });
                 }
                 Inbound::Slow(input, from) => machine.node.handle_slow(input, from, self.now),
                 Inbound::Forward(to, notice) => {
                     let from = machine.remote;
-                    notice.into_iter().for_each(|input| machine.node.handle_slow(input, from, self.now));
-                    self.fly(Flight { from, to, bytes, ttl: None });
+                    notice
+                        .into_iter()
+                        .for_each(|input| machine.node.handle_slow(input, from, self.now));
+                    self.fly(Flight {
+                        from,
+                        to,
+                        bytes,
+                        ttl: None,
+                    });
                 }
                 Inbound::Answer(bytes) => {
                     let from = machine.remote;
-                    self.fly(Flight { from, to: flight.from, bytes, ttl: None });
+                    self.fly(Flight {
+                        from,
+                        to: flight.from,
+                        bytes,
+                        ttl: None,
+                    });
                 }
                 Inbound::Shaped(..) => panic!("no machine in this lab accepts shaping"),
                 Inbound::WireGuard => panic!("no machine in this lab speaks WireGuard"),
@@ -131,7 +193,9 @@ impl Lab {
             }
             self.poll(at);
         } else if let Some(at) = self.applicants.iter().position(|a| a.remote == flight.to) {
-            self.applicants[at].joiner.handle_datagram(&flight.bytes, flight.from, self.now);
+            self.applicants[at]
+                .joiner
+                .handle_datagram(&flight.bytes, flight.from, self.now);
             self.poll_applicant(at);
         }
     }
@@ -162,12 +226,27 @@ impl Lab {
                 Output::CloseStream(number) => machine.closed_streams.push(number),
                 Output::Beacon(bytes) => self.beacon(at, &bytes),
                 Output::Dht(request) => machine.dht.push(request),
-                Output::Transmit { remote, bytes, ttl } => self.fly(Flight { from, to: remote, bytes, ttl }),
-                Output::TransmitWhole { remote, bytes, node, token } => {
+                Output::Transmit { remote, bytes, ttl } => self.fly(Flight {
+                    from,
+                    to: remote,
+                    bytes,
+                    ttl,
+                }),
+                Output::TransmitWhole {
+                    remote,
+                    bytes,
+                    node,
+                    token,
+                } => {
                     if bytes.len() > self.datagram_max {
                         machine.node.peering_mut().handle_refused(node, token, now);
                     } else {
-                        self.fly(Flight { from, to: remote, bytes, ttl: None });
+                        self.fly(Flight {
+                            from,
+                            to: remote,
+                            bytes,
+                            ttl: None,
+                        });
                     }
                 }
                 Output::Guests(hosted) => machine.hosted = hosted,
@@ -177,8 +256,14 @@ impl Lab {
                     self.outbound(at, packet);
                 }),
                 Output::Broadcast { packet, peers } => self.send_copies(at, &packet, &peers),
-                Output::Unreachable { packet, reason } => machine.unreachable.push((packet, reason)),
-                Output::Persist { file, bytes, ticket } => match written {
+                Output::Unreachable { packet, reason } => {
+                    machine.unreachable.push((packet, reason))
+                }
+                Output::Persist {
+                    file,
+                    bytes,
+                    ticket,
+                } => match written {
                     None => machine.held_writes.push(ticket),
                     Some(written) => {
                         if written {
@@ -193,13 +278,21 @@ impl Lab {
                 // The Node sends it on request.
                 Output::Zone(zone) => {
                     assert!(zone.serial == machine.node.naming().zone().serial);
-                    assert!(!machine.node.tables_are_old(), "programs would see a name before its route");
+                    assert!(
+                        !machine.node.tables_are_old(),
+                        "programs would see a name before its route"
+                    );
                 }
-                Output::AppRecords(records) => assert_eq!(records, machine.node.directory().app_records()),
+                Output::AppRecords(records) => {
+                    assert_eq!(records, machine.node.directory().app_records())
+                }
                 Output::Found { name, zone } => machine.found.push((name, zone)),
                 Output::Event(event) => machine.events.push(event),
                 Output::Wait(deadline, reason) => {
-                    assert!(deadline > now, "{reason:?} is due and not done: machine {at} would spin");
+                    assert!(
+                        deadline > now,
+                        "{reason:?} is due and not done: machine {at} would spin"
+                    );
                     machine.deadline = deadline;
                     return;
                 }
@@ -214,17 +307,32 @@ impl Lab {
             let from = applicant.remote;
             match applicant.joiner.poll_output(self.now) {
                 JoinOutput::Transmit { remote, bytes } | JoinOutput::Ping { remote, bytes } => {
-                    self.fly(Flight { from, to: remote, bytes, ttl: None });
+                    self.fly(Flight {
+                        from,
+                        to: remote,
+                        bytes,
+                        ttl: None,
+                    });
                 }
                 JoinOutput::Group(bytes) if self.is_lan => {
-                    self.fly(Flight { from, to: Remote::udp(GROUP), bytes, ttl: None });
+                    self.fly(Flight {
+                        from,
+                        to: Remote::udp(GROUP),
+                        bytes,
+                        ttl: None,
+                    });
                 }
                 JoinOutput::Group(_) => {}
                 JoinOutput::Dht(request) => applicant.dht.push(request),
-                JoinOutput::Done(network, contacts) => applicant.outcome = Some(Ok((*network, contacts))),
+                JoinOutput::Done(network, contacts) => {
+                    applicant.outcome = Some(Ok((*network, contacts)))
+                }
                 JoinOutput::Failed(error) => applicant.outcome = Some(Err(error)),
                 JoinOutput::Wait(deadline) => {
-                    assert!(deadline > self.now || applicant.outcome.is_some(), "applicant {at} would spin");
+                    assert!(
+                        deadline > self.now || applicant.outcome.is_some(),
+                        "applicant {at} would spin"
+                    );
                     applicant.deadline = deadline;
                     return;
                 }
@@ -238,7 +346,11 @@ impl Lab {
         let end = self.now + duration;
         while let Some(at) = self.next_event().filter(|at| *at <= end) {
             self.now = self.now.max(at);
-            if let Some(entry) = self.flights.first_entry().filter(|entry| entry.key().0 <= at) {
+            if let Some(entry) = self
+                .flights
+                .first_entry()
+                .filter(|entry| entry.key().0 <= at)
+            {
                 let flight = entry.remove();
                 self.arrive(&flight);
                 continue;
@@ -261,7 +373,11 @@ impl Lab {
     fn next_event(&self) -> Option<Instant> {
         let flight = self.flights.keys().next().map(|(at, _)| *at);
         let nodes = self.machines.iter().filter(|m| m.is_up).map(|m| m.deadline);
-        let joiners = self.applicants.iter().filter(|a| a.is_busy()).map(|a| a.deadline);
+        let joiners = self
+            .applicants
+            .iter()
+            .filter(|a| a.is_busy())
+            .map(|a| a.deadline);
         flight.into_iter().chain(nodes).chain(joiners).min()
     }
 }

@@ -114,10 +114,13 @@ pub(crate) fn params_of(
         invites: file(StateFile::Invites).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         records: file(StateFile::Records).map_or(vec![], |bytes| decode_records(bytes).unwrap()),
         contacts: file(StateFile::Contacts).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
-        published_services: file(StateFile::Services).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
+        published_services: file(StateFile::Services)
+            .map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         guests: file(StateFile::Guests).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
-        app_records: file(StateFile::AppRecords).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
-        leases: file(StateFile::Leases).map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),
+        app_records: file(StateFile::AppRecords)
+            .map_or(vec![], |bytes| state::decode(bytes).unwrap()),
+        leases: file(StateFile::Leases)
+            .map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),
         last_seen: file(StateFile::LastSeen).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         rekey_after: crate::limits::REKEY_AFTER,
         full_replication_max: registry::limits::FULL_REPLICATION_MAX,

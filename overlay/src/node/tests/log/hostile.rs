@@ -25,13 +25,23 @@ fn lab() -> Lab {
 /// An entry that means nothing. Different texts give different ids.
 pub(super) fn filler(lab: &Lab, number: u64, text: usize) -> LogEntry {
     let change = Change::Other(Verb::ChangedSetting.of(&text.to_string()));
-    LogEntry { number, parents: vec![], signed_s: lab.unix_s(), change }
+    LogEntry {
+        number,
+        parents: vec![],
+        signed_s: lab.unix_s(),
+        change,
+    }
 }
 
 pub(super) fn sign(lab: &Lab, by: usize, entry: LogEntry) -> Record {
     let number = entry.number;
     Content::LogEntry { entry }
-        .sign(number, lab.unix_s(), &lab.machines[by].identity().signing, None)
+        .sign(
+            number,
+            lab.unix_s(),
+            &lab.machines[by].identity().signing,
+            None,
+        )
         .unwrap()
 }
 
@@ -39,12 +49,17 @@ pub(super) fn sign(lab: &Lab, by: usize, entry: LogEntry) -> Record {
 pub(super) fn deliver(lab: &mut Lab, to: usize, records: &[Record]) {
     let from = Some(lab.id(ADMIN));
     lab.command(to, |node, now| {
-        records.iter().for_each(|it| node.consume_record(it.bytes(), None, from, now))
+        records
+            .iter()
+            .for_each(|it| node.consume_record(it.bytes(), None, from, now))
     });
 }
 
 fn spread(lab: &mut Lab, entries: impl IntoIterator<Item = LogEntry>) {
-    let records: Vec<Record> = entries.into_iter().map(|entry| sign(lab, ADMIN, entry)).collect();
+    let records: Vec<Record> = entries
+        .into_iter()
+        .map(|entry| sign(lab, ADMIN, entry))
+        .collect();
     HONEST.into_iter().for_each(|at| deliver(lab, at, &records));
     lab.run(2 * SECOND);
 }
@@ -53,10 +68,18 @@ fn spread(lab: &mut Lab, entries: impl IntoIterator<Item = LogEntry>) {
 fn tag_silently(lab: &mut Lab, tag: &str) -> Claims {
     let chain = |at: usize| lab.machines[at].node.members().own().clone();
     let old = lab.view(MEMBER).own;
-    let claims = Claims { tags: vec![name(tag)], serial: old.serial + 1, ..old };
+    let claims = Claims {
+        tags: vec![name(tag)],
+        serial: old.serial + 1,
+        ..old
+    };
     let key = lab.machines[ADMIN].identity().signing;
-    let chain = chain(ADMIN).extend(claims.clone(), chain(MEMBER).binding(), &key).unwrap();
-    let record = Content::Reissue { chain }.sign((1 << 60) + lab.unix_s(), lab.unix_s(), &key, None).unwrap();
+    let chain = chain(ADMIN)
+        .extend(claims.clone(), chain(MEMBER).binding(), &key)
+        .unwrap();
+    let record = Content::Reissue { chain }
+        .sign((1 << 60) + lab.unix_s(), lab.unix_s(), &key, None)
+        .unwrap();
     deliver(lab, FOUNDER, &[record]);
     lab.run(2 * SECOND);
     claims
@@ -65,11 +88,18 @@ fn tag_silently(lab: &mut Lab, tag: &str) -> Claims {
 #[test]
 fn flooding_the_log_leaves_a_gap_and_displaces_no_other_admin() {
     let mut lab = lab();
-    let entries: Vec<LogEntry> =
-        (0..OWNER_LOG_ENTRIES_MAX + 2).map(|n| filler(&lab, n as u64 + 2, n)).collect();
+    let entries: Vec<LogEntry> = (0..OWNER_LOG_ENTRIES_MAX + 2)
+        .map(|n| filler(&lab, n as u64 + 2, n))
+        .collect();
     spread(&mut lab, entries);
     let log = agreed(&lab, &HONEST);
-    assert_eq!(gaps(&log), [("b", GapReason::Displaced, 3), ("b", GapReason::Unlogged, 1)]);
+    assert_eq!(
+        gaps(&log),
+        [
+            ("b", GapReason::Displaced, 3),
+            ("b", GapReason::Unlogged, 1)
+        ]
+    );
     assert_has(&log, "a admitted c (address 10.7.0.3)");
     assert_has(&log, "? b tagged c with prod");
 }
@@ -77,23 +107,37 @@ fn flooding_the_log_leaves_a_gap_and_displaces_no_other_admin() {
 #[test]
 fn flooding_with_one_number_leaves_a_gap() {
     let mut lab = lab();
-    let entries: Vec<LogEntry> = (0..OWNER_LOG_ENTRIES_MAX).map(|n| filler(&lab, 1, n)).collect();
+    let entries: Vec<LogEntry> = (0..OWNER_LOG_ENTRIES_MAX)
+        .map(|n| filler(&lab, 1, n))
+        .collect();
     spread(&mut lab, entries);
-    assert_eq!(gaps(&agreed(&lab, &HONEST))[0], ("b", GapReason::Displaced, 0));
+    assert_eq!(
+        gaps(&agreed(&lab, &HONEST))[0],
+        ("b", GapReason::Displaced, 0)
+    );
 }
 
 #[test]
 fn skipped_numbers_and_earlier_dates_are_gaps() {
     let mut lab = lab();
-    let backdated = LogEntry { signed_s: 5, ..filler(&lab, 5, 0) };
+    let backdated = LogEntry {
+        signed_s: 5,
+        ..filler(&lab, 5, 0)
+    };
     spread(&mut lab, [backdated]);
-    assert_eq!(gaps(&agreed(&lab, &HONEST)), [("b", GapReason::Missing, 3), ("b", GapReason::Backdated, 1)]);
+    assert_eq!(
+        gaps(&agreed(&lab, &HONEST)),
+        [("b", GapReason::Missing, 3), ("b", GapReason::Backdated, 1)]
+    );
 }
 
 #[test]
 fn an_old_date_under_a_used_number_is_a_gap() {
     let mut lab = lab();
-    let hidden = LogEntry { signed_s: 5, ..filler(&lab, 1, 0) };
+    let hidden = LogEntry {
+        signed_s: 5,
+        ..filler(&lab, 1, 0)
+    };
     spread(&mut lab, [hidden]);
     assert_eq!(gaps(&agreed(&lab, &HONEST)), [("b", GapReason::Forked, 1)]);
 }
@@ -101,7 +145,9 @@ fn an_old_date_under_a_used_number_is_a_gap() {
 #[test]
 fn crowding_entries_out_of_the_seal_leaves_a_gap() {
     let mut lab = lab();
-    let entries: Vec<LogEntry> = (0..SEAL_HEADS_MAX).map(|n| filler(&lab, n as u64 + 2, n)).collect();
+    let entries: Vec<LogEntry> = (0..SEAL_HEADS_MAX)
+        .map(|n| filler(&lab, n as u64 + 2, n))
+        .collect();
     spread(&mut lab, entries);
     act(&mut lab, FOUNDER, |node, now| node.revoke("b", now));
     assert!(gaps(&agreed(&lab, &HONEST)).contains(&("b", GapReason::Pruned, 0)));
@@ -144,9 +190,16 @@ fn a_false_entry_does_not_hide_a_change() {
     let mut lab = lab();
     let after = tag_silently(&mut lab, "secret");
     // The entry reports only a new name, as if the member had always had the tag.
-    let before = Claims { name: name("x"), serial: after.serial - 1, ..after.clone() };
+    let before = Claims {
+        name: name("x"),
+        serial: after.serial - 1,
+        ..after.clone()
+    };
     let change = Change::Credential(credential_change(Some(&before), &after).unwrap());
-    let entry = LogEntry { change, ..filler(&lab, 2, 0) };
+    let entry = LogEntry {
+        change,
+        ..filler(&lab, 2, 0)
+    };
     spread(&mut lab, [entry]);
     assert_has(&agreed(&lab, &HONEST), "? somebody tagged x with secret");
 }
@@ -190,7 +243,10 @@ fn a_demoted_admin_adds_nothing_until_it_is_promoted_again() {
     act(&mut lab, FOUNDER, |node, now| node.promote("b", now));
     tag(&mut lab, ADMIN, "c", "test");
     let log = agreed(&lab, &[FOUNDER, ADMIN, MEMBER]);
-    assert!(lines(&log).ends_with(&["a promoted b to admin".to_owned(), "b tagged c with test".to_owned()]));
+    assert!(lines(&log).ends_with(&[
+        "a promoted b to admin".to_owned(),
+        "b tagged c with test".to_owned()
+    ]));
     assert_eq!(log.gaps, []);
 }
 
@@ -199,9 +255,14 @@ fn a_member_cannot_flush_the_log_by_renaming_itself() {
     let mut lab = Lab::with(&["b"]);
     for round in 1..REQUESTED_ENTRIES_MAX + 5 {
         (0..2).for_each(|at| lab.set_clock(at, round as i64 * RENAME_PAUSE_S as i64));
-        act(&mut lab, 1, |node, now| node.rename(None, name(&format!("b{round}")), now));
+        act(&mut lab, 1, |node, now| {
+            node.rename(None, name(&format!("b{round}")), now)
+        });
     }
-    let renames = lines(&log(&lab, FOUNDER)).iter().filter(|line| line.contains("renamed")).count();
+    let renames = lines(&log(&lab, FOUNDER))
+        .iter()
+        .filter(|line| line.contains("renamed"))
+        .count();
     assert_eq!(renames, REQUESTED_ENTRIES_MAX - 1);
 }
 
@@ -217,9 +278,17 @@ fn forged_entries_that_arrive_before_the_seal_give_way_to_the_real_ones() {
     deliver(&mut lab, newcomer, &records);
     assert!(lines(&log(&lab, newcomer)).len() > OWNER_LOG_ENTRIES_MAX);
     lab.run(Duration::from_secs(60));
-    assert_has(&agreed(&lab, &[FOUNDER, MEMBER, newcomer]), "b tagged c with prod");
+    assert_has(
+        &agreed(&lab, &[FOUNDER, MEMBER, newcomer]),
+        "b tagged c with prod",
+    );
     assert_eq!(
-        lab.machines[newcomer].node.directory.registry().of_owner(Kind::LogEntry, lab.id(ADMIN)).count(),
+        lab.machines[newcomer]
+            .node
+            .directory
+            .registry()
+            .of_owner(Kind::LogEntry, lab.id(ADMIN))
+            .count(),
         2
     );
 }
@@ -231,7 +300,11 @@ fn the_revocations_of_a_former_admin_take_one_entry_of_the_founder() {
     let chain = lab.machines[ADMIN].node.members().own().clone();
     let revocation = |seed: u8| {
         let by = Box::new(chain.clone());
-        let content = Content::Revocation { node: NodeId([seed; 32]), by, by_root: false };
+        let content = Content::Revocation {
+            node: NodeId([seed; 32]),
+            by,
+            by_root: false,
+        };
         content.sign(1, lab.unix_s(), &key, None).unwrap()
     };
     let records: Vec<Record> = (1..=20).map(revocation).collect();
@@ -239,5 +312,9 @@ fn the_revocations_of_a_former_admin_take_one_entry_of_the_founder() {
     act(&mut lab, FOUNDER, |node, now| node.revoke("b", now));
     let log = log(&lab, FOUNDER);
     assert_has(&log, "a kept the revocations by b in force: 20");
-    assert!(!lines(&log).iter().any(|line| line.contains("confirmed") || line.starts_with("? a revoked")));
+    assert!(
+        !lines(&log)
+            .iter()
+            .any(|line| line.contains("confirmed") || line.starts_with("? a revoked"))
+    );
 }

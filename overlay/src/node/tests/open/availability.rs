@@ -25,8 +25,15 @@ fn a_stranger_cannot_make_the_network_look_sharded() {
     let (mut lab, _) = garden();
     let to = lab.id(0);
     let shard = Shard::around(ShardKey::of_node(&to), 8);
-    let lie =
-        Message::Ping { token: 1, digest: 1, share: Some(ShardReport { shard, scope: shard, known: shard }) };
+    let lie = Message::Ping {
+        token: 1,
+        digest: 1,
+        share: Some(ShardReport {
+            shard,
+            scope: shard,
+            known: shard,
+        }),
+    };
     lab.command(1, |node, now| node.send(&to, &lie, now));
     lab.machines[1].is_up = false;
     lab.run(2 * SECOND);
@@ -38,10 +45,16 @@ fn stored_contacts_of_visitors_do_not_lock_newcomers_out() {
     let (mut lab, link) = garden();
     let mut random = Random::new([1; 32]);
     let noise_key = lab.machines[1].noise_key();
-    let contact = |_| Contact { node: NodeId(random.bytes()), noise_key, candidates: vec![] };
+    let contact = |_| Contact {
+        node: NodeId(random.bytes()),
+        noise_key,
+        candidates: vec![],
+    };
     let contacts = state::encode(&(0..UNLISTED_PEERS_MAX).map(contact).collect::<Vec<_>>());
     lab.machines[1].is_up = false;
-    lab.machines[0].files.insert(StateFile::Contacts, contacts.to_vec());
+    lab.machines[0]
+        .files
+        .insert(StateFile::Contacts, contacts.to_vec());
     lab.restart(0);
     lab.run(2 * SWEEP_INTERVAL);
     let applicant = apply(&mut lab, &link);
@@ -66,13 +79,21 @@ fn a_renewal_between_two_crashes_causes_no_duplicate_address() {
 #[test]
 fn a_wrong_clock_on_either_side_does_not_end_a_lease() {
     const YEAR_S: i64 = 365 * 24 * 3600;
-    for (wrong, ahead_s) in [(0, -56 * YEAR_S), (0, 10 * YEAR_S), (1, -56 * YEAR_S), (1, 10 * YEAR_S)] {
+    for (wrong, ahead_s) in [
+        (0, -56 * YEAR_S),
+        (0, 10 * YEAR_S),
+        (1, -56 * YEAR_S),
+        (1, 10 * YEAR_S),
+    ] {
         let (mut lab, _) = garden();
         for ahead_s in [ahead_s, 0] {
             lab.set_clock(wrong, ahead_s);
             lab.restart(wrong);
             lab.run(2 * SWEEP_INTERVAL + 60 * SECOND);
-            assert!(lab.connected(0, 1) && lab.connected(1, 0), "machine {wrong} is {ahead_s} s ahead");
+            assert!(
+                lab.connected(0, 1) && lab.connected(1, 0),
+                "machine {wrong} is {ahead_s} s ahead"
+            );
         }
     }
 }
@@ -91,7 +112,8 @@ fn a_member_with_a_slow_clock_renews_its_lease_in_time() {
 #[test]
 fn a_false_entry_node_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     let (mut lab, link) = garden();
-    lab.command(0, |node, now| node.set_admission(None, Some(16), now)).unwrap();
+    lab.command(0, |node, now| node.set_admission(None, Some(16), now))
+        .unwrap();
     for _ in 0..3 {
         apply(&mut lab, &link);
     }
@@ -103,7 +125,12 @@ fn a_false_entry_node_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     lab.applicants[applicant].remote = joiner;
     for (from, to) in [(crowded, admin), (entry_node, joiner)].repeat(2) {
         let bytes = lab.sent.last().unwrap().bytes.clone();
-        lab.arrive(&Flight { from, to, bytes, ttl: None });
+        lab.arrive(&Flight {
+            from,
+            to,
+            bytes,
+            ttl: None,
+        });
     }
     lab.run(5 * SECOND);
     lab.move_in(applicant);
@@ -114,7 +141,14 @@ fn one_sender_cannot_use_up_the_budget_for_replies() {
     let (lab, link) = garden();
     let passes = |first: &u8| {
         let mut reply = write_enrolment(2, &link.id, 1, &[0; 16], &link.mac_key());
-        matches!(inbound(&lab.machines[0].tables, &mut reply, remote([*first, 0, 0, 1])), Inbound::Slow(..))
+        matches!(
+            inbound(
+                &lab.machines[0].tables,
+                &mut reply,
+                remote([*first, 0, 0, 1])
+            ),
+            Inbound::Slow(..)
+        )
     };
     for _ in 0..LINK_WITH_WORK {
         passes(&11);

@@ -23,13 +23,22 @@ fn reissue(lab: &mut Lab, of: usize, change: impl FnOnce(&mut Claims)) {
     claims.serial += 1;
     change(&mut claims);
     let chain = wire::Chain::of_root(claims, subject.binding(), admin.root.as_ref().unwrap());
-    lab.command(MEMBER, |node, now| node.apply(Content::Reissue { chain }, now));
+    lab.command(MEMBER, |node, now| {
+        node.apply(Content::Reissue { chain }, now)
+    });
     lab.run(SECOND);
 }
 
 /// Whether a TCP SYN of the admin reaches the member's host.
 fn connects(lab: &mut Lab, port: u16) -> bool {
-    let header = [&[200, 0][..], &port.to_be_bytes(), &[0; 8], &[0x50, 2], &[0; 6]].concat();
+    let header = [
+        &[200, 0][..],
+        &port.to_be_bytes(),
+        &[0; 8],
+        &[0x50, 2],
+        &[0; 6],
+    ]
+    .concat();
     let mut syn = packet(lab.mesh(ADMIN)[0], lab.mesh(MEMBER)[0], &header);
     syn[9] = wire::packet::protocol::TCP;
     lab.outbound(ADMIN, &syn);
@@ -39,11 +48,25 @@ fn connects(lab: &mut Lab, port: u16) -> bool {
 
 fn allow_everything(lab: &mut Lab) {
     let policy = lab.machines[ADMIN].node.access().policy().clone();
-    let files = policy::files::with(&policy.files.unwrap(), policy::files::RULES, "default = 'allow'\n");
-    lab.command(ADMIN, |node, now| node.access_mut().set_policy(&files, policy.history.heads(), now))
-        .unwrap();
+    let files = policy::files::with(
+        &policy.files.unwrap(),
+        policy::files::RULES,
+        "default = 'allow'\n",
+    );
+    lab.command(ADMIN, |node, now| {
+        node.access_mut()
+            .set_policy(&files, policy.history.heads(), now)
+    })
+    .unwrap();
     lab.run(SECOND);
-    assert!(lab.machines[MEMBER].node.access().policy().document.allows_all());
+    assert!(
+        lab.machines[MEMBER]
+            .node
+            .access()
+            .policy()
+            .document
+            .allows_all()
+    );
 }
 
 #[test]
@@ -55,11 +78,19 @@ fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
     assert_eq!(lab.drops(MEMBER, DropReason::InboundFilter), 2);
     list(&mut lab);
     assert_eq!(open(&mut lab), [true, false]);
-    let exposure = Exposure { has_published: false, ports: "tcp/22".parse().unwrap() };
-    lab.command(MEMBER, |node, _| node.access_mut().handle_exposure(Some(exposure)));
+    let exposure = Exposure {
+        has_published: false,
+        ports: "tcp/22".parse().unwrap(),
+    };
+    lab.command(MEMBER, |node, _| {
+        node.access_mut().handle_exposure(Some(exposure))
+    });
     assert_eq!(open(&mut lab), [false, true]);
     lab.command(MEMBER, |node, _| node.access_mut().handle_exposure(None));
-    lab.command(MEMBER, |node, now| node.naming_mut().unpublish(&name("chess"), None, now)).unwrap();
+    lab.command(MEMBER, |node, now| {
+        node.naming_mut().unpublish(&name("chess"), None, now)
+    })
+    .unwrap();
     assert_eq!(open(&mut lab), [false, false]);
 }
 
@@ -67,19 +98,37 @@ fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
 fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
     let (mut lab, _) = garden();
     let before = lab.machines[MEMBER].node.claims().clone();
-    reissue(&mut lab, MEMBER, |claims| claims.roles.admission = Admission::Invited);
-    reissue(&mut lab, MEMBER, |claims| claims.ipv4 = "203.0.113.5/8".parse().unwrap());
+    reissue(&mut lab, MEMBER, |claims| {
+        claims.roles.admission = Admission::Invited
+    });
+    reissue(&mut lab, MEMBER, |claims| {
+        claims.ipv4 = "203.0.113.5/8".parse().unwrap()
+    });
     assert_eq!(*lab.machines[MEMBER].node.claims(), before);
-    reissue(&mut lab, MEMBER, |claims| claims.ipv4 = "10.160.0.9/12".parse().unwrap());
-    assert_eq!(lab.machines[MEMBER].node.naming().host_addresses().own[0], net("10.160.0.9/12"));
+    reissue(&mut lab, MEMBER, |claims| {
+        claims.ipv4 = "10.160.0.9/12".parse().unwrap()
+    });
+    assert_eq!(
+        lab.machines[MEMBER].node.naming().host_addresses().own[0],
+        net("10.160.0.9/12")
+    );
 }
 
 #[test]
 fn an_address_outside_the_range_is_not_routed() {
     let (mut lab, _) = garden();
-    reissue(&mut lab, ADMIN, |claims| claims.ipv4 = "203.0.113.5/24".parse().unwrap());
+    reissue(&mut lab, ADMIN, |claims| {
+        claims.ipv4 = "203.0.113.5/24".parse().unwrap()
+    });
     let address: IpAddr = "203.0.113.5".parse().unwrap();
-    assert!(lab.machines[MEMBER].node.membership.members().owners().any(|(it, _)| it == address.into()));
+    assert!(
+        lab.machines[MEMBER]
+            .node
+            .membership
+            .members()
+            .owners()
+            .any(|(it, _)| it == address.into())
+    );
     assert_eq!(lab.machines[MEMBER].tables.routes.next(address), None);
 }
 
@@ -87,19 +136,30 @@ fn an_address_outside_the_range_is_not_routed() {
 fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
     let (mut lab, _) = garden();
     let prefixes = ["192.168.9.0/24", "203.0.0.0/8"].map(net);
-    let offers = prefixes.map(|prefix| AdvertisedRoute { prefix, behind: None, is_masqueraded: true });
-    lab.command(ADMIN, |node, now| node.naming_mut().handle_offers(offers.to_vec(), now));
+    let offers = prefixes.map(|prefix| AdvertisedRoute {
+        prefix,
+        behind: None,
+        is_masqueraded: true,
+    });
+    lab.command(ADMIN, |node, now| {
+        node.naming_mut().handle_offers(offers.to_vec(), now)
+    });
     // Without a router, an accepted prefix would be blocked.
     for prefix in prefixes.into_iter().chain([net("172.16.0.0/12")]) {
-        lab.command(ADMIN, |node, now| node.approve_route("a", prefix, now)).unwrap();
+        lab.command(ADMIN, |node, now| node.approve_route("a", prefix, now))
+            .unwrap();
         lab.run(SECOND);
     }
     let member = &lab.machines[MEMBER];
-    assert_eq!(member.node.naming().routes()[2].state, RouteState::Rejected(RouteRefusal::PublicMember));
+    assert_eq!(
+        member.node.naming().routes()[2].state,
+        RouteState::Rejected(RouteRefusal::PublicMember)
+    );
     assert!(member.host_routes.taken.is_empty() && member.host_routes.blocked.is_empty());
     assert_eq!(lab.problems(MEMBER), [""; 0]);
     lab.command(MEMBER, |node, _| {
-        node.naming_mut().handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
+        node.naming_mut()
+            .handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
     });
     assert_eq!(lab.machines[MEMBER].host_routes.taken, prefixes[..1]);
 }
@@ -109,21 +169,43 @@ fn a_public_member_does_not_override_existing_host_routes() {
     let (mut lab, _) = garden();
     let admin = lab.mesh(ADMIN)[0];
     let range = net("10.160.0.0/12");
-    let attached = HostNetworks { attached: vec![net("10.160.0.0/24")], ..HostNetworks::default() };
-    let routed = HostNetworks { routed: vec![admin.into()], ..HostNetworks::default() };
+    let attached = HostNetworks {
+        attached: vec![net("10.160.0.0/24")],
+        ..HostNetworks::default()
+    };
+    let routed = HostNetworks {
+        routed: vec![admin.into()],
+        ..HostNetworks::default()
+    };
     for networks in [attached, routed] {
-        lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks.clone(), None));
+        lab.command(MEMBER, |node, _| {
+            node.naming_mut()
+                .handle_host_networks(networks.clone(), None)
+        });
         let host = &lab.machines[MEMBER].host_routes;
         let tables = &lab.machines[MEMBER].tables;
-        assert!(host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty());
+        assert!(
+            host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty()
+        );
         assert_eq!(tables.routes.next(admin), None);
         assert!(lab.problems(MEMBER)[0].contains("`routes.accept = [\"10.160.0.0/12\"]`"));
-        lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks, Some(vec![range])));
+        lab.command(MEMBER, |node, _| {
+            node.naming_mut()
+                .handle_host_networks(networks, Some(vec![range]))
+        });
         assert!(lab.machines[MEMBER].tables.routes.next(admin).is_some());
     }
-    let everything = HostNetworks { routed: vec![net("10.0.0.0/8")], ..HostNetworks::default() };
-    lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(everything, None));
-    assert_eq!(lab.machines[MEMBER].tables.own_addresses(), &lab.mesh(MEMBER)[1..]);
+    let everything = HostNetworks {
+        routed: vec![net("10.0.0.0/8")],
+        ..HostNetworks::default()
+    };
+    lab.command(MEMBER, |node, _| {
+        node.naming_mut().handle_host_networks(everything, None)
+    });
+    assert_eq!(
+        lab.machines[MEMBER].tables.own_addresses(),
+        &lab.mesh(MEMBER)[1..]
+    );
     assert!(!lab.machines[MEMBER].host_routes.mesh.contains(&range));
 }
 
@@ -149,7 +231,13 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
 #[test]
 fn a_joiner_uses_the_network_name_from_its_link() {
     let (mut lab, link) = garden();
-    let applicant = lab.apply(&wire::Invite { network_name: name("harmless"), ..link }, "c");
+    let applicant = lab.apply(
+        &wire::Invite {
+            network_name: name("harmless"),
+            ..link
+        },
+        "c",
+    );
     lab.run(SECOND);
     let joiner = lab.move_in(applicant);
     assert_eq!(lab.view(joiner).network_name, name("harmless"));
@@ -160,9 +248,20 @@ fn a_public_member_cedes_a_range_that_would_hide_the_route_to_a_name_server() {
     let (mut lab, _) = garden();
     let name_servers = vec!["10.170.0.53".parse().unwrap()];
     for (attached, is_used) in [(vec![], false), (vec![net("10.170.0.0/24")], true)] {
-        let networks =
-            HostNetworks { attached, name_servers: name_servers.clone(), ..HostNetworks::default() };
-        lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks, None));
-        assert_eq!(lab.machines[MEMBER].host_routes.mesh.contains(&net("10.160.0.0/12")), is_used);
+        let networks = HostNetworks {
+            attached,
+            name_servers: name_servers.clone(),
+            ..HostNetworks::default()
+        };
+        lab.command(MEMBER, |node, _| {
+            node.naming_mut().handle_host_networks(networks, None)
+        });
+        assert_eq!(
+            lab.machines[MEMBER]
+                .host_routes
+                .mesh
+                .contains(&net("10.160.0.0/12")),
+            is_used
+        );
     }
 }

@@ -29,10 +29,15 @@ struct Pair {
 impl Pair {
     fn new(kinds: [Kind; 2]) -> Self {
         let mut place = Place::new();
-        let machines = [(kinds[0], 1), (kinds[1], 2)].map(|(kind, number)| place.home(kind, number));
+        let machines =
+            [(kinds[0], 1), (kinds[1], 2)].map(|(kind, number)| place.home(kind, number));
         let observer = place.home(Kind::Open, 9);
         let seen = machines.map(|machine| place.send(machine, place.address(observer)).unwrap().2);
-        Self { place, machines, seen }
+        Self {
+            place,
+            machines,
+            seen,
+        }
     }
 
     /// Whether both sides receive a datagram if there is no delay and `first` always sends first.
@@ -40,7 +45,8 @@ impl Pair {
         let order = [first, 1 - first];
         if strategy >= Strategy::Opener {
             for side in order {
-                self.place.send_by(self.machines[side], MAIN, self.seen[1 - side], Some(2));
+                self.place
+                    .send_by(self.machines[side], MAIN, self.seen[1 - side], Some(2));
             }
         }
         let mut heard = [None, None];
@@ -62,8 +68,15 @@ impl Pair {
 
 /// The first strategy that works regardless of the order, as a letter.
 fn letter(kinds: [Kind; 2]) -> char {
-    let works = |strategy| [0, 1].iter().all(|first| Pair::new(kinds).meets(strategy, *first));
-    match [Strategy::Plain, Strategy::Triggered, Strategy::Opener].into_iter().find(|s| works(*s)) {
+    let works = |strategy| {
+        [0, 1]
+            .iter()
+            .all(|first| Pair::new(kinds).meets(strategy, *first))
+    };
+    match [Strategy::Plain, Strategy::Triggered, Strategy::Opener]
+        .into_iter()
+        .find(|s| works(*s))
+    {
         Some(Strategy::Plain) => 'P',
         Some(Strategy::Triggered) => 'R',
         Some(Strategy::Opener) => 'T',
@@ -112,7 +125,10 @@ fn pairs_of_nats_meet_as_they_do_in_the_lab() {
 #[test]
 fn endpoint_independent_filtering_compensates_for_random_ports() {
     for kind in KINDS {
-        assert!(['P', 'R'].contains(&letter([Kind::SymEif, kind])), "{kind:?}");
+        assert!(
+            ['P', 'R'].contains(&letter([Kind::SymEif, kind])),
+            "{kind:?}"
+        );
     }
     assert!(['P', 'R'].contains(&letter([Kind::SymEif, Kind::SymEif])));
 }

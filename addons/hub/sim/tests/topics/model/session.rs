@@ -30,14 +30,27 @@ impl Session {
             client.request(mesh, filter);
         }
         let (unacknowledged, unreleased, received) = Default::default();
-        Self { hub, client, unacknowledged, last_id: 0, unreleased, received }
+        Self {
+            hub,
+            client,
+            unacknowledged,
+            last_id: 0,
+            unreleased,
+            received,
+        }
     }
 
     pub(super) fn publish(&mut self, mesh: &mut Mesh, topic: &str, payload: &str, qos: u8) {
         self.reconnect(mesh);
         self.last_id += 1;
-        let mut publish =
-            packet(PUBLISH | (qos << 1), &[&text(topic), &self.last_id.to_be_bytes(), payload.as_bytes()]);
+        let mut publish = packet(
+            PUBLISH | (qos << 1),
+            &[
+                &text(topic),
+                &self.last_id.to_be_bytes(),
+                payload.as_bytes(),
+            ],
+        );
         mesh.send(self.client.0, publish.clone());
         publish[0] |= DUP;
         self.unacknowledged.insert(self.last_id, publish);
@@ -62,7 +75,11 @@ impl Session {
     }
 
     pub(super) fn received(&self, topic: &str) -> Vec<String> {
-        self.received.iter().filter(|(name, _)| name == topic).map(|(_, payload)| payload.clone()).collect()
+        self.received
+            .iter()
+            .filter(|(name, _)| name == topic)
+            .map(|(_, payload)| payload.clone())
+            .collect()
     }
 
     fn reconnect(&mut self, mesh: &mut Mesh) {
@@ -71,10 +88,15 @@ impl Session {
         }
         // Packets that left the hub before it failed may still arrive. The answers to them are lost.
         if mesh.below(2) == 0 {
-            self.client.packets(mesh).iter().for_each(|(header, body)| drop(self.handle(*header, body)));
+            self.client
+                .packets(mesh)
+                .iter()
+                .for_each(|(header, body)| drop(self.handle(*header, body)));
         }
         self.client = Client::connect(mesh, self.hub, "uid:0", "model");
-        self.unacknowledged.values().for_each(|packet| mesh.send(self.client.0, packet.clone()));
+        self.unacknowledged
+            .values()
+            .for_each(|packet| mesh.send(self.client.0, packet.clone()));
     }
 
     fn handle(&mut self, header: u8, body: &[u8]) -> Option<Vec<u8>> {
@@ -98,8 +120,10 @@ impl Session {
         let (topic, rest) = body[2..].split_at(body[1].into());
         let (id, payload) = rest.split_at(if qos > 0 { 2 } else { 0 });
         if qos < 2 || self.unreleased.insert(id.into()) {
-            self.received
-                .push((String::from_utf8_lossy(topic).into(), String::from_utf8_lossy(payload).into()));
+            self.received.push((
+                String::from_utf8_lossy(topic).into(),
+                String::from_utf8_lossy(payload).into(),
+            ));
         }
         (qos > 0).then(|| packet(if qos == 1 { PUBACK } else { PUBREC }, &[id]))
     }

@@ -23,7 +23,8 @@ echo '{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000"
     "certificate": "etc/pebble.pem", "privateKey": "etc/key.pem"}}' >pebble.json
 PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 exec pebble -config pebble.json -dnsserver 127.0.0.1:53
 "#;
-const FETCH_ROOT: &str = "curl -fk --noproxy '*' -o etc/trusted.pem https://127.0.0.1:15000/roots/0";
+const FETCH_ROOT: &str =
+    "curl -fk --noproxy '*' -o etc/trusted.pem https://127.0.0.1:15000/roots/0";
 const RENEW: &str = "unshare --mount sh -ec 'mount --bind etc /etc; /etc/bin/certbot renew --force-renewal --no-random-sleep-on-renew'";
 
 #[test]
@@ -36,18 +37,31 @@ fn certbot_gets_the_certificate_and_its_renewals_reach_the_agent() {
     let command = format!("certificate {DOMAIN}");
     owner.explains(&command, "was not found in the DNS");
     owner.sign(DOMAIN, 0);
-    let _running = (owner.dns(address(&vps)), owner.serve("8080"), shell(&vps, AUTHORITY));
+    let _running = (
+        owner.dns(address(&vps)),
+        owner.serve("8080"),
+        shell(&vps, AUTHORITY),
+    );
     wait_until("pebble runs", DEADLINE, || {
-        shell(&vps, FETCH_ROOT).done(DEADLINE).code.filter(|code| *code == 0)
+        shell(&vps, FETCH_ROOT)
+            .done(DEADLINE)
+            .code
+            .filter(|code| *code == 0)
     });
 
     let _ = owner.share(&command).ok();
     let url = owner.url("web --port 8080 --https");
-    let ana = Browser { machine: &cafe, gateway: &vps, jar: "ana" };
+    let ana = Browser {
+        machine: &cafe,
+        gateway: &vps,
+        jar: "ana",
+    };
     ana.clicks(&url, "port 8080");
     let serial = || {
-        let script =
-            format!("openssl s_client {}:443 </dev/null | openssl x509 -noout -serial", address(&vps));
+        let script = format!(
+            "openssl s_client {}:443 </dev/null | openssl x509 -noout -serial",
+            address(&vps)
+        );
         wait_until("the agent listens", DEADLINE, || {
             Some(shell(&cafe, &script).done(DEADLINE).stdout).filter(|text| !text.is_empty())
         })

@@ -6,8 +6,8 @@ use netns_tests::{Booted, wait_until};
 use serde_json::{Value, json};
 
 use super::{
-    IDLE, IMAGE, PATIENCE, act, await_sleepers, call, connect, container, exec, finish, frame, receive,
-    with_machine,
+    IDLE, IMAGE, PATIENCE, act, await_sleepers, call, connect, container, exec, finish, frame,
+    receive, with_machine,
 };
 
 /// Serves `/cache` at port 80. The shell leaves a child, so that a signal can stop it even in a container.
@@ -42,9 +42,16 @@ fn a_job_runs_its_containers_in_order(ada: &Booted, image: Option<&str>) {
     let mut sidecar = with_role(image, "sidecar", "trap exit TERM; sleep 7777 & wait");
     sidecar["post_start"] = json!({"exec": ["sh", "-c", "echo hook >>/cache/order"]});
     sidecar["pre_stop"] = json!({"exec": ["touch", "/srv/data/stopped"]});
-    let init =
-        with_role(image, "init", "until [ -e /cache/go ]; do sleep 0.1; done; echo init >>/cache/order");
-    start_pod(ada, "web-0", json!({"containers": [main, sidecar, init], "restart": "never"}));
+    let init = with_role(
+        image,
+        "init",
+        "until [ -e /cache/go ]; do sleep 0.1; done; echo init >>/cache/order",
+    );
+    start_pod(
+        ada,
+        "web-0",
+        json!({"containers": [main, sidecar, init], "restart": "never"}),
+    );
     await_status(ada, "unready", "the init container init has not finished");
     restart_runner(ada);
     ada.shell("cd /var/lib/private/hopmesh-work-runner/home && touch temporary/web-0/cache/go");
@@ -57,7 +64,12 @@ fn a_job_runs_its_containers_in_order(ada: &Booted, image: Option<&str>) {
     restart_runner(ada);
     let status = &call(ada, json!("list")).unwrap().0[0];
     assert_eq!([&status["exit_code"], &status["restarts"]], [3, 0]);
-    let log = act(ada, "web-0", json!({"attach": {"Logs": {"follow": false, "timestamps": true}}})).unwrap();
+    let log = act(
+        ada,
+        "web-0",
+        json!({"attach": {"Logs": {"follow": false, "timestamps": true}}}),
+    )
+    .unwrap();
     assert!(finish(log).0.ends_with("Z init\n"));
     act(ada, "web-0", json!("stop")).unwrap();
 }
@@ -65,27 +77,44 @@ fn a_job_runs_its_containers_in_order(ada: &Booted, image: Option<&str>) {
 fn probes_decide_on_readiness_and_restarts(ada: &Booted, image: Option<&str>) {
     let mut main = container(image, SERVER);
     main["startup"] = probe(json!({"exec": ["ls", "/cache/started"]}), 1000);
-    main["readiness"] =
-        probe(json!({"http": {"port": 80, "path": "/ready", "headers": [], "is_tls": false}}), 1);
-    main["liveness"] = probe(json!({"exec": ["sh", "-c", "! rm /cache/hang || sleep 8888"]}), 1);
+    main["readiness"] = probe(
+        json!({"http": {"port": 80, "path": "/ready", "headers": [], "is_tls": false}}),
+        1,
+    );
+    main["liveness"] = probe(
+        json!({"exec": ["sh", "-c", "! rm /cache/hang || sleep 8888"]}),
+        1,
+    );
     main["liveness"]["timeout_s"] = 10.into();
-    start_pod(ada, "web-0", json!({"containers": [main], "stop_grace_s": 1}));
+    start_pod(
+        ada,
+        "web-0",
+        json!({"containers": [main], "stop_grace_s": 1}),
+    );
     await_status(
         ada,
         "unready",
         "the startup probe of main has not passed yet: `ls` has ended with exit code",
     );
     finish(exec(ada, "touch /cache/started", false));
-    await_status(ada, "unready", "the readiness probe of main fails: port 80 answers with HTTP status 404");
+    await_status(
+        ada,
+        "unready",
+        "the readiness probe of main fails: port 80 answers with HTTP status 404",
+    );
     finish(exec(ada, "echo hello >/cache/ready", false));
     await_status(ada, "unready", "null");
 
     let mut port = act(ada, "web-0", json!({"attach": {"Port": 80}})).unwrap();
-    port.write_all(b"\0\0\x17GET /ready HTTP/1.0\r\n\r\n").unwrap();
+    port.write_all(b"\0\0\x17GET /ready HTTP/1.0\r\n\r\n")
+        .unwrap();
     assert!(finish(port).0.ends_with("hello\n"));
     let (_, mut watch) = call(ada, json!("watch")).unwrap();
     finish(exec(ada, "touch /cache/hang", false));
-    while !receive(&mut watch).unwrap()[0]["problem"].to_string().contains("`sh` has not ended in time") {}
+    while !receive(&mut watch).unwrap()[0]["problem"]
+        .to_string()
+        .contains("`sh` has not ended in time")
+    {}
     await_status(ada, "restarts", "1");
     await_sleepers(ada, "8888", 0);
     act(ada, "web-0", json!("kill")).unwrap();
@@ -94,14 +123,21 @@ fn probes_decide_on_readiness_and_restarts(ada: &Booted, image: Option<&str>) {
 fn probes_speak_tls_and_grpc(ada: &Booted) {
     let mut main = container(None, SECURE);
     main["memory_bytes"] = 0.into();
-    main["startup"] = probe(json!({"http": {"port": 443, "path": "/", "headers": [], "is_tls": true}}), 1000);
+    main["startup"] = probe(
+        json!({"http": {"port": 443, "path": "/", "headers": [], "is_tls": true}}),
+        1000,
+    );
     main["readiness"] = probe(json!({"grpc": {"port": 2379, "service": ""}}), 1);
     let mut other = container(None, IDLE);
     other["name"] = "other".into();
     other["readiness"] = probe(json!({"grpc": {"port": 2379, "service": "missing"}}), 1);
     // The device vanishes with the reply, so the probes use the loopback interface, where etcd listens.
     start_pod(ada, "web-0", json!({"containers": [main, other]}));
-    await_status(ada, "unready", "of other fails: port 2379 does not answer gRPC's health check");
+    await_status(
+        ada,
+        "unready",
+        "of other fails: port 2379 does not answer gRPC's health check",
+    );
     act(ada, "web-0", json!("kill")).unwrap();
 }
 
@@ -111,7 +147,11 @@ fn clients_attach_to_the_main_process(ada: &Booted) {
         let mut main = container(Some("localhost/box"), script);
         main["input"] = input.into();
         main["has_terminal"] = has_terminal.into();
-        start_pod(ada, "web-0", json!({"containers": [main], "restart": "never"}));
+        start_pod(
+            ada,
+            "web-0",
+            json!({"containers": [main], "restart": "never"}),
+        );
     };
     start("once", false, "cat; exit 4");
     let mut client = attach();
@@ -129,7 +169,9 @@ fn clients_attach_to_the_main_process(ada: &Booted) {
 
     start("once", true, "read a; stty size");
     let mut client = attach();
-    client.write_all(&[4, 0, 4, 0, 100, 0, 40, 0, 0, 1, b'\n']).unwrap();
+    client
+        .write_all(&[4, 0, 4, 0, 100, 0, 40, 0, 0, 1, b'\n'])
+        .unwrap();
     assert!(finish(client).0.ends_with("40 100\r\n"));
 }
 
@@ -163,5 +205,7 @@ fn probe(handler: Value, failures: u32) -> Value {
 }
 
 fn restart_runner(ada: &Booted) {
-    ada.shell("systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner");
+    ada.shell(
+        "systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner",
+    );
 }

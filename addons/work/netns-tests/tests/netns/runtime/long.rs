@@ -17,12 +17,18 @@ fn emulated_cgroup_v2_enforces_the_limits_and_a_power_cut_leaves_no_container() 
     let ada = boot(&computer);
     assert_eq!(ada.shell("stat -fc %T /sys/fs/cgroup"), "cgroup2fs\n");
     ada.shell(&IMAGE.replace('\n', " "));
-    call(&ada, json!({"limit": {"memory_bytes": 96 << 20, "millicpus": 900, "labels": {}}}));
+    call(
+        &ada,
+        json!({"limit": {"memory_bytes": 96 << 20, "millicpus": 900, "labels": {}}}),
+    );
     for image in [None, Some("localhost/box")] {
         // Each size is allocated at once: within both limits, above the container's, and above the offer's.
-        for (limit_mib, size_mib, code) in [(48, 16, 0), (48, 64, 137), (0, 64, 0), (512, 128, 137)] {
-            let mut main =
-                container(image, &format!("exec dd if=/dev/zero of=/dev/null bs={size_mib}M count=1"));
+        for (limit_mib, size_mib, code) in [(48, 16, 0), (48, 64, 137), (0, 64, 0), (512, 128, 137)]
+        {
+            let mut main = container(
+                image,
+                &format!("exec dd if=/dev/zero of=/dev/null bs={size_mib}M count=1"),
+            );
             main["memory_bytes"] = (limit_mib << 20).into();
             start(&ada, main);
             let ended = wait_until("the job ends", EMULATED_DEADLINE, || {
@@ -44,7 +50,9 @@ fn emulated_cgroup_v2_enforces_the_limits_and_a_power_cut_leaves_no_container() 
     assert_ne!(ada.shell("podman ps --all --quiet"), "");
     call(&ada, json!("list"));
     wait_until("podman has no container", EMULATED_DEADLINE, || {
-        ada.shell("podman ps --all --quiet").is_empty().then_some(())
+        ada.shell("podman ps --all --quiet")
+            .is_empty()
+            .then_some(())
     });
 }
 
@@ -73,7 +81,10 @@ fn boot(computer: &Emulated) -> Running {
 }
 
 fn start(ada: &Running, main: Value) {
-    call(ada, json!({"pod": ["web-0", {"connect": {"addresses": ["10.9.0.1"], "mtu": 1280, "routes": []}}]}));
+    call(
+        ada,
+        json!({"pod": ["web-0", {"connect": {"addresses": ["10.9.0.1"], "mtu": 1280, "routes": []}}]}),
+    );
     call(
         ada,
         json!({"pod": ["web-0", {"start": {"containers": [main], "restart": "never", "stop_grace_s": 0}}]}),
@@ -81,6 +92,14 @@ fn start(ada: &Running, main: Value) {
 }
 
 fn call(ada: &Running, request: Value) -> Value {
-    let reply = ada.shell(&format!("python3 -Sc \"{CLIENT}\" '{}'", json!(["home", request])));
-    reply.parse::<Value>().unwrap().get("Ok").unwrap_or_else(|| panic!("{reply}")).clone()
+    let reply = ada.shell(&format!(
+        "python3 -Sc \"{CLIENT}\" '{}'",
+        json!(["home", request])
+    ));
+    reply
+        .parse::<Value>()
+        .unwrap()
+        .get("Ok")
+        .unwrap_or_else(|| panic!("{reply}"))
+        .clone()
 }

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use work_netns_tests::Work;
 
 use super::life::{await_status, start_pod};
-use super::{IDLE, IMAGE, PATIENCE, act, await_problem, call, container, exec, finish, with_machine};
+use super::{
+    IDLE, IMAGE, PATIENCE, act, await_problem, call, container, exec, finish, with_machine,
+};
 
 const BOX: Option<&str> = Some("localhost/box");
 /// An image with a device node, and with a volume below `/db`.
@@ -42,7 +44,9 @@ fn images_get_their_volumes_and_rights_and_leave_no_dead_containers() {
             "systemctl kill --signal KILL hopmesh_work.slice; umount --recursive /run/hopmesh-work-runner",
         );
         // The store of this machine is in memory, so only the runner's state is lost.
-        ada.shell("rm -r /run/hopmesh-work-runner/home; systemctl kill --signal KILL hopmesh-work-runner");
+        ada.shell(
+            "rm -r /run/hopmesh-work-runner/home; systemctl kill --signal KILL hopmesh-work-runner",
+        );
         wait_until("only the owner's container remains", PATIENCE, || {
             let remains = "podman ps --all --format '{{.Names}}'; ls /var/lib/private/hopmesh-work-runner/home/temporary";
             (ada.shell(remains) == "mine\n").then_some(())
@@ -51,22 +55,41 @@ fn images_get_their_volumes_and_rights_and_leave_no_dead_containers() {
 }
 
 fn tags_resolve_to_the_digest_of_their_index(ada: &Booted) {
-    let login = json!({"auths": {"localhost:5000": {"username": "ada", "password": "secret"}}}).to_string();
+    let login =
+        json!({"auths": {"localhost:5000": {"username": "ada", "password": "secret"}}}).to_string();
     let pull = |image: &str, policy: &str, logins: &[&str]| {
-        call(ada, json!({"pull": {"image": image, "policy": policy, "logins": logins}}))
-            .map(|(digest, _)| digest)
+        call(
+            ada,
+            json!({"pull": {"image": image, "policy": policy, "logins": logins}}),
+        )
+        .map(|(digest, _)| digest)
     };
     let site = "localhost:5000/site:1";
     let first = ada.shell(PUSH);
-    assert!(pull(site, "never", &[&login]).unwrap_err().contains("Never"));
-    assert!(pull(site, "missing", &[]).unwrap_err().contains("authentication required"));
+    assert!(
+        pull(site, "never", &[&login])
+            .unwrap_err()
+            .contains("Never")
+    );
+    assert!(
+        pull(site, "missing", &[])
+            .unwrap_err()
+            .contains("authentication required")
+    );
     assert_eq!(pull(site, "missing", &[&login]).unwrap(), first);
     let second = ada.shell(PUSH);
     assert_eq!(pull(site, "missing", &[&login]).unwrap(), first);
-    assert_eq!(pull(site, "newer", &[]).unwrap(), first, "the stored image must replace a failed pull");
+    assert_eq!(
+        pull(site, "newer", &[]).unwrap(),
+        first,
+        "the stored image must replace a failed pull"
+    );
     pull(site, "always", &[]).unwrap_err();
     assert_eq!(pull(site, "newer", &[&login]).unwrap(), second);
-    assert_eq!(pull(&format!("localhost:5000/site@{first}"), "never", &[]).unwrap(), first);
+    assert_eq!(
+        pull(&format!("localhost:5000/site@{first}"), "never", &[]).unwrap(),
+        first
+    );
     assert_eq!(pull("localhost/box", "newer", &[]).unwrap(), Value::Null);
 }
 
@@ -86,7 +109,11 @@ pub(super) fn claims_are_shared_and_links_are_refused(ada: &Booted, image: Optio
     let run = |sub_path, script| {
         let mut job = container(image, script);
         job["volumes"] = json!({"/data": claim(Some(sub_path), false)});
-        start_pod(ada, "job-0", json!({"containers": [job], "restart": "never"}));
+        start_pod(
+            ada,
+            "job-0",
+            json!({"containers": [job], "restart": "never"}),
+        );
     };
     run("link", "true");
     await_problem(ada, "link is a symbolic link");
@@ -98,13 +125,29 @@ pub(super) fn claims_are_shared_and_links_are_refused(ada: &Booted, image: Optio
     await_status(ada, "exit_code", "0");
     act(ada, "job-0", json!("stop")).unwrap();
     assert_eq!(
-        finish(exec(ada, "echo three >>/part/file; cat /view/a/b/file", false)).0,
+        finish(exec(
+            ada,
+            "echo three >>/part/file; cat /view/a/b/file",
+            false
+        ))
+        .0,
         "one\ntwo\nthree\n"
     );
 
-    let usage = || call(ada, json!("volume_use")).unwrap().0.get(0).cloned().unwrap_or_default();
+    let usage = || {
+        call(ada, json!("volume_use"))
+            .unwrap()
+            .0
+            .get(0)
+            .cloned()
+            .unwrap_or_default()
+    };
     assert!(usage()["name"] == "shared" && usage()["is_used"] == true);
-    assert!(act(ada, "shared", json!("remove_volumes")).unwrap_err().contains("web-0 still uses"));
+    assert!(
+        act(ada, "shared", json!("remove_volumes"))
+            .unwrap_err()
+            .contains("web-0 still uses")
+    );
     act(ada, "web-0", json!("stop")).unwrap();
     ada.shell("ls /var/lib/private/hopmesh-work-runner/home/persistent/shared/claim/a/b/file");
     assert!(usage()["is_used"] == false && usage()["bytes"].as_u64() > Some(0));
@@ -135,12 +178,19 @@ fn an_image_reaches_no_device_or_file_of_the_machine(ada: &Booted) {
     start_pod(ada, "web-0", json!({"containers": [main]}));
     let script = "for file in /device /etc/hostname /run/.containerenv /dev/null $PWD/new; do
         (echo >$file) 2>/dev/null && echo $file; done; cat /etc/hostname";
-    assert_eq!(finish(exec(ada, script, false)).0, "/dev/null\n/not/in/image/new\nweb-0\n");
+    assert_eq!(
+        finish(exec(ada, script, false)).0,
+        "/dev/null\n/not/in/image/new\nweb-0\n"
+    );
     act(ada, "web-0", json!("kill")).unwrap();
 
     main["files"] = json!({});
     main["volumes"] = json!({"/etc/": {"name": "links", "is_persistent": false}});
-    assert!(call(ada, json!({"check": [main]})).unwrap_err().contains("cannot replace /etc"));
+    assert!(
+        call(ada, json!({"check": [main]}))
+            .unwrap_err()
+            .contains("cannot replace /etc")
+    );
 }
 
 fn a_claim_gets_and_keeps_the_files_of_an_image(ada: &Booted) {
@@ -156,7 +206,10 @@ fn a_claim_gets_and_keeps_the_files_of_an_image(ada: &Booted) {
         output
     };
     assert_eq!(run(BOX, false, "ls /db"), "");
-    assert_eq!(run(ODD, false, "cat /db/first; umask 77; touch /db/data/table"), "seed\n");
+    assert_eq!(
+        run(ODD, false, "cat /db/first; umask 77; touch /db/data/table"),
+        "seed\n"
+    );
     assert_eq!(run(ODD, true, "stat -c '%a %g' /db/data/table"), "600 0\n");
 }
 
@@ -175,11 +228,14 @@ fn the_security_settings_apply(ada: &Booted) {
     main["modes"] = json!({"/etc/app": 0o400});
     main["volumes"]["/etc/app/inner"] = json!({"name": "inner", "is_persistent": false});
     main["volumes"]["/dev/shm"] = json!({"name": "shm", "is_persistent": false, "is_memory": true});
-    start_pod(ada, "web-0", json!({"containers": [main], "hostname": "alias"}));
+    start_pod(
+        ada,
+        "web-0",
+        json!({"containers": [main], "hostname": "alias"}),
+    );
     let script = "hostname; id -u; id -g; id -G | xargs -n1 | sort -n | xargs; grep -E 'Cap(Eff|Bnd)' /proc/1/status | cut -f2
         touch /srv/data/new /etc/app/inner/new /dev/shm/new; stat -c '%a %g' /etc/app/key /srv/data/new
         cat /etc/app/key '/srv/data/a b/c:d'; ls -A /root; ! touch /tmp/x 2>/dev/null";
-    let expected =
-        "alias\n1000\n2000\n7 2000 3000\n0000000000000000\n0000000000000001\n440 3000\n644 3000\nkeykey";
+    let expected = "alias\n1000\n2000\n7 2000 3000\n0000000000000000\n0000000000000001\n440 3000\n644 3000\nkeykey";
     assert_eq!(finish(exec(ada, script, false)), (expected.into(), 0));
 }
