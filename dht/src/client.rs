@@ -193,6 +193,7 @@ impl Client {
             if let Some(output) = self.rpc.outputs.pop_front() {
                 return output;
             }
+
             let timer = self
                 .tasks
                 .iter()
@@ -201,16 +202,12 @@ impl Client {
             let due = timer
                 .filter(|(due, _)| *due <= now)
                 .map(|(_, operation)| operation);
+
             if let Some(operation) = self.ready.pop_first().or(due) {
                 self.advance(operation, now);
             } else if self.rpc.deadline().is_none_or(|due| due > now) {
-                return Output::Wait(
-                    self.rpc
-                        .deadline()
-                        .into_iter()
-                        .chain(timer.map(|(due, _)| due))
-                        .min(),
-                );
+                let deadlines = [self.rpc.deadline(), timer.map(|(due, _)| due)];
+                return Output::Wait(deadlines.into_iter().flatten().min());
             } else if let Some(reply) = self.rpc.handle_deadline(now) {
                 self.deliver(&reply, now);
             }

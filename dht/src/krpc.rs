@@ -96,6 +96,7 @@ impl Query {
     }
 
     pub(crate) fn encode(&self, sender: Id, transaction: Transaction) -> Vec<u8> {
+        // Bencode requires the keys of a dictionary in sorted order.
         let head = Writer::default().raw(b"d1:ad").bytes("id", &sender.0);
         let (method, arguments) = match self {
             Self::Peers(infohash) => ("get_peers", head.bytes("info_hash", &infohash.0)),
@@ -126,6 +127,7 @@ impl Query {
                 ("put", head.bytes("token", token).bytes("v", &item.value))
             }
         };
+
         let query = arguments
             .raw(b"e")
             .bytes("q", method.as_bytes())

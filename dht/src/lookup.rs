@@ -93,6 +93,7 @@ impl Lookup {
         {
             return false;
         }
+
         let rank = |id, node| Rank::new(id, node, self.query.target());
         let progress = match &reply.outcome {
             Outcome::Slow => Progress::Slow,
@@ -108,6 +109,7 @@ impl Lookup {
             },
         };
         self.nodes.insert(reply.node, progress);
+
         let mut paths = std::mem::take(&mut self.paths);
         let is_root = self.roots.contains(&reply.node);
         for (number, path) in paths.iter_mut().enumerate() {

@@ -134,6 +134,7 @@ impl Task for Watch {
         {
             return;
         }
+
         match &reply.outcome {
             Outcome::Answered(response) => {
                 let is_current = reply.query.target() != self.mailbox;
@@ -143,6 +144,7 @@ impl Task for Watch {
                     self.quick_polls = MAILBOX_NODES / 2;
                     self.next_poll = self.next_poll.min(context.now + POLL_CROWDED);
                 }
+
                 for visitor in response
                     .peers
                     .iter()

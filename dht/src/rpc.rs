@@ -149,11 +149,13 @@ impl Rpc {
         now: Instant,
     ) -> Option<Reply> {
         let transaction = krpc::transaction(datagram)?;
+        // Only the queried node can answer a request.
         self.requests
             .get(&transaction)
             .filter(|request| request.node == from)?;
         let request = self.requests.remove(&transaction)?;
         self.timers.remove(&(request.due, transaction));
+
         let Some(response) = Response::decode(from, datagram) else {
             return Some(request.reply(Outcome::Failed));
         };
@@ -162,6 +164,7 @@ impl Rpc {
             self.outputs
                 .extend(self.table.vote(from, vote).map(Output::Reflexive));
         }
+
         if self.rates.len() == RATE_NODES_MAX {
             self.rates
                 .retain(|_, (_, times)| times.last().is_some_and(|last| *last + RATE_WINDOW > now));
@@ -172,6 +175,7 @@ impl Rpc {
                 .or_insert_with(|| (response.id, vec![now]))
                 .0 = response.id;
         }
+
         Some(request.reply(Outcome::Answered(Box::new(response))))
     }
 
@@ -190,6 +194,7 @@ impl Rpc {
     pub(crate) fn handle_deadline(&mut self, now: Instant) -> Option<Reply> {
         let (_, transaction) = self.timers.pop_first()?;
         let request = self.requests.remove(&transaction)?;
+
         let (stage, wait, reply) = match request.stage {
             Stage::Queued if self.transmit(transaction, &request, now) => {
                 (Stage::Sent, QUERY_SLOW, None)
@@ -209,6 +214,7 @@ impl Rpc {
                 return Some(request.reply(Outcome::Failed));
             }
         };
+
         self.schedule(
             transaction,
             Request {
@@ -253,13 +259,12 @@ impl Rpc {
     fn sender(&self, request: &Request) -> Id {
         // libtorrent adds even a read-only writer to its routing table, unless the writer has the node's own ID. Visitors
         // would then query the owner's NAT before the punch, after which some NATs change the port.
-        if let Some((id, _)) = self
-            .rates
-            .get(&request.node)
-            .filter(|_| request.query.is_write())
+        if request.query.is_write()
+            && let Some((id, _)) = self.rates.get(&request.node)
         {
             return *id;
         }
+
         let port = if let Query::Announce {
             port: Some(port), ..
         } = request.query

@@ -133,6 +133,7 @@ impl Task for Search {
             let Some(response) = reply.response() else {
                 return;
             };
+
             let infohash = reply.query.target();
             let wants_more = if infohash == self.list {
                 self.read_list(reply.node, response.peers.clone(), context);
@@ -152,16 +153,17 @@ impl Task for Search {
         for (node, _) in self.lookup.take_replicas() {
             self.sample(node, self.list, context);
         }
+
         // Half of the fetches are reserved until all lists have arrived, because liars may be the fastest
         // nodes.
         let has_lists = self.pending == 0 && self.lookup.is_done();
+        let started_max = if has_lists {
+            FETCHES_MAX
+        } else {
+            FETCHES_MAX / 2
+        };
         while self.fetches.len() < FETCHES_AT_ONCE
-            && self.started.len()
-                < if has_lists {
-                    FETCHES_MAX
-                } else {
-                    FETCHES_MAX / 2
-                }
+            && self.started.len() < started_max
             && let Some(target) = self.next_target()
         {
             self.started.insert(target);
@@ -170,6 +172,7 @@ impl Task for Search {
                 self.fetches.insert(target, fetch);
             }
         }
+
         (has_lists && self.fetches.is_empty()).then_some(Event::Done { stored: 0 })
     }
 }

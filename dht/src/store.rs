@@ -63,9 +63,11 @@ impl Store {
                 closest,
             } => (*base, ports, closest),
         };
+
         if closest.is_some_and(|count| !self.lookup.closest(count).contains(&node)) {
             return Vec::new();
         }
+
         // libtorrent's tokens are valid for one infohash.
         let others = ports
             .keys()

@@ -77,6 +77,7 @@ impl Candidates {
         let first = first
             .into_iter()
             .flat_map(|(list, count)| list.iter().take(count));
+
         let others = [
             &self.record,
             &self.invite,

@@ -84,6 +84,7 @@ impl Fingerprint {
                 SocketAddr::new(address.ip(), 0)
             }
         };
+
         let mut addresses: Vec<_> = side
             .public
             .iter()
@@ -92,6 +93,7 @@ impl Fingerprint {
             .collect();
         addresses.sort_unstable();
         addresses.dedup();
+
         Self {
             profile: side.profile,
             addresses,
@@ -205,6 +207,7 @@ impl Escalation {
             self.hard_failures += 1;
             self.next_hard = Some(now + pause);
         }
+
         // A failed attempt that the peer requested on another level does not affect our level.
         if self
             .step()
@@ -212,12 +215,14 @@ impl Escalation {
         {
             return;
         }
+
         let higher = self.higher(attempt);
         if !is_hard {
             let last = EASY_PAUSES[self.easy_failures.min(EASY_PAUSES.len() - 1)];
             self.easy_failures += usize::from(higher.is_none());
             self.next_easy = Some(now + if higher.is_some() { EASY_PAUSE } else { last });
         }
+
         if let Some(level) = higher {
             self.level = Some(level);
             self.next_hard = self.next_hard.max(Some(now + EASY_PAUSE));

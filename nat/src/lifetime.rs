@@ -137,6 +137,7 @@ impl Lifetime {
                 };
                 LifetimeOutput::OpenSocket
             }
+
             LifetimeState::Priming { next, .. } if now < next => LifetimeOutput::Wait(next),
             LifetimeState::Priming {
                 tries: MEASURE_TRIES,
@@ -158,6 +159,7 @@ impl Lifetime {
                 };
                 LifetimeOutput::Prime
             }
+
             LifetimeState::Silent { until } if now < until => LifetimeOutput::Wait(until),
             LifetimeState::Silent { .. } => self.ask(1, now),
             LifetimeState::Asking { next, .. } if now < next => LifetimeOutput::Wait(next),
@@ -169,6 +171,7 @@ impl Lifetime {
                 self.poll_output(now)
             }
             LifetimeState::Asking { tries, .. } => self.ask(tries + 1, now),
+
             LifetimeState::Closing { until } => {
                 self.state = LifetimeState::Idle { until };
                 LifetimeOutput::CloseSocket

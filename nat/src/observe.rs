@@ -82,6 +82,7 @@ impl Observations {
         if asked.is_ipv4() != observed.socket_address().is_ipv4() {
             return;
         }
+
         let family = if asked.is_ipv4() {
             &mut self.v4
         } else {
@@ -92,6 +93,7 @@ impl Observations {
         } else {
             &mut family.samples
         };
+
         let is_same = |known: &Observation| {
             (known.observer, known.asked, known.socket) == (observer, asked, socket)
         };
@@ -100,6 +102,7 @@ impl Observations {
             .find(|known| is_same(known) && known.observed == observed);
         let since = before.map_or(now, |known| known.since);
         list.retain(|known| !is_same(known) && now < known.at + OBSERVATION_LIFE);
+
         if list.len() == OBSERVATIONS_MAX {
             list.pop_front();
         }
@@ -111,6 +114,7 @@ impl Observations {
             at: now,
             since,
         });
+
         family.agreed = agreed(family, now);
     }
 
@@ -173,6 +177,7 @@ impl Observations {
             return None;
         };
         let latest = latest_mapping(family, ip, now)?;
+
         // Answers within one round of samples may have been reordered.
         let round =
             all(family, ip, now).filter(|other| other.since + SAMPLES_ROUND >= latest.since);
@@ -184,11 +189,9 @@ impl Observations {
                 best
             }
         };
-        Some(
-            round
-                .map(|observation| observation.address().port())
-                .fold(latest.address().port(), farther),
-        )
+
+        let ports = round.map(|observation| observation.address().port());
+        Some(ports.fold(latest.address().port(), farther))
     }
 
     /// The behaviour of our NAT. `local` lists our own addresses with the port of the main socket.
@@ -197,6 +200,7 @@ impl Observations {
         let family = self.profiled(now);
         let is_ours = |ip| local.iter().any(|local| local.ip().to_canonical() == ip);
         let translates = likely_public_ip(family, now).is_some_and(|ip| !is_ours(ip));
+
         let mapping = mapping(family, now);
         let ports = match mapping {
             Dependence::Unknown => Ports::Unknown,
@@ -217,6 +221,7 @@ impl Observations {
                 self.ports(family, now)
             }
         };
+
         NatProfile {
             translates,
             mapping,
@@ -238,6 +243,7 @@ impl Observations {
             self.samples_asked
                 .is_some_and(|asked| now.saturating_duration_since(asked) < time)
         };
+
         let ports = self.ports(family, now);
         if let Ports::Sequential { .. } = ports {
             // The next port also depends on other hosts behind the NAT, so the sample must be recent.
@@ -247,12 +253,14 @@ impl Observations {
             self.samples_asked = Some(now);
             return Some(SAMPLES_FEW);
         }
+
         let is_known = ports != Ports::Unknown;
         let was_asked = asked_within(SAMPLES_INTERVAL);
         let sockets: BTreeSet<_> = live(&family.samples, now)
             .map(|sample| sample.socket)
             .collect();
         let has_few = sockets.len() >= usize::from(SAMPLES_FEW);
+
         // After the answers to the few sockets, the many follow at once.
         if !varies
             || is_known
@@ -398,6 +406,7 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
     if let Some(latest) = only_observer(family, now) {
         return mapping_at_two_ports(family, latest, now);
     }
+
     let mut asked: BTreeMap<SocketAddr, SocketAddr> = BTreeMap::new();
     let mut observers = BTreeSet::new();
     let agreed = agreed_ip(family, now);
@@ -406,9 +415,11 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
         asked.insert(observation.asked, observation.address());
         observers.insert(observation.observer);
     }
+
     if asked.len() < CLASS_MIN || observers.len() < 2 {
         return Dependence::Unknown;
     }
+
     // A single deviating observation changes nothing, since its observer may lie.
     let count = |reported: &SocketAddr| asked.values().filter(|seen| *seen == reported).count();
     if asked
@@ -417,6 +428,7 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
     {
         return Dependence::EndpointIndependent;
     }
+
     let mut by_ip: BTreeMap<IpAddr, Vec<SocketAddr>> = BTreeMap::new();
     for (asked, seen) in &asked {
         by_ip.entry(asked.ip()).or_default().push(*seen);

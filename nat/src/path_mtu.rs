@@ -184,6 +184,7 @@ impl PathMtu {
             self.mtu = Mtu::assumed(self.ceiling);
             self.trial = None;
         }
+
         let path = self.path?;
         let sends = self.note_traffic(snapshot.traffic, now);
         match self.state {
@@ -199,6 +200,7 @@ impl PathMtu {
             MtuState::Settled { .. } if sends => self.confirm(MTU_CONFIRM_INTERVAL, now),
             MtuState::Unknown | MtuState::Searching(_) | MtuState::Settled { .. } => {}
         }
+
         self.next_probe(snapshot, now)
     }
 
@@ -243,9 +245,10 @@ impl PathMtu {
     /// The time `interval` after the last confirmation; `None` while probing, or if the MTU cannot be any lower.
     fn next_confirmation(&self, interval: Duration) -> Option<Instant> {
         let is_settled = matches!(self.state, MtuState::Settled { .. }) && self.trial.is_none();
-        self.confirmed
-            .filter(|_| is_settled && !self.mtu.is_narrow)
-            .map(|confirmed| confirmed + interval)
+        if !is_settled || self.mtu.is_narrow {
+            return None;
+        }
+        Some(self.confirmed? + interval)
     }
 
     /// When to confirm the MTU because long packets have paused or get no replies (RFC 8899 section 4.3). This must not
@@ -272,6 +275,7 @@ impl PathMtu {
         let timeout = snapshot
             .round_trip
             .map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
+
         if let Some(trial) = self
             .trial
             .as_mut()
@@ -279,6 +283,7 @@ impl PathMtu {
         {
             (trial.sent, trial.has_restarted) = (0, true);
         }
+
         loop {
             let trial = self.trial.as_mut().filter(|trial| now >= trial.next)?;
             trial.next = now + timeout.min(MTU_PROBE_TIMEOUT_MAX);
@@ -286,6 +291,7 @@ impl PathMtu {
             if snapshot.is_overdue {
                 return None;
             }
+
             if trial.sent < MTU_PROBES_MAX {
                 trial.sent += 1;
                 return Some(SizeProbe {
@@ -293,6 +299,7 @@ impl PathMtu {
                     ..trial.probe
                 });
             }
+
             let length = trial.probe.length;
             self.give_up(length, now);
         }
@@ -447,6 +454,7 @@ impl Range {
                 Step::Found(None)
             };
         };
+
         let mut usual = COMMON_MTUS
             .into_iter()
             .map(|mtu| self.usual(mtu))

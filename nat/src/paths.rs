@@ -364,6 +364,7 @@ impl Paths {
             .position(|probe| probe.token == token && probe.remote == remote)?;
         let probe = self.probes.remove(position)?;
         let round_trip = now.saturating_duration_since(probe.sent);
+
         let is_primary = self.primary() == Some(remote);
         let is_better = self
             .primary
@@ -375,6 +376,7 @@ impl Paths {
         if is_primary || is_needed {
             self.promote(remote, Some(round_trip), now);
         }
+
         if let Some(primary) = self
             .primary
             .as_mut()
@@ -387,6 +389,7 @@ impl Paths {
                 primary.quality.note(true);
             }
         }
+
         self.note_choice_answer(remote, probe.sent, now);
         self.note_answer(remote, is_primary, round_trip, now);
         Some(is_needed && !is_primary)
@@ -448,13 +451,17 @@ impl Paths {
         if same.is_none() {
             self.failed_challengers.clear();
         }
-        let former = self
-            .primary
-            .filter(|_| same.is_none() && self.choice.is_enabled);
+
+        let former = if same.is_none() && self.choice.is_enabled {
+            self.primary
+        } else {
+            None
+        };
         let quality = match former {
             Some(former) => self.choice.hand_over_quality(former, remote, now),
             None => self.quality(remote).unwrap_or_default(),
         };
+
         let check = if self.is_flowing {
             TRAFFIC_CHECK_ACTIVE
         } else {
@@ -468,9 +475,11 @@ impl Paths {
             last_probe,
             quality,
         });
+
         if former.is_some_and(|former| !former.remote.is_direct()) && remote.is_direct() {
             self.keep_detour(remote, now);
         }
+
         // An address reached from a spare socket is no use to the main one.
         if let Remote::Udp {
             socket: SocketId::MAIN,

@@ -173,6 +173,7 @@ impl Punch {
         if let Some((first, count)) = self.closing.pop_front() {
             return PunchOutput::CloseSockets { first, count };
         }
+
         match self.state {
             PunchPhase::Over(result) => return PunchOutput::Over(result),
             PunchPhase::Begun => {
@@ -186,6 +187,7 @@ impl Punch {
             }
             PunchPhase::Probing => {}
         }
+
         if now >= self.end {
             self.finish(PunchResult::Failed);
             return self.poll_output(now);

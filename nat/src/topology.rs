@@ -81,33 +81,34 @@ impl Topology {
     #[must_use]
     pub fn routes(&self, own: &[(NodeId, u32)], now: Instant) -> BTreeMap<NodeId, Route> {
         let edges = self.edges();
-        // Nodes whose route improved in the last round. After round n, all routes with up to n hops are known.
-        let mut best: BTreeMap<NodeId, Route> = own
-            .iter()
-            .map(|(node, ms)| {
-                (
-                    *node,
-                    Route {
-                        hops: vec![],
-                        cost_ms: *ms,
-                    },
-                )
-            })
-            .collect();
+        let direct = |cost_ms| Route {
+            hops: vec![],
+            cost_ms,
+        };
+        let mut best: BTreeMap<NodeId, Route> =
+            own.iter().map(|(node, ms)| (*node, direct(*ms))).collect();
+
+        // Nodes whose route improved in the last round. After round n, all routes with up to n hops
+        // are known.
         let mut frontier: Vec<NodeId> = best.keys().copied().collect();
+
         for _ in 0..HOPS_MAX {
             let mut reached = BTreeMap::new();
             for hop in frontier {
-                let is_hop = self.state(&hop).is_some_and(|state| state.is_hop);
-                let Some(route) = best.get(&hop).filter(|_| is_hop) else {
+                if !self.state(&hop).is_some_and(|state| state.is_hop) {
+                    continue;
+                }
+                let Some(route) = best.get(&hop) else {
                     continue;
                 };
+
                 let penalty = if self.penalties.get(&hop).is_some_and(|until| now < *until) {
                     PENALTY_MS
                 } else {
                     0
                 };
                 let base = route.cost_ms + HOP_COST_MS + penalty;
+
                 for (next, ms) in edges.get(&hop).into_iter().flatten() {
                     let cost_ms = base.saturating_add(*ms);
                     let known = reached
@@ -120,9 +121,12 @@ impl Topology {
                     }
                 }
             }
+
             frontier = reached.keys().copied().collect();
             best.extend(reached);
         }
+
+        // Direct links were only the starting points.
         best.retain(|_, route| !route.hops.is_empty());
         best
     }

@@ -44,6 +44,7 @@ impl UnverifiedAddressBudget {
         } else {
             UNVERIFIED_BURST
         };
+
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
             self.asked.truncate(UNVERIFIED_NETWORKS_MAX - 1);
             self.asked.push_front(ProbedNetwork {
@@ -53,12 +54,15 @@ impl UnverifiedAddressBudget {
             });
             return true;
         };
+
+        // After the burst, the pause doubles with each datagram.
         if asked.datagrams >= at_once {
             let tries = asked.datagrams - at_once;
             if tries >= UNVERIFIED_TRIES_MAX || now < asked.last + UNVERIFIED_PAUSE * (1 << tries) {
                 return false;
             }
         }
+
         asked.datagrams += datagrams;
         asked.last = now;
         true

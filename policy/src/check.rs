@@ -40,12 +40,14 @@ impl Table {
                 .pairs()
                 .find_map(|(from, to)| self.failure(section, from, to))
         };
+
         let renamed = |(former, current)| {
             format!(
                 "{former} is now called {current}, and rules with the old name will stop matching"
             )
         };
         let mut warnings: Vec<String> = self.outdated_names().map(renamed).collect();
+
         let is_idle = |to: &Destination| {
             !to.selector
                 .resource()
@@ -59,6 +61,7 @@ impl Table {
             );
         }
         warnings.extend(self.rego_errors.values().next().cloned());
+
         let matches = |it: &Selector| it.resource().is_some() || !self.matching(it).is_empty();
         let mut seen = BTreeSet::new();
         for section in &self.document.sections {
@@ -70,6 +73,7 @@ impl Table {
                     format!("line {}: {it} matches nothing at the moment", section.line)
                 }));
         }
+
         let is_testable = |section: &&Section| {
             section
                 .pairs()
@@ -144,6 +148,7 @@ impl Table {
                 .collect()
         };
         let sources = samples(self.matching(from), &self.as_source);
+
         self.resolve(to)
             .into_iter()
             .find_map(|(ports, mut destinations)| {
@@ -168,14 +173,16 @@ impl Table {
                                 ports: None,
                             });
                         }
+
                         if expects_allowed {
-                            return Some(Question {
+                            let question = Question {
                                 from,
                                 to,
                                 ports: ports.clone(),
-                            })
-                            .filter(|it| !self.is_allowed(it));
+                            };
+                            return (!self.is_allowed(&question)).then_some(question);
                         }
+
                         let open = self
                             .ports(from, to)
                             .intersection(ports.as_ref().unwrap_or(&Ports::all()));
@@ -196,6 +203,7 @@ impl Table {
 #[must_use]
 pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     assert_eq!(before.parties, after.parties);
+
     let parties = 0..after.parties.len();
     let senders = parties
         .clone()
@@ -206,6 +214,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     let destinations = groups(parties, |party| {
         (&before.as_destination[party], &after.as_destination[party])
     });
+
     let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
     for from in &sources {
         let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
@@ -219,6 +228,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
                     .extend(to.iter().filter(|to| from[..] != [**to]));
             }
         }
+
         for ((is_gained, ports), to) in of_source {
             if !ports.is_empty() && !to.is_empty() {
                 changes
@@ -228,6 +238,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
             }
         }
     }
+
     let labels = |parties: BTreeSet<usize>| {
         parties
             .into_iter()
@@ -242,6 +253,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     };
     let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
     changes.extend(crate::grants::changes(before, after));
+
     changes.sort_by(|one, other| {
         (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources))
     });

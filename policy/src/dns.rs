@@ -157,6 +157,7 @@ impl Entries {
         if matches!(value, Value::Cname(target) if self.leads_to(target, name)) {
             return Err(DnsError::Loop);
         }
+
         if values.is_empty() {
             let is_inside = name.in_zone().is_some();
             let count = self
@@ -173,7 +174,11 @@ impl Entries {
                 )?,
             }
         }
-        values.retain(|_| !is_alias);
+
+        // A name has at most one alias, so a new one replaces the old one.
+        if is_alias {
+            values.clear();
+        }
         if !values.contains(value) {
             values.push(value.clone());
         }

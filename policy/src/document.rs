@@ -201,25 +201,30 @@ impl Parser<'_> {
     fn document(&self) -> Result<Document, DocumentError> {
         const NO_DEFAULT: &str =
             r#"the document must begin with default = "deny" or default = "allow""#;
+
         if self.text.len() > FILES_LENGTH_MAX {
             return Err(self.error(
                 FILES_LENGTH_MAX,
                 "the document is too long: combine rules with tags",
             ));
         }
+
         let raw: RawDocument = toml::from_str(self.text).map_err(|error| {
             self.error(error.span().map_or(0, |span| span.start), error.message())
         })?;
+
         let default = raw.default.ok_or_else(|| self.error(0, NO_DEFAULT))?;
         let allows_all = match &self.text[default.span()] {
             r#""allow""# | "'allow'" => true,
             r#""deny""# | "'deny'" => false,
             _ => return Err(self.error(default.span().start, NO_DEFAULT)),
         };
+
         let rules = raw.allow.iter().map(|raw| self.section(raw, false));
         let expectations = raw.expect.iter().map(|raw| self.section(raw, true));
         let mut sections = rules.chain(expectations).collect::<Result<Vec<_>, _>>()?;
         sections.sort_by_key(|section| section.line);
+
         let default_line = self.line(default.span().start);
         let default_span = default.span();
         let document = Document {
@@ -228,6 +233,7 @@ impl Parser<'_> {
             default_span,
             sections,
         };
+
         if document.rules().map(|rule| rule.to.len()).sum::<usize>() > DESTINATIONS_MAX
             || document.expectations().flat_map(Section::pairs).count() > EXPECTATIONS_MAX
         {
@@ -246,6 +252,7 @@ impl Parser<'_> {
     ) -> Result<Section, DocumentError> {
         let start = raw.span().start;
         let RawSection { from, to, is } = raw.get_ref();
+
         // Merging concurrent changes relies on each section having lines of its own.
         let before = &self.text[..start];
         if !self.text[start..].starts_with("[[")
@@ -256,6 +263,7 @@ impl Parser<'_> {
                 "write each entry below its own [[allow]] or [[expect]]",
             ));
         }
+
         let kind = match (is_expectation, is.as_ref().map(|is| is.get_ref().as_str())) {
             (false, None) => SectionKind::Allow,
             (false, Some(_)) => {
@@ -273,6 +281,7 @@ impl Parser<'_> {
                 ));
             }
         };
+
         let end = from
             .span()
             .end
@@ -285,6 +294,7 @@ impl Parser<'_> {
             line: self.line(start),
             last_line: self.line(end),
         };
+
         let mistake = section.pairs().find_map(|(from, to)| mismatch(from, to));
         mistake.map_or(Ok(section), |message| {
             Err(self.error(from.span().start, message))

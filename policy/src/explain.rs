@@ -75,6 +75,7 @@ impl Table {
                 "no machine or approved subnet has the address {text}: for the internet, write exit:NODE"
             ));
         }
+
         let destination = text.parse().or_else(|_| format!("service:{text}").parse());
         let groups = destination
             .map(|destination| self.resolve(&destination))
@@ -87,6 +88,7 @@ impl Table {
                     .map(|party| (ports.or(published.as_ref()).cloned(), party)),
             );
         }
+
         if found.is_empty() {
             return Err(format!(
                 "{text:?} matches nothing in this network: `hopmesh peers`, `hopmesh guest list` and `hopmesh services` list the names"
@@ -117,6 +119,7 @@ impl Table {
             .ports
             .clone()
             .unwrap_or_else(|| self.ports(from, to));
+
         let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
         let mut origins = self
             .rows(from, to)
@@ -136,6 +139,7 @@ impl Table {
             ),
             None => self.denial(),
         };
+
         let mut details: Vec<String> = origins
             .map(|origin| format!("also: {}", self.describe(origin, from).0))
             .collect();
@@ -143,6 +147,7 @@ impl Table {
             details.extend(self.closest_rule(question));
             details.extend(self.rego_errors.get(&(from, to)).cloned());
         }
+
         let subject = format!("{} → {} {ports}", self.label(from), self.label(to));
         Explanation {
             is_allowed,
@@ -225,6 +230,7 @@ impl Table {
         if self.source_in(rule, question.from).is_none() {
             mismatches.push(self.is_not(question.from, &rule.from));
         }
+
         let resolved = self
             .resolve(to)
             .into_iter()
@@ -232,6 +238,7 @@ impl Table {
         if resolved.is_none() {
             mismatches.push(self.is_not(question.to, std::slice::from_ref(&to.selector)));
         }
+
         let allowed = resolved
             .map_or_else(|| to.ports.clone(), |(ports, _)| ports)
             .unwrap_or_else(Ports::all);

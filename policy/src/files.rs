@@ -99,7 +99,9 @@ pub fn merge(
             their.to_owned()
         } else if their == old || their == our {
             our.to_owned()
-        } else if let Some(text) = merge::merge(old, our, their).filter(|_| name == RULES) {
+        } else if name == RULES
+            && let Some(text) = merge::merge(old, our, their)
+        {
             text
         } else {
             conflicts.push(name.clone());

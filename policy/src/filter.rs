@@ -104,9 +104,11 @@ impl Filter {
             self.tracker.accepted.insert(packet, bytes);
             return true;
         }
+
         let Some((flow, role)) = Flow::of(packet, bytes) else {
             return false;
         };
+
         let request = flow.reversed();
         let is_accepted = match role {
             Role::Request => self.allows(&flow),
@@ -132,6 +134,7 @@ impl Filter {
                         || self.allows(&quoted.reversed()))
             }
         };
+
         if is_accepted {
             self.tracker.accepted.insert(packet, bytes);
             if flow.protocol == TCP && role == Role::Request && flow.reversed().may_be_from_client()

@@ -75,11 +75,13 @@ impl Table {
             .iter()
             .copied()
             .filter(|it| self.is_source(from, *it));
+
         machines.find_map(|machine| {
             if is_allowed {
                 let answer = self.explain_use(machine, from.uid(), to);
                 return (!answer.is_allowed).then_some(answer.reason);
             }
+
             let overlaps = |grant: &Grant| wanted.iter().any(|it| it.overlaps(grant));
             let (_, cause) = self
                 .held(machine)
@@ -97,12 +99,14 @@ impl Table {
         let Some(holder) = self.inventory.machines.get(machine) else {
             return vec![];
         };
+
         let allows_all = self.document.allows_all;
         // Workloads run programs and hold secrets, so no default gives them to every member.
         let is_default =
             |grant: &Grant| allows_all && (holder.is_admin || !grant.is_for_workloads());
         let defaults = Grant::everything().filter(is_default);
         let mut held: Vec<_> = defaults.map(|grant| (grant, Cause::Default)).collect();
+
         for rule in self
             .document
             .rules()
@@ -126,7 +130,8 @@ impl Table {
                 }
             }
         }
-        if let Some(result) = self.rego_grants.get(&machine).filter(|_| !allows_all) {
+
+        if !allows_all && let Some(result) = self.rego_grants.get(&machine) {
             let grants = result
                 .grants
                 .iter()
@@ -134,6 +139,7 @@ impl Table {
                 .cloned();
             held.extend(grants.map(|grant| (grant, Cause::Rego(&result.document))));
         }
+
         held.retain(|(grant, _)| !(holder.is_provisional && grant.is_for_workloads()));
         held
     }
@@ -152,16 +158,13 @@ impl Table {
         };
         let causes: Result<Vec<_>, Grant> = to.grants(uid).map(cause).collect();
         let is_allowed = causes.is_ok();
+
         let ((why, document, line), details) = match causes {
             Ok(mut causes) => {
                 causes.dedup();
-                (
-                    causes.remove(0),
-                    causes
-                        .iter()
-                        .map(|(why, ..)| format!("also: {why}"))
-                        .collect(),
-                )
+                let first = causes.remove(0);
+                let others = causes.iter().map(|(why, ..)| format!("also: {why}"));
+                (first, others.collect())
             }
             Err(_) if machine >= self.inventory.machines.len() => (
                 (
@@ -196,15 +199,11 @@ impl Table {
                 } else {
                     self.denial()
                 };
-                (
-                    denial,
-                    self.closest_grant(machine, &missing)
-                        .into_iter()
-                        .chain(error)
-                        .collect(),
-                )
+                let closest = self.closest_grant(machine, &missing);
+                (denial, closest.into_iter().chain(error).collect())
             }
         };
+
         let reason = format!("{} → {to}: {why}", self.user(machine, uid));
         Explanation {
             is_allowed,
@@ -278,6 +277,7 @@ pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = Acc
             .or_default()
             .push(machine);
     }
+
     let mut changes = BTreeMap::<(bool, Vec<String>), BTreeSet<usize>>::new();
     for ((old, new), machines) in alike {
         for change in [(false, without(&old, &new)), (true, without(&new, &old))] {
@@ -285,6 +285,7 @@ pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = Acc
         }
     }
     changes.retain(|(_, destinations), _| !destinations.is_empty());
+
     changes
         .into_iter()
         .map(|((is_gained, destinations), machines)| AccessChange {

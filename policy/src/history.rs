@@ -116,6 +116,7 @@ impl History {
             id.and_then(|id| self.versions.get(&id)?.files())
                 .unwrap_or_default()
         };
+
         let mut base = PolicyFiles::new();
         let mut included = BTreeSet::new();
         for _ in 0..HEADS_MAX {
@@ -123,12 +124,8 @@ impl History {
                 break;
             };
             let ancestors = self.ancestors(id);
-            base = files::merge(
-                &files_of(latest(&included & &ancestors)),
-                &base,
-                &files_of(Some(id)),
-            )
-            .0;
+            let shared = files_of(latest(&included & &ancestors));
+            base = files::merge(&shared, &base, &files_of(Some(id))).0;
             included.extend(ancestors);
         }
         base
@@ -139,7 +136,9 @@ impl History {
         let mut found = BTreeSet::new();
         let mut open = vec![id];
         while let Some(id) = open.pop() {
-            if let Some(version) = self.versions.get(&id).filter(|_| found.insert(id)) {
+            if let Some(version) = self.versions.get(&id)
+                && found.insert(id)
+            {
                 open.extend(&version.header.parents);
             }
         }

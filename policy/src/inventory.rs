@@ -107,9 +107,14 @@ impl Inventory {
             .machines
             .iter()
             .position(|machine| machine.label() == text || has_address(machine));
+        if exact.is_some() {
+            return exact;
+        }
+
         let mut named =
             (0..self.machines.len()).filter(|at| self.machines[*at].name.as_str() == text);
-        exact.or_else(|| named.next().filter(|_| named.next().is_none()))
+        let first = named.next()?;
+        named.next().is_none().then_some(first)
     }
 
     /// All parties in order, if subnets are divided at these prefixes.
@@ -146,6 +151,7 @@ impl Inventory {
                     .collect();
             }
         };
+
         let mut selectors = vec![Selector::Everyone];
         selectors.extend(machine.tags.iter().cloned().map(Selector::Tag));
         if machine.host.is_some() {
@@ -164,6 +170,7 @@ impl Inventory {
         } else {
             selectors.extend(machine.node_names().chain([None]).map(Selector::Node));
         }
+
         let services = self
             .services_of(machine)
             .flat_map(|service| [Some(service.name.clone()), None]);

@@ -133,21 +133,19 @@ fn sections<'a>(
             .skip(from)
             .map(|line| (*line).to_owned())
     };
+
     let mut result = vec![];
     let mut start = document.default_line;
     for section in &document.sections {
         let reduce = |(from, to)| {
-            Some((
-                from,
-                reduced(to, keep(&subject(section, from, to), ports(to)))?,
-            ))
+            let remaining = keep(&subject(section, from, to), ports(to));
+            Some((from, reduced(to, remaining)?))
         };
         let kept: Vec<(&Selector, String)> = section.pairs().filter_map(reduce).collect();
-        if kept
-            .iter()
-            .map(|(_, to)| to)
-            .eq(section.pairs().map(|(_, to)| &to.text))
-        {
+
+        let written = section.pairs().map(|(_, to)| &to.text);
+        let is_unchanged = kept.iter().map(|(_, to)| to).eq(written);
+        if is_unchanged {
             result.extend(copy(start, section.last_line));
         } else if !kept.is_empty() {
             result.extend(copy(start, section.line - 1));
@@ -176,6 +174,7 @@ fn write(kind: SectionKind, statements: &[(&Selector, String)]) -> String {
     statements
         .iter()
         .for_each(|(from, to)| by_source.entry(from).or_default().push(to));
+
     let mut by_destinations = BTreeMap::<Vec<&str>, Vec<String>>::new();
     by_source.into_iter().for_each(|(from, to)| {
         by_destinations
@@ -183,6 +182,7 @@ fn write(kind: SectionKind, statements: &[(&Selector, String)]) -> String {
             .or_default()
             .push(from.to_string())
     });
+
     let section = |(to, from)| match kind {
         SectionKind::Allow => format!("[[allow]]\nfrom = {from:?}\nto = {to:?}"),
         SectionKind::Expect { is_allowed } => {

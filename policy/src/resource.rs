@@ -168,6 +168,7 @@ impl FromStr for Resource {
             .and_then(|(word, pattern)| Some((Kind::named(word)?, pattern)));
         let (kind, pattern) = parts
             .ok_or_else(|| format!("{text:?} is not a resource: write one of {}", Self::forms()))?;
+
         let advice = match kind.syntax {
             _ if pattern == "*" => {
                 return Ok(Self {

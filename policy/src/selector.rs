@@ -144,6 +144,7 @@ impl FromStr for Selector {
                 .map_err(|error| format!("{text:?}: {error}"))
         };
         let pattern = |text: &str| (text != "*").then(|| name(text)).transpose();
+
         match text.split_once(':') {
             None if text == "everyone" || text == "*" => Ok(Self::Everyone),
             Some(("node", node)) => pattern(node).map(Self::Node),

@@ -125,6 +125,7 @@ impl Table {
             }
         }
         matches.values_mut().for_each(Vec::dedup);
+
         let mut table = Self {
             addresses: addresses(&inventory, &parties),
             rows: vec![],
@@ -140,12 +141,14 @@ impl Table {
             matches,
         };
         let sets = table.match_replicas();
+
         if document.allows_all {
             let all: Vec<usize> = (0..table.parties.len()).collect();
             table.add_row(&all, &all, &Ports::all(), Origin::Default);
             table.add_replica_rows(&sets);
             return table;
         }
+
         for rule in document.rules() {
             let sources: Vec<usize> = rule
                 .from
@@ -157,8 +160,10 @@ impl Table {
                 .iter()
                 .for_each(|to| table.add_rule(&sources, to, rule.line));
         }
+
         table.add_guest_dns();
         table.add_replica_rows(&sets);
+
         for links in LINKS {
             let uses = |rule: &&Section| {
                 rule.resources()
@@ -190,6 +195,7 @@ impl Table {
             let Some(&to) = positions.get(to) else {
                 continue;
             };
+
             if from == to {
                 self.rego_grants.insert(from, result.clone());
             }
@@ -202,6 +208,7 @@ impl Table {
                 }
             }
         }
+
         for links in LINKS {
             let uses = |result: &&RegoResult| result.grants.iter().any(|it| it.uses(links));
             if let Some(result) = self.rego_grants.values().find(uses) {
@@ -216,6 +223,7 @@ impl Table {
             line,
             to: to.text.clone(),
         };
+
         for (ports, destinations) in self.resolve(to) {
             self.add_row(
                 sources,
@@ -223,6 +231,7 @@ impl Table {
                 &ports.unwrap_or_else(Ports::all),
                 origin(),
             );
+
             // The users of an exit resolve names there.
             let exit = |party: &usize| {
                 if let Party::Internet(exit) = self.parties[*party] {
@@ -234,6 +243,7 @@ impl Table {
             let exits: Vec<usize> = destinations.iter().filter_map(exit).collect();
             self.add_row(sources, &exits, &dns(), origin());
         }
+
         if matches!(&to.selector, Selector::Service(Some(name)) if self.inventory.unknown_services.contains(name))
         {
             sources
@@ -405,6 +415,7 @@ fn addresses(inventory: &Inventory, parties: &[Party]) -> RouteTable<Option<usiz
         Party::Subnet(prefix) => vec![*prefix],
         Party::Internet(_) => vec![],
     };
+
     // Later entries replace earlier ones.
     let owned = parties.iter().enumerate().rev();
     let owned = owned.flat_map(|(number, party)| {
@@ -412,6 +423,7 @@ fn addresses(inventory: &Inventory, parties: &[Party]) -> RouteTable<Option<usiz
             .into_iter()
             .map(move |it| (it, Some(number)))
     });
+
     inventory
         .mesh
         .iter()

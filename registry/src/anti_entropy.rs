@@ -68,6 +68,7 @@ impl Registry {
         if ranges.len() > DIGESTS_MAX {
             return Vec::new();
         }
+
         let mut answers = Vec::new();
         let mut parts = Vec::new();
         let named = ranges
@@ -84,6 +85,7 @@ impl Registry {
                 None => parts.extend(range.steps()),
             }
         }
+
         let digests = parts
             .chunks(DIGESTS_MAX)
             .map(|parts| self.digests(parts, audience));
@@ -147,6 +149,7 @@ impl Registry {
         if from > to || entries.len() > HAVE_ENTRIES_MAX {
             return Difference::default();
         }
+
         let mut theirs = BTreeMap::new();
         for entry in entries
             .iter()
@@ -155,6 +158,7 @@ impl Registry {
             let sequence = theirs.entry(entry.key).or_insert(entry.sequence);
             *sequence = entry.sequence.max(*sequence);
         }
+
         let newer = self
             .known_in_range(from, to, audience)
             .filter(|(hash, _)| self.is_in_shard(*hash))
@@ -166,6 +170,7 @@ impl Registry {
             .map(|(_, record)| record.clone())
             .take(NEWER_RECORDS_MAX)
             .collect();
+
         let wanted = theirs
             .into_iter()
             .filter(|&(key, sequence)| {

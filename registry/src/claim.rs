@@ -101,7 +101,11 @@ impl NameClaim {
     }
 
     fn rank(&self) -> (OwnershipBasis, Option<Seniority>, Seniority) {
-        let attested_by = self.attested_by.filter(|_| !self.is_delegated);
+        let attested_by = if self.is_delegated {
+            None
+        } else {
+            self.attested_by
+        };
         (self.basis(), attested_by, (self.since_s, self.node))
     }
 }

@@ -213,6 +213,7 @@ impl Plumtree {
             asked.entry(node).or_default().push(*have);
             true
         });
+
         for (node, have) in asked {
             self.neighbours
                 .entry(node)

@@ -124,6 +124,7 @@ impl Registry {
         if !self.is_in_shard(hash) && !self.shard_state.keeps(&entry.key()) {
             return Merge::OtherShard;
         }
+
         if let Some(known) = self.entries.get(&hash) {
             if known
                 .record()
@@ -138,6 +139,7 @@ impl Registry {
             self.add(hash, entry);
             return Merge::Replaced;
         }
+
         if !self.is_in_shard(hash)
             && !self
                 .shard_state
@@ -145,6 +147,7 @@ impl Registry {
         {
             return Merge::OtherShard;
         }
+
         let room = self.room_for(&entry.key(), hash);
         self.shard_state.overflows |= self.is_full() && room != Ok(None);
         match room {
@@ -152,6 +155,7 @@ impl Registry {
             Ok(Some(displaced)) => self.remove(displaced),
             Err(reason) => return Merge::Refused(reason),
         }
+
         self.add(hash, entry);
         Merge::New
     }
@@ -205,6 +209,7 @@ impl Registry {
         } else {
             return self.room_in_shard(key, hash);
         };
+
         let highest = last.and_then(|((_, owner), names)| Some((owner, names.last_key_value()?)));
         match highest {
             Some((owner, (name, hash))) if (&key.owner, &key.name) < (owner, name) => {

@@ -182,21 +182,19 @@ impl Services {
             let admins = admins.filter_map(|(admin, _)| credentials(admin));
             Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
+
         let reserved = self.reserved(name, &credentials);
         let counts = |claim: &NameClaim| {
             claim.is_delegated || !self.excludes(name, &claim.node, &credentials)
         };
-        let mut holder = holder(
-            claims()
-                .map(|(node, _)| node)
-                .chain(hosts)
-                .filter_map(name_claim)
-                .filter(counts),
-        );
+        let claimants = claims().map(|(node, _)| node).chain(hosts);
+        let mut holder = holder(claimants.filter_map(name_claim).filter(counts));
+
         let is_open = holder.is_none_or(|holder| holder.basis() == OwnershipBasis::Claimed);
         if is_open && reserved.is_none() && self.reservations.in_rules.contains(name) {
             holder = self.attested(name, &credentials).or(holder);
         }
+
         let holder = holder?;
         let sharing = claims()
             .find(|(node, _)| **node == holder.node)

@@ -133,14 +133,15 @@ impl Zone {
     /// The member with this name, or with this former name.
     #[must_use]
     pub fn node(&self, name: &Name) -> Option<&ZoneNode> {
-        let is_other = || self.services.contains_key(name) || self.guests.contains_key(name);
-        let now = || {
-            self.former_names
-                .get(name)
-                .filter(|_| !is_other())
-                .and_then(|now| self.nodes.get(now))
-        };
-        self.nodes.get(name).or_else(now)
+        if let Some(node) = self.nodes.get(name) {
+            return Some(node);
+        }
+
+        let current = self.former_names.get(name)?;
+        if self.services.contains_key(name) || self.guests.contains_key(name) {
+            return None;
+        }
+        self.nodes.get(current)
     }
 
     /// The IPv6 address of a member, unless the member has no IPv6.

@@ -211,9 +211,11 @@ impl Congestion {
         self.count(sent, now);
         self.round.arrived_bytes += sent.length as f64;
         self.cycle = now.saturating_duration_since(sent.at);
+
         let was_empty = self.delay.is_empty(self.queue);
         // A datagram after a long gap may have overtaken the others.
-        if let Some(arrival_us) = arrival_us.filter(|_| self.run < OVERTAKEN_MIN)
+        if self.run < OVERTAKEN_MIN
+            && let Some(arrival_us) = arrival_us
             && let Some(queue) = self.delay.add(
                 arrival_us.wrapping_sub(clock_us(self.epoch, sent.at)),
                 sent.at,
@@ -223,6 +225,7 @@ impl Congestion {
             self.queue = queue;
             self.handle_queue(sent, arrival_us, now);
         }
+
         let run = std::mem::take(&mut self.run);
         let tally = Tally {
             datagrams: f64::from(run + 1),
@@ -235,6 +238,7 @@ impl Congestion {
         if sent.at > self.reduced_at {
             self.round.recent += tally;
         }
+
         let recent = self.round.recent + self.previous.recent;
         if let Mode::Startup { .. } = self.mode {
             if self.window < 3.0 * self.flight() {
@@ -310,10 +314,12 @@ impl Congestion {
                 (Mode::Alone(_) | Mode::Competing, _) => self.mode = Mode::Alone(None),
             }
         }
+
         if self.queue <= self.queue_target() + slack || sent.at <= self.reduced_at {
             self.above_since_us = None;
             return;
         }
+
         let above_us = arrival_us
             .wrapping_sub(*self.above_since_us.get_or_insert(arrival_us))
             .cast_signed();
@@ -345,10 +351,12 @@ impl Congestion {
                 }
             }
         };
+
         if attempt.futile >= FUTILE_REDUCTIONS_MAX {
             self.mode = Mode::Competing;
             return self.set_window(attempt.window_before, now);
         }
+
         self.mode = Mode::Alone(Some(attempt));
         self.reduce_to(
             self.window.min(self.flight()) * self.unqueued_share().max(0.5),
@@ -412,6 +420,7 @@ impl Congestion {
             .as_secs_f64()
             .max(sending);
         let delivered_rate = round.arrived_bytes / delivering;
+
         let is_startup = matches!(self.mode, Mode::Startup { .. });
         if round.has_heavy_loss() {
             self.random_loss.forget_rates();
@@ -436,6 +445,7 @@ impl Congestion {
                 delivered_rate,
             });
         }
+
         self.ceiling
             .take_if(|(_, cause)| cause.is_some_and(|cause| self.random_loss.explains(cause)));
         self.grow(delivered_rate, now);
@@ -475,6 +485,7 @@ impl Congestion {
                 (self.window * gain).max((self.window * segment).sqrt() / 2.0)
             }
         };
+
         if let Some((cubic, _)) = &mut self.ceiling {
             cubic.finish_round(matches!(self.mode, Mode::Competing));
         }
@@ -510,9 +521,11 @@ impl Congestion {
         if now < self.next_drain {
             return;
         }
+
         let late_ns =
             now.saturating_duration_since(self.epoch).as_nanos() % DRAIN_INTERVAL.as_nanos();
         self.next_drain = now + (DRAIN_INTERVAL - Duration::from_nanos(late_ns as u64));
+
         let is_needed = match self.mode {
             Mode::Startup { .. } => false,
             Mode::Alone(_) => self.random_loss.exists(),

@@ -144,24 +144,27 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         self.counters.insert(counter);
         self.counters.insert(original);
         self.lowest[0] = self.lowest[0].min(counter);
+
         if self.arrivals.len() == REPORT_ARRIVALS_MAX {
             self.arrivals.pop_front();
         }
         self.arrivals
             .push_back((counter, clock_us(self.epoch, now)));
+
         if header.is_request {
             self.requests.retain(|(other, _)| *other != path);
             self.requests.truncate(REQUESTS_MAX - 1);
             self.requests.push((path, counter));
         }
+
         let Some(packet) = packet else {
+            if self.held.contains_key(&original) {
+                return;
+            }
             // The original may have arrived before this state existed.
-            let next = self
-                .awaited
-                .get(&original)
-                .filter(|_| !self.held.contains_key(&original));
-            return self.release_from(next.copied());
+            return self.release_from(self.awaited.get(&original).copied());
         };
+
         let previous = original.saturating_sub(header.previous_distance.into());
         let has_arrived = self.counters.contains(previous) || self.counters.is_forgotten(previous);
         // Only a dishonest sender lets two packets wait for the same one.
@@ -209,10 +212,12 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
             .into_iter()
             .fold(highest.saturating_sub(REPORT_COUNTERS_MIN - 1), u32::min);
         let first = first.max(highest.saturating_sub(REPORT_COUNTERS_MAX - 1));
+
         let mut bitmap = vec![0; (highest - first) as usize / 8 + 1];
         for bit in (0..=highest - first).filter(|bit| self.counters.contains(first + bit)) {
             bitmap[bit as usize / 8] |= 1 << (bit % 8);
         }
+
         self.lowest.rotate_right(1);
         self.lowest[0] = u32::MAX;
         let arrivals = self.arrivals.drain(..).collect();

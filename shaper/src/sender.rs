@@ -55,6 +55,7 @@ impl Packet {
         let parsed = wire::packet::Packet::parse(&bytes).ok()?;
         let transport = Transport::of(&parsed, &bytes);
         let ports = transport.and_then(|transport| bytes[transport.start..].first_chunk().copied());
+
         let wire::packet::Packet {
             protocol,
             source,
@@ -67,6 +68,7 @@ impl Packet {
             source,
             destination,
         };
+
         // A bare acknowledgement needs no repair, because the next one replaces it.
         let is_reliable = transport.is_some_and(
             |Transport {
@@ -79,6 +81,7 @@ impl Packet {
                     && (parsed.length > headers || bytes[start + 13] & control != 0)
             },
         );
+
         Some(Self {
             bytes,
             is_checksum_offloaded,
@@ -238,6 +241,7 @@ impl<P: Copy + PartialEq> Sender<P> {
         if let Some((position, entry)) = self.next_packet(now) {
             return Some(self.transmit(position, entry, take_counter(), now));
         }
+
         let has_backlog = self.queues.has_backlog();
         let is_due = |path: &&mut Path<P>| path.next_request().is_some_and(|at| now >= at);
         let path = self.paths.iter_mut().find(is_due)?;
@@ -249,6 +253,7 @@ impl<P: Copy + PartialEq> Sender<P> {
             None,
             now,
         );
+
         let header = ShapedHeader {
             is_request: true,
             ..ShapedHeader::of(ShapedContent::Empty)
@@ -293,11 +298,13 @@ impl<P: Copy + PartialEq> Sender<P> {
                 earlier * u64::from(self.statistics.loss_ppm) + outcomes.lost * 1_000_000;
             self.statistics.loss_ppm = (lost_ppm / self.loss_weight.max(1)) as u32;
         }
+
         self.statistics.queue = self
             .paths
             .first()
             .map_or(Duration::ZERO, |path| path.congestion.queue());
         self.statistics.dropped = std::mem::take(&mut self.queues.dropped);
+
         let rest = Statistics {
             repairs: 0,
             has_stalled: false,
@@ -330,9 +337,11 @@ impl<P: Copy + PartialEq> Sender<P> {
             .position(|path| !path.is_stalled())
             .unwrap_or(0);
         let path = self.paths.get(best)?;
+
         if now >= self.overdraft.1 {
             self.overdraft = (0, now + path.round_trip());
         }
+
         let is_open = path.has_room() && path.pacer.is_open(now);
         let allowance = OVERDRAFT_MIN
             .max(path.congestion.window() / 8)
@@ -345,6 +354,7 @@ impl<P: Copy + PartialEq> Sender<P> {
             self.overdraft.0 += if is_open { 0 } else { entry.datagram_length() };
             return Some((best, entry));
         }
+
         let usable =
             |(position, path): &(usize, &mut Path<P>)| *position == best || !path.is_stalled();
         let round_trip = self.paths.iter().map(Path::round_trip).max()?;
@@ -377,9 +387,11 @@ impl<P: Copy + PartialEq> Sender<P> {
         } else if entry.packet.is_reliable {
             self.queues.number(&mut entry, counter, now);
         }
+
         let path = &mut self.paths[position];
         let is_request = path.should_request(entry.packet.is_reliable || is_limited, now);
         let (id, length) = (path.id, entry.datagram_length());
+
         let Some(header) = header_of(&entry, counter, is_request) else {
             // The receiver could not tell whether it has this packet already, so TCP must repair it.
             self.queues.give_up(&entry);
@@ -401,6 +413,7 @@ impl<P: Copy + PartialEq> Sender<P> {
                 payload: &[],
             };
         };
+
         let entry = if entry.packet.is_reliable {
             path.handle_sent(counter, length, is_request, is_limited, Some(entry), now)
         } else {
@@ -419,12 +432,13 @@ impl<P: Copy + PartialEq> Sender<P> {
 /// The header of a packet under this counter. `None` if it was first sent too long ago.
 fn header_of(entry: &Entry, counter: u32, is_request: bool) -> Option<ShapedHeader> {
     let distance = |from: u32, to: u32| {
-        u16::try_from(
-            to.checked_sub(from)
-                .filter(|distance| *distance < COUNTERS_REMEMBERED)?,
-        )
-        .ok()
+        let distance = to.checked_sub(from)?;
+        if distance >= COUNTERS_REMEMBERED {
+            return None;
+        }
+        u16::try_from(distance).ok()
     };
+
     let original = entry.original.unwrap_or(counter);
     let is_offloaded = entry.packet.is_checksum_offloaded;
     Some(ShapedHeader {

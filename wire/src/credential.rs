@@ -241,12 +241,14 @@ impl Chain {
             [admin, leaf, binding] => (Some(admin), leaf, binding),
             _ => return Err(CredentialError::Malformed),
         };
+
         let network = NetworkId::of_root(&root);
         let admin = admin
             .map(|bytes| Credential::verify(bytes, &root, network))
             .transpose()?;
         let signer = admin.as_ref().map_or(root, |admin| admin.claims.node.0);
         let leaf = Credential::verify(leaf, &signer, network)?;
+
         let binding: [u8; 64] = binding
             .as_slice()
             .try_into()
@@ -258,6 +260,7 @@ impl Chain {
             leaf,
             binding: KeyBinding(binding.into()),
         };
+
         chain.check()?;
         let Claims {
             node, noise_key, ..

@@ -133,6 +133,7 @@ impl Labelled {
         if bytes[1..8] != [0; 7] {
             return None;
         }
+
         let copy_mark = match *inner.first()? {
             kind::DATA
             | kind::CHECKSUM_OFFLOADED
@@ -147,6 +148,7 @@ impl Labelled {
             // Enrolments are relayed in control messages, and circuits cannot be nested.
             _ => return None,
         };
+
         Some(Self {
             label: u64::from_le_bytes(bytes[8..16].try_into().ok()?),
             copy_mark,

@@ -81,10 +81,12 @@ impl FromStr for StreamUrl {
             .or(text.strip_prefix("https://"))
             .ok_or(EndpointError::Url)?;
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+
         let server = authority
             .parse()
             .or_else(|_| format!("{authority}:{WSS_PORT}").parse());
         let server = server.map_err(|_| EndpointError::Url)?;
+
         // The unreserved characters of RFC 3986 section 2.3.
         if !path
             .bytes()
@@ -97,6 +99,7 @@ impl FromStr for StreamUrl {
         } else {
             path
         };
+
         short(Self {
             server,
             path: path.to_owned(),

@@ -91,6 +91,7 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
     if !may_answer(&packet, offending) {
         return None;
     }
+
     let (error, protocol, room) = match reporter {
         IpAddr::V4(_) => (
             ipv4,
@@ -105,19 +106,17 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
     };
     let quoted = &offending[..offending.len().min(room - ICMP_HEADER_LENGTH)];
     let mut icmp = [&[error.kind, error.code, 0, 0], &error.rest, quoted].concat();
+
+    // Only the checksum of ICMPv6 covers a pseudo-header.
     let pseudo_header = match reporter {
         IpAddr::V4(_) => Sum::default(),
         IpAddr::V6(_) => Sum::of_pseudo_header(reporter, packet.source, protocol, icmp.len()),
     };
     let checksum = pseudo_header.with(&icmp).checksum();
     icmp[2..4].copy_from_slice(&checksum);
-    Some(
-        [
-            ip_header(reporter, packet.source, protocol, icmp.len())?,
-            icmp,
-        ]
-        .concat(),
-    )
+
+    let header = ip_header(reporter, packet.source, protocol, icmp.len())?;
+    Some([header, icmp].concat())
 }
 
 /// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered either, because the
@@ -159,6 +158,7 @@ pub fn ip_header(
     /// Precedence "internetwork control", as required by RFC 1812 section 4.3.2.5.
     const TYPE_OF_SERVICE: u8 = 0xc0;
     const DONT_FRAGMENT: u8 = 0x40;
+
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let [high, low] = u16::try_from(IPV4_HEADER_LENGTH + payload_length)

@@ -57,6 +57,7 @@ impl Format {
             letters.extend(word.take(room));
             ends_of_words.push(letters.len());
         }
+
         let version = |(at, family): (usize, &str)| {
             let begin = at + family.len();
             letters[begin..]
@@ -65,6 +66,7 @@ impl Format {
                 .filter(char::is_ascii_digit)
                 .map(|version| (begin + 1, version))
         };
+
         let prefixes = letters.match_indices(self.family).filter_map(version);
         let (begin, version) = prefixes
             .min_by_key(|(_, version)| *version != self.version)
@@ -72,6 +74,7 @@ impl Format {
         if version != self.version {
             return Err(LineError::Version);
         }
+
         // Other text, such as a mail signature, may follow the line. The line ends with the word that completes it to a
         // valid checksum.
         let bodies = ends_of_words

@@ -32,12 +32,14 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool
     else {
         return false;
     };
+
     let ip = if packet.source.is_ipv4() {
         IPV4_HEADER_LENGTH
     } else {
         IPV6_HEADER_LENGTH
     };
     let mss_max = usize::from(mtu).saturating_sub(ip + TCP_LENGTH) as u16;
+
     let header = &mut bytes[transport.start..transport.headers];
     let Some(at) = find_mss(header) else {
         return false;
@@ -46,6 +48,7 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool
     if u16::from_be_bytes(before) <= mss_max {
         return false;
     }
+
     let after = mss_max.to_be_bytes();
     header[at..at + 2].copy_from_slice(&after);
     if has_checksum {

@@ -219,6 +219,7 @@ fn parse_ipv4(bytes: &[u8]) -> Result<Packet, PacketError> {
 fn check_options(mut options: &[u8]) -> Result<(), PacketError> {
     const END: u8 = 0;
     const NO_OPERATION: u8 = 1;
+
     while let [kind, rest @ ..] = options {
         options = match *kind {
             END => return Ok(()),
@@ -226,10 +227,11 @@ fn check_options(mut options: &[u8]) -> Result<(), PacketError> {
             LOOSE_SOURCE_ROUTE | STRICT_SOURCE_ROUTE => return Err(PacketError::SourceRoute),
             _ => {
                 let length = usize::from(*rest.first().ok_or(PacketError::Options)?);
-                options
-                    .get(length..)
-                    .filter(|_| length >= 2)
-                    .ok_or(PacketError::Options)?
+                // The length includes the bytes for the kind and the length.
+                if length < 2 {
+                    return Err(PacketError::Options);
+                }
+                options.get(length..).ok_or(PacketError::Options)?
             }
         };
     }
@@ -290,6 +292,7 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
                 });
             }
         }
+
         let header: &[u8; 8] = packet
             .get(offset..)
             .and_then(<[u8]>::first_chunk)
@@ -302,6 +305,7 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
         if offset > packet.len() {
             return Err(PacketError::Options);
         }
+
         is_fragment |= next == protocol::FRAGMENT;
         let later_fragment = next == protocol::FRAGMENT && be16(header, 2) & 0xfff8 != 0;
         next = header[0];

@@ -109,6 +109,8 @@ impl PolicyVersion {
             compressed,
         };
         let signature = ByteArray::from(key.sign(&body.message()).to_bytes());
+
+        // Each chunk contains the ID of the next one, so the last chunk is built first.
         let mut chunks: Vec<PolicyChunk> = vec![];
         for (position, bytes) in cbor::encode(&(body, signature))
             .chunks(CHUNK_LENGTH_MAX)
@@ -124,6 +126,7 @@ impl PolicyVersion {
             });
         }
         chunks.reverse();
+
         (files.len() <= FILES_LENGTH_MAX && chunks.len() <= CHUNKS_MAX).then_some(chunks)
     }
 

@@ -314,8 +314,10 @@ fn hash_of_key(kind: Kind, owner: &NodeId, name: &str) -> u64 {
 
 /// Removes the version from the name of a service.
 fn lookup_name(kind: Kind, name: &str) -> &str {
-    let service = name.split_once('/').filter(|_| !kind.is_of_application());
-    service.map_or(name, |(service, _)| service)
+    if kind.is_of_application() {
+        return name;
+    }
+    name.split_once('/').map_or(name, |(service, _)| service)
 }
 
 pub(crate) fn hash(parts: &[&[u8]]) -> u64 {

@@ -147,6 +147,7 @@ impl RecoveryKey {
         if keys.iter().any(|key| key.network != *network) {
             return Err(RecoveryError::OtherNetwork);
         }
+
         let seed = match keys {
             [
                 Self {
@@ -174,6 +175,7 @@ impl RecoveryKey {
             ] => join(first, one, second, other)?,
             _ => return Err(RecoveryError::Count),
         };
+
         let root = SigningKey::from_bytes(&seed);
         if network_of(&root) == *network {
             Ok(root)

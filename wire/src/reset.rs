@@ -20,6 +20,7 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     if header[13] & (tcp_flag::ACK | tcp_flag::RST) != tcp_flag::ACK {
         return None;
     }
+
     let source_port = &header[..2];
     let destination_port = &header[2..4];
     let acknowledged = &header[8..12];
@@ -33,6 +34,7 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
         &[0; 6],
     ]
     .concat();
+
     let mut bytes = ip_header(
         packet.destination,
         packet.source,
@@ -40,6 +42,7 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
         segment.len(),
     )?;
     bytes.extend(segment);
+
     let reset = Packet::parse(&bytes).ok()?;
     Transport::of(&reset, &bytes)?.complete(&reset, &mut bytes);
     Some(bytes)

@@ -256,12 +256,12 @@ impl FromStr for Target {
 
     fn from_str(text: &str) -> Result<Self, TargetError> {
         let (host, port) = text.rsplit_once(':').ok_or(TargetError::Form)?;
-        let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
-        let port = port
-            .parse()
-            .ok()
-            .filter(|_| is_number)
-            .ok_or(TargetError::Form)?;
+        // `parse` alone would accept a leading plus sign.
+        if !port.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(TargetError::Form);
+        }
+        let port = port.parse().map_err(|_| TargetError::Form)?;
+
         let host = match host
             .strip_prefix('[')
             .and_then(|host| host.strip_suffix(']'))

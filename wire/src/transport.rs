@@ -50,9 +50,11 @@ impl Transport {
     /// and if the header is truncated or states an impossible length.
     #[must_use]
     pub fn of(packet: &Packet, bytes: &[u8]) -> Option<Self> {
-        let header = bytes
-            .get(packet.payload_offset..packet.length)
-            .filter(|_| !packet.is_fragment)?;
+        if packet.is_fragment {
+            return None;
+        }
+
+        let header = bytes.get(packet.payload_offset..packet.length)?;
         let (kind, length) = match packet.protocol {
             protocol::TCP => (TransportKind::Tcp, usize::from(*header.get(12)? >> 4) * 4),
             protocol::UDP => {
@@ -62,6 +64,7 @@ impl Transport {
             }
             _ => return None,
         };
+
         let least = match kind {
             TransportKind::Tcp => TCP_LENGTH,
             TransportKind::Udp => UDP_LENGTH,

@@ -61,6 +61,7 @@ fn block(sorted: &[u16]) -> Ports {
     if estimate > BLOCK_MAX {
         return Ports::Random;
     }
+
     let size = estimate.next_power_of_two().max(2);
     for size in [size / 2, size] {
         let begin = u32::from(first) / size * size;
@@ -74,6 +75,8 @@ fn block(sorted: &[u16]) -> Ports {
             };
         }
     }
+
+    // No aligned block contains all ports, so widen the observed range instead.
     let margin = u16::try_from(2 * estimate / (count + 1)).unwrap_or(u16::MAX);
     Ports::Block {
         first: first.saturating_sub(margin).max(1),

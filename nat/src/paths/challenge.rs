@@ -31,6 +31,7 @@ impl Paths {
     /// An authenticated datagram arrived on this path.
     pub fn handle_datagram(&mut self, remote: Remote, now: Instant) {
         self.record_incoming_path(remote);
+
         // The peer's choice of another path says nothing against the primary one.
         let is_better = self
             .primary()
@@ -41,6 +42,7 @@ impl Paths {
         if self.primary() == Some(remote) || needs_no_challenge {
             return;
         }
+
         // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes
         // will show which.
         let differs = self
@@ -49,6 +51,7 @@ impl Paths {
         if !differs && !self.is_overdue() && self.has_lost_challenge(remote, now) {
             return;
         }
+
         if let Some(challenge) = &mut self.challenge
             && (challenge.remote, challenge.outcome) == (remote, ChallengeOutcome::Open)
             && now < challenge.since + CHALLENGE_INTERVAL
@@ -60,6 +63,7 @@ impl Paths {
             }
             return;
         }
+
         self.challengers
             .retain(|(_, since)| now.saturating_duration_since(*since) < CHALLENGE_INTERVAL);
         let is_recent = self
@@ -69,6 +73,7 @@ impl Paths {
         if is_recent || self.challengers.len() >= CHALLENGERS_MAX {
             return;
         }
+
         self.challengers.push((remote, now));
         self.challenge = Some(Challenge {
             remote,

@@ -154,11 +154,13 @@ impl Choice {
             .iter()
             .find(|other| other.remote == remote)
             .copied();
+
         self.other_or_insert(former.remote).quality = former.quality;
         (self.primary_rate, self.saturation) = (None, Saturation::default());
         if former.remote.is_direct() {
             self.former_direct = Some((former, now));
         }
+
         let mut quality = known.map(|other| other.quality).unwrap_or_default();
         let recent = self
             .former_direct
@@ -166,6 +168,7 @@ impl Choice {
         let Some((direct, _)) = recent else {
             return quality;
         };
+
         // Another address of the peer is usually on the same link, and only seems better because it was not probed lately.
         // Uplinks and other kinds of path keep their own measurements.
         let is_independent =
@@ -261,20 +264,22 @@ impl Paths {
         let (round, _) = self.choice.round?;
         let is_due =
             now < round + CHOICE_ROUND && self.choice.next_search.is_none_or(|at| now >= at);
-        let limit = self
-            .detour_limit()
-            .filter(|_| is_due && self.choice.chosen.is_none())?;
+        if !is_due || self.choice.chosen.is_some() {
+            return None;
+        }
+
+        let limit = self.detour_limit()?;
         self.choice.next_search = Some(now + DETOUR_SEARCH_PAUSE);
         Some(limit)
     }
 
     /// The cost below which a detour is worth a change: 70 % of the primary path's, after a margin.
     fn detour_limit(&self) -> Option<Duration> {
-        let quality = self.primary.filter(|_| self.choice.is_enabled)?.quality;
-        let cost = quality
-            .cost()
-            .filter(|_| quality.count() >= DETOUR_PROBES_MIN)?;
-        Some(cost.checked_sub(DETOUR_MARGIN)? * 7 / 10)
+        let quality = self.primary?.quality;
+        if !self.choice.is_enabled || quality.count() < DETOUR_PROBES_MIN {
+            return None;
+        }
+        Some(quality.cost()?.checked_sub(DETOUR_MARGIN)? * 7 / 10)
     }
 
     /// Packets are waiting, because their path carries only `rate` bytes per second.
@@ -288,6 +293,7 @@ impl Paths {
         let Some(current) = self.data_path() else {
             return;
         };
+
         let is_recent = self
             .choice
             .stall
@@ -300,11 +306,13 @@ impl Paths {
         {
             return;
         }
+
         self.choice.stall = Some(Stall {
             since: now,
             is_over: false,
             fallback: None,
         });
+
         let primary = self.primary();
         // On a relayed path, unsolicited probes to the peer's NAT could spoil a later hole punch. On a detour, the primary
         // path still works, and another address may be on a metered link.
@@ -314,6 +322,7 @@ impl Paths {
             *remote != current
                 && (probes_addresses || remote.address().is_none() || primary == Some(*remote))
         };
+
         let mut others = self.targets();
         others.retain(|remote| {
             is_wanted(remote) && !self.alternatives().any(|known| known == *remote)
@@ -323,6 +332,7 @@ impl Paths {
         if others.is_empty() {
             return;
         }
+
         // The peer's message about the stall may have come from one of them, and opened a challenge.
         self.challenge.take_if(|challenge| {
             challenge.remote.is_direct() && others.contains(&challenge.remote)
@@ -388,12 +398,14 @@ impl Paths {
         if !self.choice.is_enabled {
             return;
         }
+
         let is_primary = self.primary() == Some(remote);
         let current = self.data_path();
         let usual = current
             .and_then(|current| self.quality(current)?.round_trip(1))
             .unwrap_or_default();
         let mut is_wanted = matches!(remote, Remote::Udp { socket, .. } if socket.is_uplink());
+
         if let Some(stall) = self
             .choice
             .stall
@@ -407,6 +419,7 @@ impl Paths {
                 .unwrap_or((remote, now.max(stall.since + usual * 5 / 4) + STALL_GRACE));
             stall.fallback = (!stall.is_over).then_some(first);
         }
+
         if is_wanted || self.choice.quality(remote).is_some() {
             let other = self.choice.other_or_insert(remote);
             other
@@ -416,6 +429,7 @@ impl Paths {
                 other.quality.note(true);
             }
         }
+
         self.choice
             .chosen
             .take_if(|(chosen, why)| is_primary && (*why == Diversion::Stall || *chosen == remote));
@@ -434,9 +448,14 @@ impl Paths {
             self.choice.chosen =
                 (self.primary() != Some(fallback)).then_some((fallback, Diversion::Stall));
         }
-        let Some(primary) = self.primary().filter(|_| self.choice.is_enabled) else {
+
+        if !self.choice.is_enabled {
+            return;
+        }
+        let Some(primary) = self.primary() else {
             return;
         };
+
         match self.choice.round {
             Some((start, _)) if now < start + CHOICE_ROUND => return,
             Some((start, before)) if before == traffic => {
@@ -456,6 +475,7 @@ impl Paths {
             None if traffic == Traffic::default() => return,
             Some(_) | None => self.choice.round = Some((now, traffic)),
         }
+
         self.choice.rounds = self.choice.rounds.wrapping_add(1);
         for other in self
             .choice
@@ -466,6 +486,7 @@ impl Paths {
             other.awaits_answer = false;
             other.quality.note(false);
         }
+
         self.circuit
             .into_iter()
             .for_each(|circuit| self.note_detour(circuit));
@@ -476,13 +497,13 @@ impl Paths {
     }
 
     fn note_rate(&mut self, now: Instant) {
-        let Some(rate) = self
-            .saturated_rate
-            .take()
-            .filter(|_| self.diversion() != Some(Diversion::Stall))
-        else {
+        let Some(rate) = self.saturated_rate.take() else {
             return;
         };
+        if self.diversion() == Some(Diversion::Stall) {
+            return;
+        }
+
         let Saturation { rounds, peak_rate } = self.choice.saturation;
         let peak_rate = peak_rate.max(rate);
         self.choice.saturation = Saturation {
@@ -502,14 +523,12 @@ impl Paths {
             .hold
             .is_none_or(|(since, hold)| now >= since + hold);
         let Some((chosen, why)) = self.choice.chosen else {
-            if let Some(detour) = self
-                .better_detour(primary, now)
-                .filter(|_| has_hold_expired)
-            {
+            if has_hold_expired && let Some(detour) = self.better_detour(primary, now) {
                 self.choice.change(Some(detour), now);
             }
             return;
         };
+
         let quality = self.choice.quality(chosen).unwrap_or_default();
         let primary_quality = self.quality(primary).unwrap_or_default();
         let transfer = self.choice.detour_transfer_time(now);
@@ -519,6 +538,7 @@ impl Paths {
                 .zip(quality.cost_ignoring(losses));
             costs.is_some_and(|(primary, detour)| primary <= detour + transfer)
         };
+
         // A lossy path sometimes has a good minute, so every loss counts before packets return to it.
         let is_still_lossy = matches!(why, Diversion::Loss(_)) && !is_no_worse_ignoring(0);
         // The cost of a stalled path is from before the stall, so only an answer brings the packets back to it.
@@ -526,6 +546,7 @@ impl Paths {
             && !self.is_overdue()
             && !is_still_lossy
             && is_no_worse_ignoring(LOSSES_BY_CHANCE);
+
         if quality.missed() >= MISSED_ROUNDS_MAX || (has_hold_expired && is_primary_no_worse) {
             self.choice.change(None, now);
         }
@@ -548,10 +569,11 @@ impl Paths {
             .filter(is_proven)
             .filter_map(with_cost)
             .min()?;
+
         let quality = self.quality(primary)?;
-        let why = match quality.loss_per_mille().filter(|_| quality.is_lossy()) {
-            Some(loss) => Diversion::Loss(loss),
-            None => Diversion::Delay(quality.round_trip(usize::MAX).unwrap_or_default()),
+        let why = match quality.loss_per_mille() {
+            Some(loss) if quality.is_lossy() => Diversion::Loss(loss),
+            Some(_) | None => Diversion::Delay(quality.round_trip(usize::MAX).unwrap_or_default()),
         };
         (cost < self.detour_limit()?).then_some((remote, why))
     }

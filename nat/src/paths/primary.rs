@@ -120,6 +120,7 @@ impl Paths {
         if std::mem::take(&mut self.suspicion) {
             return Output::Suspect;
         }
+
         self.review_choice(traffic, now);
         if let Some((announcement, remote)) = self.announcements.pop_front() {
             return Output::Announce(announcement, remote);
@@ -130,6 +131,7 @@ impl Paths {
         if let Some(remote) = self.finish_challenge(now) {
             return Output::Promoted(remote);
         }
+
         let Some(mut primary) = self.primary else {
             return Output::Wait;
         };
@@ -145,6 +147,7 @@ impl Paths {
                 Output::Wait
             }
             Liveness::Alive { .. } => self.check_traffic(primary, idle_due, traffic, now),
+
             // The path was only slow, so it gets the normal timeout.
             Liveness::Suspect {
                 unanswered: 0,
@@ -160,6 +163,7 @@ impl Paths {
                 self.primary = Some(primary);
                 self.poll_output(traffic, now)
             }
+
             Liveness::Suspect { next, .. } if now < next => Output::Wait,
             Liveness::Suspect { unanswered, .. } if unanswered >= PROBE_TRIES => {
                 self.handle_close();
@@ -191,6 +195,7 @@ impl Paths {
         let flowed = std::mem::replace(&mut self.is_flowing, receives || sends);
         self.has_flowed |= self.is_flowing;
         let is_silent = flowed && sends && !receives;
+
         // Traffic may have stopped because the path failed.
         let active_due = primary.last_probe + PROBE_ACTIVE_INTERVAL;
         if is_silent || now >= idle_due || (self.has_flowed && now >= active_due) {
@@ -209,6 +214,7 @@ impl Paths {
             self.primary = Some(primary);
             return self.probe(primary.remote, now);
         }
+
         let next = match (self.is_flowing, self.has_flowed) {
             (true, _) => now + TRAFFIC_CHECK_ACTIVE,
             (false, true) => active_due,
@@ -228,6 +234,7 @@ impl Paths {
         let Some(primary) = &mut self.primary else {
             return;
         };
+
         primary.quality.note(false);
         let (urgency, pause) = if is_idle {
             (RetryUrgency::Idle, PROBE_IDLE_PAUSE)
@@ -239,8 +246,10 @@ impl Paths {
             next: now + pause,
             urgency,
         };
+
         self.suspicion = unanswered == 0;
         self.has_circuit_answered &= unanswered > 0;
+
         let is_direct = primary.remote.is_direct();
         let asks_all = unanswered.is_multiple_of(PROBE_ALL_EVERY);
         // A relayed path is only replaced by another relayed path or a stream. Unsolicited probes to the peer's NAT

@@ -46,6 +46,7 @@ impl Paths {
         let Some(primary) = self.combinable() else {
             return;
         };
+
         for other in self.offered(now).copied().collect::<Vec<_>>() {
             let may_probe = |address: SocketAddr| {
                 other.is_verified() || self.unverified.take(address.ip(), 1, false, now)
@@ -54,6 +55,7 @@ impl Paths {
                 self.probe_in_round(other.remote);
             }
         }
+
         for socket in self
             .choice
             .uplinks
@@ -66,15 +68,16 @@ impl Paths {
                     .push_back((Announcement::Combine, remote));
                 self.probe_in_round(remote);
                 // The peer's other address may be on a metered link, so the usual one is tried again.
-                self.queue.extend(
-                    Some(Remote::Udp {
-                        socket,
-                        address: primary,
-                    })
-                    .filter(|usual| *usual != remote),
-                );
+                let usual = Remote::Udp {
+                    socket,
+                    address: primary,
+                };
+                if usual != remote {
+                    self.queue.push_back(usual);
+                }
                 continue;
             }
+
             // The peer's other addresses may be on metered links, so they are only for an uplink that reaches no other.
             let mut targets = vec![Remote::Udp {
                 socket,
@@ -92,6 +95,7 @@ impl Paths {
                 targets.extend(others.map(|address| Remote::Udp { socket, address }));
                 self.limit_unverified(&mut targets, 1, false, now);
             }
+
             let known = |remote: &Remote| matches!(remote, Remote::Udp { socket: own, .. } if *own == socket);
             for remote in self.alternatives().filter(known).collect::<Vec<_>>() {
                 targets.retain(|target| *target != remote);
@@ -103,24 +107,22 @@ impl Paths {
 
     /// The address of the primary path, if further uplinks could improve on it.
     fn combinable(&self) -> Option<SocketAddr> {
-        self.primary()?
-            .address()
-            .filter(|_| self.diversion().is_none() && self.needs_alternatives())
+        let address = self.primary()?.address()?;
+        (self.diversion().is_none() && self.needs_alternatives()).then_some(address)
     }
 
     /// The working path from an uplink, if possible to the address of the primary path.
     fn path_from(&self, uplink: SocketId, primary: SocketAddr) -> Option<Remote> {
+        if !uplink.is_uplink_to(primary.ip()) {
+            return None;
+        }
+
         let is_from =
             |remote: &Remote| matches!(remote, Remote::Udp { socket, .. } if *socket == uplink);
-        let working = self
-            .choice
-            .others
-            .iter()
-            .filter(works)
-            .map(|other| other.remote)
-            .filter(is_from);
+        let working = self.choice.others.iter().filter(works);
         working
-            .filter(|_| uplink.is_uplink_to(primary.ip()))
+            .map(|other| other.remote)
+            .filter(is_from)
             .min_by_key(|remote| remote.address() != Some(primary))
     }
 

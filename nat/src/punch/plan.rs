@@ -33,6 +33,7 @@ impl PunchPlan {
         let Some(aim) = params.theirs.aim() else {
             return plan;
         };
+
         let mut probed = targets_beside(&params.ours, &params.theirs);
         match params.strategy {
             Strategy::Plain => probed = targets(&params.ours, &params.theirs),
@@ -59,6 +60,7 @@ impl PunchPlan {
             } => plan.try_many(params, aim, ports),
             Strategy::BlockBirthday { probes } => plan.try_blocks(params, aim, probes),
         }
+
         plan.sequences
             .push(ProbeSequence::rounds(probed, params.start));
         plan
@@ -147,12 +149,14 @@ impl PunchPlan {
         };
         let size = theirs.len();
         let ports = SplitMix64::new(params.seed).some_of(theirs, size);
+
         let sockets = usize::from(probes)
             .div_ceil(size)
             .min(usize::from(BLOCK_SOCKETS_MAX));
         self.sockets = u16::try_from(sockets).expect("the count is at most BLOCK_SOCKETS_MAX");
         let count = usize::from(probes).min(sockets * size);
         let count = u32::try_from(count).expect("the count is at most `probes`, a u16");
+
         let schedule = Schedule::Block(params.first_socket, aim.ip(), ports);
         self.sequences.push(ProbeSequence::paced(
             schedule,

@@ -48,6 +48,7 @@ impl Flow {
     pub(super) fn of(packet: &Packet, bytes: &[u8]) -> Option<(Self, Role)> {
         let payload = bytes.get(packet.payload_offset..packet.length)?;
         let flow = Self::read(packet, payload)?;
+
         let role = if packet.later_fragment {
             // Receivers of IPv6 discard overlapping fragments (RFC 5722).
             let offset = usize::from(u16::from_be_bytes([bytes[6], bytes[7]]) & 0x1fff) * 8;
@@ -89,6 +90,7 @@ impl Flow {
             let header = payload.first_chunk::<SHORT_HEADER_LENGTH>()?;
             Some(u16::from_be_bytes([header[at], header[at + 1]]))
         };
+
         let is_ping = matches!(
             icmp_type(packet, payload),
             Some(IcmpType::EchoRequest | IcmpType::EchoReply)
@@ -99,6 +101,7 @@ impl Flow {
             _ if is_ping => (word(4)?, word(4)?),
             _ => (0, 0),
         };
+
         Some(Self {
             source,
             destination,

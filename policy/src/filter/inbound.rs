@@ -79,6 +79,7 @@ impl InboundFilter {
         let Some((flow, role)) = Flow::of(packet, bytes) else {
             return false;
         };
+
         let is_accepted = match role {
             Role::Request => self.is_open(&flow),
             Role::Reply => self.is_requested(&flow.reversed()),
@@ -91,6 +92,7 @@ impl InboundFilter {
                     && (self.is_open(&quoted.reversed()) || self.is_ours(&quoted))
             }
         };
+
         if is_accepted {
             self.tracker.accepted.insert(packet, bytes);
             if flow.protocol == TCP && role == Role::Request {

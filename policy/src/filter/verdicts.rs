@@ -48,9 +48,11 @@ impl Verdicts {
     /// acknowledgement are cached.
     #[inline]
     fn hash(&self, packet: &Packet, bytes: &[u8]) -> Option<u64> {
-        let header = bytes
-            .get(packet.payload_offset..)
-            .filter(|_| !packet.is_fragment)?;
+        if packet.is_fragment {
+            return None;
+        }
+
+        let header = bytes.get(packet.payload_offset..)?;
         let ports = match packet.protocol {
             TCP if header.get(13)? & ACK != 0 => {
                 u64::from(u32::from_ne_bytes(*header.first_chunk()?))
@@ -58,6 +60,7 @@ impl Verdicts {
             UDP => !u64::from(u32::from_ne_bytes(*header.first_chunk()?)),
             _ => return None,
         };
+
         let keys = &self.keys;
         let addresses = if packet.source.is_ipv4() {
             u64::from_ne_bytes(*bytes.first_chunk::<20>()?.last_chunk()?)

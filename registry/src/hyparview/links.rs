@@ -72,6 +72,7 @@ impl HyParView {
                 let has_few = self.active.len() < ACTIVE_ENOUGH;
                 return self.search.back_off(has_few, &mut self.random, now);
             }
+
             self.has_joined |= attempt.request == Some(ViewMessage::Join);
             if self.is_full() && !self.is_active(&from) && attempt.purpose == Purpose::Promotion {
                 // Other nodes have filled the view in the meantime.
@@ -140,11 +141,13 @@ impl HyParView {
         if self.confirm(&node, now) {
             return;
         }
+
         if self.is_full() {
             self.evict(now);
         }
         let age = self.passive.remove(&node).map_or(0, |entry| entry.age);
         self.lost.retain(|entry| entry.node != node);
+
         let retry = Retry {
             sent: 0,
             deadline: now + self.random.jitter(CONFIRM_INTERVAL),

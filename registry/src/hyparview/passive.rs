@@ -95,14 +95,10 @@ impl Passive {
             held.met = held.met.or(entry.met);
             return;
         }
+
         let is_of_source = |held: &Entry| entry.source.is_some() && held.source == entry.source;
-        let victim = if self
-            .entries
-            .iter()
-            .filter(|held| is_of_source(held))
-            .count()
-            >= PER_SOURCE_MAX
-        {
+        let of_source = self.entries.iter().filter(|held| is_of_source(held));
+        let victim = if of_source.count() >= PER_SOURCE_MAX {
             self.random_matching(is_of_source, random)
         } else if self.entries.len() >= PASSIVE_MAX {
             let was_given = |held: &Entry| held.met.is_none() && given.contains(&held.node);
@@ -111,6 +107,7 @@ impl Passive {
         } else {
             None
         };
+
         match victim {
             Some(at) => self.entries[at] = entry,
             None => self.entries.push(entry),

@@ -100,6 +100,7 @@ impl HyParView {
         self.shuffles.next = now + self.random.jitter(self.shuffles.interval);
         self.shuffles.interval = (self.shuffles.interval * 2).min(SHUFFLE_INTERVAL);
         let Some(to) = self.step(&[]) else { return };
+
         let neighbours = self.active.iter().map(|(node, link)| Sampled {
             node: *node,
             age: link.age,
@@ -112,6 +113,7 @@ impl HyParView {
             node: self.own,
             age: self.age(now),
         });
+
         self.send(
             to,
             ViewMessage::Shuffle {
@@ -133,6 +135,7 @@ impl HyParView {
         if !self.accept_walk(from, now) || origin == self.own || sample.len() > SAMPLE_MAX {
             return;
         }
+
         let ttl = ttl.min(WALK_TTL);
         match self.step(&[from, origin]) {
             Some(to) if ttl > 0 => {
@@ -176,12 +179,14 @@ impl HyParView {
         if !self.accept_walk(from, now) || sample.len() > SAMPLE_MAX {
             return;
         }
+
         if origin == self.own {
             if let Some(given) = self.shuffles.given.take() {
                 self.add_sample(from, sample, &given);
             }
             return;
         }
+
         // A walk that passes twice leaves two trails. The answer uses the later one first, and so retraces the whole path.
         let at = self
             .shuffles

@@ -30,6 +30,7 @@ impl HyParView {
             .map(|(node, attempt)| (*node, attempt.retry.repeat(attempt.request.clone(), now)))
             .collect();
         self.send_or_give_up(requests, now);
+
         let due = self
             .active
             .iter_mut()
@@ -43,6 +44,7 @@ impl HyParView {
             .map(|(node, link)| (*node, link.retry.repeat(confirmation(), now)))
             .collect();
         self.send_or_give_up(requests, now);
+
         if self.search.next <= now {
             self.promote(now);
         }
@@ -145,7 +147,10 @@ impl Retry {
     fn repeat(&mut self, request: Option<ViewMessage>, now: Instant) -> Option<ViewMessage> {
         self.sent += 1;
         self.deadline = now + ANSWER_TIMEOUT;
-        request.filter(|_| self.sent <= ANSWER_TRIES)
+        if self.sent > ANSWER_TRIES {
+            return None;
+        }
+        request
     }
 }
 

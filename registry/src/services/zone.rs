@@ -47,6 +47,8 @@ impl Services {
     pub fn zone(&mut self, inputs: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
         zone.silent_hosts.clone_from(&self.silent_hosts);
+
+        // The first claim to a name or an address keeps it, so sort by precedence.
         let mut members: Vec<&Claims> = inputs.members.values().copied().collect();
         members.sort_unstable_by_key(|claims| (claims.precedence(), claims.node));
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
@@ -65,11 +67,13 @@ impl Services {
                 zone.nodes.entry(claims.name.clone()).or_insert(node);
             }
         }
+
         zone.guests = inputs.guests.by_name(credentials);
         for (name, guests) in &mut zone.guests {
             guests.retain(|guest| !self.excludes(name, &guest.host, credentials));
         }
         zone.guests.retain(|_, guests| !guests.is_empty());
+
         let mut chosen = SelectedInstances::new();
         for name in self
             .claimed_names()
@@ -91,6 +95,7 @@ impl Services {
             );
         }
         self.chosen = chosen;
+
         name_guests(&mut zone);
         zone
     }
@@ -106,6 +111,7 @@ impl Services {
             };
             zone.nodes.insert(claims.name.clone(), node);
         }
+
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
         if let Some(name) = name
             && let Some(ownership) = self
@@ -157,12 +163,14 @@ impl Services {
                 .members
                 .get(node)
                 .filter(|claims| ownership.admits(claims, name))?;
+
             let measured = inputs.round_trips.get(node).copied();
             let round_trip = if *node == inputs.own {
                 Some(Duration::ZERO)
             } else {
                 measured
             };
+
             let (v4, v6) = match offer.labels.get(GUEST_LABEL) {
                 None => (claims.ipv4.addr(), claims.ipv6()),
                 Some(wanted) => {
@@ -174,6 +182,7 @@ impl Services {
                     (guest.v4?, guest.v6)
                 }
             };
+
             // This label would add the instance to `_NAME._tcp`.
             let mut labels = offer.labels.clone();
             let kind = labels.get(TYPE_LABEL).and_then(|kind| kind.parse().ok());
@@ -182,6 +191,7 @@ impl Services {
             }) {
                 labels.remove(TYPE_LABEL);
             }
+
             let is_on_guest = labels.contains_key(GUEST_LABEL);
             Some(Instance {
                 node: *node,
@@ -201,6 +211,7 @@ impl Services {
                 }),
             })
         };
+
         let mut instances: Vec<Instance> = offers.filter_map(instance).collect();
         let far = |instance: &Instance| (instance.round_trip.is_none(), instance.round_trip);
         instances.sort_by(|a, b| {

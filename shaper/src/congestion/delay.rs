@@ -41,6 +41,8 @@ impl Delay {
         });
         let step_us = delay_us.wrapping_sub(latest_us as u32).cast_signed();
         let step = Duration::from_micros(step_us.unsigned_abs().into());
+
+        // A sharp drop may be an outlier, so it counts only if it repeats.
         if step_us < 0 && step > 4 * self.jitter + 2 * QUEUE_EMPTY && self.doubts < DELAY_DOUBTS_MAX
         {
             self.doubts += 1;
@@ -48,14 +50,16 @@ impl Delay {
         }
         self.doubts = 0;
         self.jitter = (self.jitter * 15 + step.min(QUEUE_TARGET)) / 16;
-        let gap = departure
-            .saturating_duration_since(self.departure.replace(departure).unwrap_or(departure));
+
+        let previous = self.departure.replace(departure).unwrap_or(departure);
+        let gap = departure.saturating_duration_since(previous);
         self.pause = self
             .pause
             .mul_f64((1.0 - gap.div_duration_f64(PAUSE_MEMORY)).max(0.0));
         self.pauses = self
             .pauses
             .mul_f64((1.0 - gap.div_duration_f64(PAUSES_MEMORY)).max(0.0));
+
         // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was there before, we may have
         // caused the pause ourselves, by overflowing it.
         let queue_us = latest_us.abs_diff(self.lowest_us.into_iter().fold(latest_us, i64::min));
@@ -66,6 +70,7 @@ impl Delay {
             self.pause = self.pause.max(step.min(QUEUE_SLACK_MAX));
             self.pauses += step.min(QUEUE_SLACK_MAX);
         }
+
         let delay_us = latest_us + i64::from(step_us);
         self.latest_us = Some(delay_us);
         if self.period_end.is_none_or(|end| now >= end) {
@@ -73,12 +78,14 @@ impl Delay {
             self.lowest_us.rotate_right(1);
             self.lowest_us[0] = delay_us;
         }
+
         // No queue is longer than the round trip. If it seems so, the receiver has restarted with another clock.
         let floor_us = delay_us - now.saturating_duration_since(departure).as_micros() as i64;
         self.lowest_us = self
             .lowest_us
             .map(|lowest| if lowest < floor_us { delay_us } else { lowest });
         self.lowest_us[0] = self.lowest_us[0].min(delay_us);
+
         let base_us = self.lowest_us.into_iter().fold(delay_us, i64::min);
         Some(Duration::from_micros(delay_us.abs_diff(base_us)))
     }

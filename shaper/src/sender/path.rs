@@ -129,11 +129,13 @@ impl<P> Path<P> {
             self.pacer
                 .take(length, self.congestion.pacing_rate(self.round_trip()), now);
         }
+
         self.unrequested += 1;
         if is_request {
             (self.requested, self.unrequested) = (Some(now), 0);
             self.awaited_since.get_or_insert(now);
         }
+
         self.flight_bytes += length;
         self.reliable += usize::from(entry.is_some());
         let departure = Departure {
@@ -166,6 +168,7 @@ impl<P> Path<P> {
             .filter(|sent| sent.is_request && !sent.has_arrived)
         {
             let sample = now.saturating_duration_since(request.departure.at);
+            // The smoothed round trip and its deviation, with the weights of RFC 6298.
             self.round_trip = Some(self.round_trip.map_or(
                 (sample, sample / 2),
                 |(smoothed, deviation)| {
@@ -176,12 +179,14 @@ impl<P> Path<P> {
                 },
             ));
         }
+
         for &(counter, arrival_us) in &report.arrivals {
             match self.sent(counter) {
                 Some(sent) => sent.arrival_us = Some(arrival_us),
                 None => self.handle_late(counter, now),
             }
         }
+
         let end = u64::from(report.first) + 8 * report.bitmap.len() as u64;
         let newest_before = self.newest_arrived;
         let mut oldest_news = None;
@@ -205,6 +210,7 @@ impl<P> Path<P> {
                 queues.discard(&entry);
             }
         }
+
         if let Some(departure) = oldest_news {
             self.note_order(departure, newest_before, now);
             self.resolve(queues, outcomes, now);
@@ -266,6 +272,7 @@ impl<P> Path<P> {
             let Some(sent) = self.flight.pop_front_if(is_known) else {
                 return;
             };
+
             if sent.has_arrived {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
@@ -273,6 +280,7 @@ impl<P> Path<P> {
                     .handle_arrival(sent.departure, sent.arrival_us, now);
                 continue;
             }
+
             outcomes.lost += 1;
             self.flight_bytes -= sent.departure.length;
             self.congestion.handle_loss(sent.departure, now);
@@ -296,10 +304,12 @@ impl<P> Path<P> {
             // Only a request can show that a stalled path works again.
             None => needs_report || self.timeouts > 0,
         };
-        let follow_up = self
-            .requested
-            .filter(|_| is_due)
-            .map(|at| at + REQUEST_INTERVAL);
+
+        let follow_up = if is_due {
+            self.requested.map(|at| at + REQUEST_INTERVAL)
+        } else {
+            None
+        };
         follow_up.into_iter().chain(self.timeout()).min()
     }
 

@@ -62,6 +62,7 @@ impl Queue {
         if sojourn > limit || entry.original.is_some() {
             return sojourn > limit;
         }
+
         // With a queue of one round trip, TCP still fills the path after it has backed off.
         let target = if is_reliable {
             CODEL_TARGET_MIN.max(round_trip)
@@ -72,6 +73,7 @@ impl Queue {
             self.dropping = None;
             return false;
         }
+
         let interval = CODEL_INTERVAL_MIN.max(CODEL_INTERVAL_ROUND_TRIPS * round_trip);
         let (next, drops) = *self.dropping.get_or_insert((now + interval, 0));
         if now >= next {
@@ -180,12 +182,14 @@ impl Queues {
             let position = self.rotation.iter().position(is_eligible)?;
             let flow = self.rotation[position];
             let queue = self.flows.get_mut(&flow)?;
+
             if queue.deficit < 0 {
                 queue.deficit += SEGMENT.cast_signed();
                 self.rotation.remove(position);
                 self.rotation.push_back(flow);
                 continue;
             }
+
             let entry = queue.entries.pop_front();
             if queue.entries.is_empty() {
                 (queue.is_listed, queue.dropping) = (false, None);
@@ -205,11 +209,9 @@ impl Queues {
     /// Notes the first transmission of a reliable packet, and links it to the previous one of its flow.
     pub(super) fn number(&mut self, entry: &mut Entry, counter: u32, now: Instant) {
         let queue = self.flows.entry(entry.packet.flow).or_default();
+        let latest = queue.latest.replace(counter);
         // If nothing is outstanding, the receiver has delivered everything.
-        entry.previous = queue
-            .latest
-            .replace(counter)
-            .filter(|_| queue.outstanding > 0);
+        entry.previous = if queue.outstanding > 0 { latest } else { None };
         (entry.original, entry.since) = (Some(counter), now);
         queue.outstanding += 1;
     }
@@ -238,10 +240,8 @@ impl Queues {
 
     /// Drops a packet. If the receiver waits for it, new packets of its flow need not wait too.
     pub(super) fn give_up(&mut self, entry: &Entry) {
-        if let Some(queue) = self
-            .flows
-            .get_mut(&entry.packet.flow)
-            .filter(|_| entry.original.is_some())
+        if entry.original.is_some()
+            && let Some(queue) = self.flows.get_mut(&entry.packet.flow)
         {
             queue.latest = None;
         }

@@ -175,6 +175,7 @@ impl Claims {
         const MEMBER_RANK: u64 = 1 << 63;
         const PUBLIC_RANK: u64 = 3 << 62;
         const PROVISIONAL_RANK: u64 = 7 << 61;
+
         if self.roles.is_ephemeral {
             let last = if self.roles.is_provisional {
                 u64::MAX
@@ -183,6 +184,7 @@ impl Claims {
             };
             return last - self.not_before_s.min(u64::MAX >> SERIAL_BITS);
         }
+
         if self.roles.is_provisional {
             return self.serial | PROVISIONAL_RANK;
         }
@@ -266,6 +268,7 @@ impl Claims {
         let bytes = |bytes: &[u8]| Value::Bytes(bytes.to_vec());
         let seconds = |unix_s: u64| Timestamp::WholeSeconds(unix_s.try_into().unwrap_or(i64::MAX));
         let text = |name: &Name| Value::Text(name.to_string());
+
         let mut set = ClaimsSetBuilder::new()
             .subject(self.name.as_str().to_owned())
             .expiration_time(seconds(self.expires_s))
@@ -278,6 +281,7 @@ impl Claims {
             set = set.private_claim(IPV6, bytes(&ipv6.octets()));
         }
         set = set.private_claim(ROLES, Value::Integer(self.roles.to_bits().into()));
+
         let prefixes: Vec<Value> = self
             .prefixes
             .iter()
@@ -290,12 +294,14 @@ impl Claims {
                 set = set.private_claim(number, Value::Array(values));
             }
         }
+
         if let Some(FormerName { name, until_s }) = &self.former_name {
             set = set.private_claim(
                 FORMER_NAME,
                 Value::Array(vec![text(name), (*until_s).into()]),
             );
         }
+
         set.build()
             .to_vec()
             .expect("integers, text and bytes always encode")
@@ -305,6 +311,7 @@ impl Claims {
     pub(super) fn decode(payload: &[u8], network: NetworkId) -> Option<Self> {
         let set = &ClaimsSet::from_slice(payload).ok()?;
         let bytes = |number| set_claim(set, number)?.as_bytes().map(Vec::as_slice);
+
         let claims = Self {
             network,
             node: bytes(NODE)?.try_into().ok()?,
@@ -334,6 +341,7 @@ impl Claims {
             not_before_s: unix(set.not_before.as_ref()?)?,
             expires_s: unix(set.expiration_time.as_ref()?)?,
         };
+
         let routable = claims.prefixes.iter().all(is_routable) && is_host(claims.ipv4);
         (routable && claims.may_keep_ipv6() && claims.not_before_s < claims.expires_s)
             .then_some(claims)

@@ -139,9 +139,11 @@ impl Chain {
         let signature = |bytes: &ByteVec| {
             <[u8; 64]>::try_from(&bytes[..]).map_err(|_| CredentialError::Malformed)
         };
+
         let network = NetworkId::of_root(&root);
         let admin = Credential::verify(admin, &root, network)?;
         let terms = SignedTerms::verify(terms, &admin.claims)?;
+
         let signed: Signed = cbor::decode(signed_place).map_err(|_| CredentialError::Malformed)?;
         let place: Place = cbor::decode(&signed.body).map_err(|_| CredentialError::Malformed)?;
         let claims =
@@ -149,10 +151,12 @@ impl Chain {
         if !signed.verifies(&place_prefix(&network, terms.terms()), &place.node) {
             return Err(CredentialError::Signature);
         }
+
         let proof = InviteProof(signature(proof)?.into());
         proof.verify(&terms.terms().key, &network, &place.node, &place.noise_key)?;
         let binding = KeyBinding(signature(binding)?.into());
         binding.verify(&network, &place.node, &place.noise_key)?;
+
         let leaf = Credential {
             claims,
             bytes: signed_place.to_vec(),
@@ -187,6 +191,7 @@ fn claims_of(place: &Place, terms: &Terms, maker: &Claims) -> Option<Claims> {
         && joined_s <= terms.expires_s
         && ipv4.trunc() == maker.ipv4.trunc()
         && super::claims::is_host(ipv4);
+
     is_permitted.then(|| Claims {
         network: maker.network,
         node: place.node,

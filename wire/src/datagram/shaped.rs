@@ -147,6 +147,7 @@ impl Report {
         if count > REPORT_ARRIVALS_MAX || bitmap.len() > REPORT_COUNTERS_MAX as usize / 8 {
             return None;
         }
+
         let (request, first, time_us) =
             (u32_at(header, 0)?, u32_at(header, 4)?, u32_at(header, 8)?);
         let arrival = |&[a, b, c, d]: &[u8; 4]| {
@@ -156,12 +157,9 @@ impl Report {
                 time_us.wrapping_sub(age_us),
             ))
         };
-        let arrivals = arrivals
-            .as_chunks()
-            .0
-            .iter()
-            .map(arrival)
-            .collect::<Option<_>>()?;
+        let (arrivals, _) = arrivals.as_chunks();
+        let arrivals = arrivals.iter().map(arrival).collect::<Option<_>>()?;
+
         Some(Self {
             request,
             first,

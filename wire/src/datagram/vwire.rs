@@ -73,6 +73,7 @@ impl VwireHeader {
             kind::SECOND_HALF => VwireForm::Half(Fragment::Second),
             _ => return None,
         };
+
         let mut counter = [0; 8];
         counter[..6].copy_from_slice(&bytes[8..14]);
         Some(Self {

@@ -362,6 +362,7 @@ impl Content {
         let owner = NodeId(key.verifying_key().to_bytes());
         let payload = self.payload(root).into();
         let revision = kind.later_revision(self.revision());
+
         Record::sign(
             Body {
                 kind,

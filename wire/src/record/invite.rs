@@ -109,11 +109,13 @@ impl InviteFact {
             let (invite, node, at_s) = cbor::decode(payload)?;
             return Ok((invite, Self::Used { node, at_s }));
         }
+
         if kind == Kind::Provisional {
             let chain = Chain::verify(payload, network).map_err(|_| RecordError::Malformed)?;
             let invite = chain.terms().ok_or(RecordError::Malformed)?.id;
             return Ok((invite, Self::Provisional(Box::new(chain))));
         }
+
         let MadePayload { maker, terms } = cbor::decode(payload)?;
         let maker = Chain::verify(&maker, network).map_err(|_| RecordError::Malformed)?;
         let terms =
@@ -121,6 +123,7 @@ impl InviteFact {
         if maker.claims().node != owner {
             return Err(RecordError::Authority);
         }
+
         Ok((
             terms.terms().id,
             Self::Made(Box::new(MadeInvite { maker, terms })),

@@ -318,6 +318,7 @@ impl Record {
             ref payload,
             ..
         } = *self.body;
+
         Ok(match kind {
             Kind::Member => {
                 let MemberPayload { chain, candidates } = cbor::decode(payload)?;
