@@ -37,6 +37,7 @@ impl Halves {
             Fragment::First => counter,
             Fragment::Second => counter.checked_sub(1)?,
         };
+
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let other = waiting
             .iter()
@@ -47,6 +48,7 @@ impl Halves {
                 Fragment::Second => [&other.bytes, bytes].concat(),
             });
         }
+
         if waiting.len() == WAITING_MAX {
             waiting.pop_front();
         }

@@ -141,6 +141,7 @@ impl HandshakeLimiter {
         if self.counts.copies.is_processed(&macs.mac1) || (has_too_many_copies && !shows_cookie) {
             return Verdict::Refuse(DropReason::Handshake);
         }
+
         let passes = |keys: &mac::MacKeys| macs.passes(keys);
         if let Err(reason) = mac1_keys.admit(macs.mark, passes) {
             return Verdict::Refuse(reason);
@@ -148,12 +149,14 @@ impl HandshakeLimiter {
         let Some(place) = mac1_keys.place(macs.mark, passes) else {
             return Verdict::Refuse(DropReason::BadMac1);
         };
+
         let (seen, limits) = if place == 0 {
             (&self.counts.latest, LATEST)
         } else {
             (&self.counts.earlier, EARLIER)
         };
         self.counts.is_used.store(true, Relaxed);
+
         let address = address_of(remote);
         if shows_cookie
             && self
@@ -172,6 +175,7 @@ impl HandshakeLimiter {
                 Verdict::Refuse(DropReason::HandshakeFlood)
             };
         }
+
         if has_too_many_copies {
             return Verdict::Refuse(DropReason::Handshake);
         }
@@ -179,13 +183,13 @@ impl HandshakeLimiter {
         if !reply_is_long && self.take(&seen.without_cookie, limits.without_cookie) {
             return Verdict::Admit;
         }
-        match mac1_keys
-            .keys(place)
-            .filter(|_| self.take(&seen.replies, limits.replies))
+
+        if let Some(keys) = mac1_keys.keys(place)
+            && self.take(&seen.replies, limits.replies)
         {
-            Some(keys) => Verdict::Reply(self.cookie_reply(initiation, address, keys)),
-            None => Verdict::Refuse(DropReason::HandshakeFlood),
+            return Verdict::Reply(self.cookie_reply(initiation, address, keys));
         }
+        Verdict::Refuse(DropReason::HandshakeFlood)
     }
 
     /// Checks any other message. `passes` verifies it, unless too many copies have arrived.

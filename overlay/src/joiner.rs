@@ -140,6 +140,7 @@ impl Joiner {
         let link = (invite.id == wire::open::LINK_ID).then(|| Link::new(random.bytes()));
         let stage = begin(&invite, &identity, link.as_ref(), &mut random);
         let members = OtherMembers::default();
+
         Self {
             conversation: if link.is_some() {
                 random.u32()
@@ -257,6 +258,7 @@ impl Joiner {
         let Ok(payload) = handshake.read(message.body) else {
             return;
         };
+
         if let Some(link) = &self.link {
             let Some(admin) =
                 link.accept_admin(&payload, handshake.remote(), remote, &self.invite.network)
@@ -273,6 +275,7 @@ impl Joiner {
             self.members.responder = Some(responder);
             handshake.set_enrolment_psk(&wire::invite::member_psk(&self.invite.mac_key()));
         }
+
         let request = Request {
             node: self.identity.node(),
             binding: self.identity.binding(&self.invite.network),
@@ -288,6 +291,7 @@ impl Joiner {
                     .sign_request(request, &self.invite, &self.identity),
             ),
         });
+
         let issuer = handshake.remote();
         if let Stage::AwaitSecond { handshake, first } =
             std::mem::replace(&mut self.stage, Stage::Over)
@@ -306,6 +310,7 @@ impl Joiner {
             self.outputs
                 .push_back(JoinOutput::Failed(JoinError::Unusable));
         }
+
         self.next = now;
     }
 
@@ -316,12 +321,14 @@ impl Joiner {
         let Some(answer) = open_answer(keys, message.body) else {
             return;
         };
+
         if let Remote::Udp { socket, .. } = remote {
             self.socket = socket;
         }
         if self.members.responder.is_some() {
             return self.consume_members_answer(answer, *issuer, remote, now);
         }
+
         let output = match answer {
             Answer::Accepted {
                 network_name: _,
@@ -351,6 +358,7 @@ impl Joiner {
                 JoinOutput::Failed(JoinError::Unusable)
             }
         };
+
         self.stage = Stage::Over;
         self.outputs.push_back(output);
     }
@@ -370,6 +378,7 @@ impl Joiner {
                 .candidates
                 .truncate(enrolment::CONTACT_CANDIDATES_MAX)
         });
+
         let asked = remote
             .candidate()
             .into_iter()
@@ -378,6 +387,7 @@ impl Joiner {
             |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
         let mut candidates: Vec<Candidate> = asked.filter(|c| !belongs_to_member(c)).collect();
         candidates.dedup();
+
         members.insert(
             0,
             Contact {
@@ -445,6 +455,7 @@ impl Joiner {
         if matches!(self.stage, Stage::Over) {
             return JoinOutput::Wait(now + ENROLMENT_TIMEOUT);
         }
+
         if let Some(refusal) = self
             .link
             .as_ref()
@@ -453,11 +464,13 @@ impl Joiner {
             self.stage = Stage::Over;
             return JoinOutput::Failed(refusal.into());
         }
+
         let (end, error) = self.end();
         if now >= end {
             self.stage = Stage::Over;
             return JoinOutput::Failed(error);
         }
+
         if let Some(output) = self.ask_dht(now) {
             return output;
         }
@@ -465,6 +478,7 @@ impl Joiner {
             let dht = self.rendezvous.as_ref().and_then(Rendezvous::deadline);
             return JoinOutput::Wait(self.next.min(end).min(dht.unwrap_or(end)));
         }
+
         self.next = now + ENROLMENT_RETRY;
         let patience = ENROLMENT_RESTART_AFTER * self.attempts;
         let is_stuck = match &self.link {
@@ -481,6 +495,7 @@ impl Joiner {
             self.attempts += u32::from(self.link.is_none());
             self.begin_again();
         }
+
         self.transmit();
         self.outputs
             .pop_front()
@@ -554,6 +569,7 @@ impl Joiner {
                     .collect()
             }
         };
+
         remotes
             .into_iter()
             .for_each(|remote| self.transmit_to(remote));

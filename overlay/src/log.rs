@@ -152,10 +152,13 @@ impl LogSources {
             };
             let mut action = action.clone();
             // An entry must not hide a revocation behind a false name.
-            let revoked = action.node.filter(|_| Verb::is_revocation(&action));
-            if let Some(credential) = revoked.and_then(|node| self.credentials.get(&node)) {
+            if let Some(node) = action.node
+                && Verb::is_revocation(&action)
+                && let Some(credential) = self.credentials.get(&node)
+            {
                 action.subject = credential.claims.name.to_string();
             }
+
             events.push(self.event(
                 entry.signed_s,
                 Some(*admin),

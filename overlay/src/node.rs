@@ -204,6 +204,7 @@ impl Node {
             now,
         );
         let peering = Peering::new(&params, &mut random, now);
+
         let mut node = Self {
             clock: Clock::new(params.unix_s, now),
             random,
@@ -235,6 +236,7 @@ impl Node {
             ),
             identity: params.identity,
         };
+
         node.naming_mut()
             .handle_host_networks(HostNetworks::default(), None);
         node.restore(params.records, params.leases, &params.contacts, now);
@@ -256,6 +258,7 @@ impl Node {
         if self.membership.is_public() {
             self.directory.handle_public(self.identity.node());
         }
+
         // Demotions come first, so that no void record takes effect even for a moment.
         records.sort_by_key(|record| record.body().kind != Kind::Demotion);
         // The member record of a provisional member is valid only with the records of its invite.
@@ -268,6 +271,7 @@ impl Node {
                 now,
             );
         }
+
         self.with_membership(
             |membership, context| membership.restore_reliances(context),
             now,
@@ -277,10 +281,12 @@ impl Node {
             |directory, context| directory.restore_leases(leases, context, now),
             now,
         );
+
         for contact in contacts {
             self.peering_mut()
                 .learn_contact(contact, Source::Remembered, now);
         }
+
         self.remove_ended_ephemerals(now);
         self.announce(now);
         self.with_naming(|naming, context| naming.publish_guest_records(context), now);
@@ -292,6 +298,7 @@ impl Node {
             |directory, context| directory.reveal_own_records(context, now),
             now,
         );
+
         let known = self.directory.known_shard();
         let network_s = self.network_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.
@@ -299,9 +306,11 @@ impl Node {
             |naming, context| naming.make_zone(context, known, network_s),
             now,
         );
+
         self.run_access(now);
         self.access_mut().report_policy(now);
         self.start_open_network(now);
+
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.
             if let Output::Persist { file, .. } = output {

@@ -81,17 +81,20 @@ impl PublishedService {
         if self.protocol != Protocol::Tcp || self.guest().is_some() {
             return None;
         }
+
         let target = self
             .target
             .or_else(|| format!("localhost:{}", self.port).parse().ok())?;
         self.labels
             .insert(HTTPS_LABEL.to_owned(), "true".to_owned());
+
         // `listening` would look at our own proxy.
         let health = if self.health == HealthCheck::Listening {
             HealthCheck::Tcp
         } else {
             self.health
         };
+
         Some(Self {
             port,
             target: Some(target),

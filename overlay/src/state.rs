@@ -232,11 +232,13 @@ impl Network {
         if lacks_key_binding(&form.chain) {
             return Err(StateError::Obsolete);
         }
+
         let chain = Chain::verify(&form.chain, &form.id).map_err(|_| StateError::Credential)?;
         let claims = chain.claims();
         if claims.node != identity.node() || claims.noise_key != identity.noise_key() {
             return Err(StateError::Credential);
         }
+
         let root = form.root.map(|root| SigningKey::from_bytes(&root.into()));
         if root
             .as_ref()
@@ -244,6 +246,7 @@ impl Network {
         {
             return Err(StateError::Credential);
         }
+
         let current = NetworkSecret::new(form.epoch, form.secret.into());
         let previous = |(epoch, secret, until_s): (u32, ByteArray<32>, u64)| PreviousSecret {
             secret: NetworkSecret::new(epoch, secret.into()),
@@ -255,6 +258,7 @@ impl Network {
             .into_iter()
             .map(previous)
             .collect();
+
         Ok(Self {
             name: form.name,
             chain,

@@ -253,11 +253,9 @@ impl Routes {
     #[inline]
     #[must_use]
     pub fn next(&self, destination: IpAddr) -> Option<usize> {
-        let next = self.table.lookup(destination);
-        next.or_else(|| {
-            self.exit
-                .of(destination)
-                .filter(|_| self.is_outside(destination))
+        self.table.lookup(destination).or_else(|| {
+            let exit = self.exit.of(destination)?;
+            self.is_outside(destination).then_some(exit)
         })
     }
 
@@ -384,9 +382,8 @@ impl Tables {
     /// The owner's filter, if there is one and this is one of our own addresses.
     #[inline]
     pub(crate) fn inbound_filter_at(&self, address: IpAddr) -> Option<&InboundFilter> {
-        self.inbound_filter
-            .as_deref()
-            .filter(|_| self.routes.own.contains(&address))
+        let filter = self.inbound_filter.as_deref()?;
+        self.routes.own.contains(&address).then_some(filter)
     }
 
     pub(crate) fn peer(&self, position: usize) -> Option<&PeerRow> {

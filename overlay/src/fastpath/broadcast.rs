@@ -63,10 +63,14 @@ pub fn outbound_copy(
     batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<(), DropReason> {
-    let row = tables
+    if !tables.routes.broadcast_peers.contains_key(&position) {
+        return Err(DropReason::PeerOffline);
+    }
+    let way = tables
         .peer(position)
-        .filter(|_| tables.routes.broadcast_peers.contains_key(&position));
-    let way = row.and_then(PeerRoute::to).ok_or(DropReason::PeerOffline)?;
+        .and_then(PeerRoute::to)
+        .ok_or(DropReason::PeerOffline)?;
+
     let write = |_, into: &mut [u8]| into.copy_from_slice(packet);
     seal_pieces(
         &way,
@@ -78,6 +82,7 @@ pub fn outbound_copy(
         send,
     )
     .map_err(|_| DropReason::NoSession)?;
+
     way.shared.tx_bytes.fetch_add(packet.len() as u64, Relaxed);
     way.shared.tx_packets.fetch_add(1, Relaxed);
     Ok(())
@@ -128,6 +133,7 @@ fn admit(
     if addresses.of(packet.source) != packet.source || !may_cross(packet, bytes) {
         return Err(DropReason::Multicast);
     }
+
     let own = tables
         .routes
         .own
@@ -135,6 +141,7 @@ fn admit(
         .find(|own| own.is_ipv4() == packet.source.is_ipv4());
     let mut copy = *packet;
     copy.destination = *own.ok_or(DropReason::Destination)?;
+
     if peer
         .filter
         .as_ref()
@@ -149,12 +156,14 @@ fn admit(
     {
         return Err(DropReason::InboundFilter);
     }
+
     if !tables.handshake_limiter.take_share(
         ("broadcasts of", session.peer),
         BROADCASTS_ACCEPTED_PER_SECOND,
     ) {
         return Err(DropReason::BroadcastBudget);
     }
+
     peer.shared.rx_bytes.fetch_add(bytes.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
     Ok(())

@@ -108,10 +108,12 @@ impl Coalescer {
             port,
             link,
         } = opened;
+
         let payload = transport.map_or(0, |transport| packet.length - transport.headers);
         let flags = transport.map_or(0, |transport| {
             flow::tcp_flags(&transport, &bytes[range.clone()])
         });
+
         // Packets that are not TCP or UDP are never joined. A packet without payload only ends the run of its own flow.
         if let Some(transport) = transport
             .as_ref()
@@ -126,6 +128,7 @@ impl Coalescer {
                 Continuity::Next { .. } | Continuity::None => self.runs[at].is_closed = true,
             }
         }
+
         let length = packet.length;
         self.runs.push(Run {
             first: range.start..range.start + length,
@@ -265,12 +268,13 @@ impl Run {
     }
 
     fn offload(&self) -> Offload {
-        let Some(transport) = self
-            .transport
-            .filter(|_| self.count > 1 || self.is_checksum_offloaded)
-        else {
+        if self.count <= 1 && !self.is_checksum_offloaded {
+            return Offload::NONE;
+        }
+        let Some(transport) = self.transport else {
             return Offload::NONE;
         };
+
         let checksum = transport.partial_checksum();
         let kind = transport.segment_kind(&self.packet);
         let segments = Segments {

@@ -33,9 +33,11 @@ pub fn for_guest(
     let Ok(parsed) = Packet::parse(packet) else {
         return Err(malformed);
     };
+
     if is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
     }
+
     match fit(offload, parsed, packet, MTU.into())? {
         Form::Whole(kind) => {
             if kind == PlaintextKind::ChecksumOffloaded {

@@ -134,6 +134,7 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
         }
         Some(Label::Forward(forward)) => forward,
     };
+
     let Some(remote) = tables.direct_remote(forward.peer) else {
         return Inbound::Drop(DropReason::NoCircuit);
     };
@@ -145,6 +146,7 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
     if !is_within && notice.is_none() {
         return Inbound::Drop(DropReason::HopBudget);
     }
+
     if !forward.carried.note(labelled.copy_mark, inner.len()) {
         return Inbound::Drop(DropReason::RelayDuplicate);
     }
@@ -257,6 +259,7 @@ pub(super) fn admit(
         }
         Err(reason) => return Inbound::Drop(reason),
     };
+
     if let Some(filter) = &peer.filter
         && !filter.accepts(&packet, bytes, move |address| {
             tables.routes.permits(address, session.peer)
@@ -281,6 +284,7 @@ pub(super) fn admit(
             remote,
         );
     }
+
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
         clamp_mss(&packet, bytes, peer.mtu.whole(), !is_checksum_offloaded);
     }
@@ -288,6 +292,7 @@ pub(super) fn admit(
     if is_checksum_offloaded && transport.is_none() {
         return Inbound::Drop(DropReason::MalformedPacket);
     }
+
     if let Some(share) = tables.routes.share(session.peer)
         && tables.routes.is_exit_traffic(packet.destination)
         && !share.sent.take(range.len())
@@ -302,6 +307,7 @@ pub(super) fn admit(
             remote,
         ));
     }
+
     peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
     Inbound::Packet(

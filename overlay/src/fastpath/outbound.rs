@@ -64,6 +64,7 @@ pub fn outbound(
     {
         clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
     }
+
     let way = match way(tables, from, &parsed, packet) {
         Ok(way) => way,
         Err(outcome) => return outcome,
@@ -72,6 +73,7 @@ pub fn outbound(
     if way.mtu.is_measured && is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, way.mtu.whole(), offload.checksum.is_none());
     }
+
     let (form, success) = match fit(offload, parsed, packet, way.mtu.into()) {
         Ok(form) => (form, Outbound::Sealed),
         // If we dropped a retransmission, Linux could wait for a doubled timeout despite the ICMP error.
@@ -82,11 +84,13 @@ pub fn outbound(
         }
         Err(outcome) => return outcome,
     };
+
     if !tables.routes.shares.is_empty()
         && let Some(outcome) = take_share(tables, way.session.peer, &parsed, packet.len())
     {
         return outcome;
     }
+
     let outcome = match form {
         Form::Whole(kind) => {
             let write = |_, into: &mut [u8]| into.copy_from_slice(packet);
@@ -119,6 +123,7 @@ pub fn outbound(
             )
         }
     };
+
     match outcome {
         Ok(count) => {
             way.shared.tx_bytes.fetch_add(length, Relaxed);
@@ -241,9 +246,12 @@ pub(super) fn seal_pieces(
         });
         return Ok(count as u64);
     }
+
+    // On a narrow path each packet gets two counters, because it may be sent as two halves.
     let step = if way.mtu.is_narrow { 2 } else { 1 };
     let counters = way.session.take_counters(count as u64 * step);
     let first = counters.map_err(|_| Outbound::Stage(way.session.peer))?;
+
     for number in 0..count {
         let counter = first + number as u64 * step;
         let length = length(number);
@@ -269,6 +277,7 @@ pub(super) fn seal_pieces(
             send,
         )?;
     }
+
     Ok(count as u64)
 }
 
@@ -312,6 +321,7 @@ fn seal_halves(
     {
         transport.complete(&parsed, piece);
     }
+
     let (first, last) = piece.split_at(length.div_ceil(2));
     for (counter, half, bytes) in [
         (counter, Fragment::First, first),
@@ -328,6 +338,7 @@ fn seal_halves(
             send,
         )?;
     }
+
     Ok(())
 }
 
@@ -392,6 +403,7 @@ pub fn whole_packets(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&
     let Ok(parsed) = Packet::parse(packet) else {
         return;
     };
+
     if offload.segments.is_none() {
         if offload
             .checksum
@@ -401,6 +413,7 @@ pub fn whole_packets(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&
         }
         return;
     }
+
     let Some(split) = Segmenter::of(offload, parsed, packet) else {
         return;
     };

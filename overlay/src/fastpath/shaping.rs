@@ -80,6 +80,7 @@ pub(super) fn inbound(
         .ok_or(DropReason::NoSession)?;
     let peer = tables.peer(session.peer).ok_or(DropReason::NoSession)?;
     let range = session.open_shaped(sealed, datagram).map_err(reason_of)?;
+
     let header =
         ShapedHeader::parse(&datagram[range.clone()]).ok_or(DropReason::MalformedPacket)?;
     let payload = &datagram[HEADER_LENGTH..range.end];
@@ -87,6 +88,7 @@ pub(super) fn inbound(
         .counter
         .checked_sub(header.original_distance.into())
         .ok_or(DropReason::MalformedPacket)?;
+
     let content = match header.content {
         ShapedContent::Report => {
             Content::Report(Report::parse(payload).ok_or(DropReason::MalformedPacket)?)
@@ -106,6 +108,7 @@ pub(super) fn inbound(
             })
         }
     };
+
     let counter = sealed.counter as u32;
     let arrival = Arrival {
         peer: session.peer,
@@ -216,6 +219,7 @@ impl Shaper {
         let Some(peer) = self.wake(tables, session, peer, now) else {
             return;
         };
+
         let packet = match content {
             Content::Report(report) if peer.session == Some(session) => {
                 return peer.sender.handle_report(&report, now);
@@ -224,6 +228,7 @@ impl Shaper {
             Content::Nothing => None,
             Content::Packet(packet) => Some(packet),
         };
+
         peer.arrived_on = Some(remote);
         peer.receiver.set_session(session);
         peer.receiver
@@ -242,6 +247,8 @@ impl Shaper {
             self.drops.count(DropReason::NoSession);
             return None;
         };
+
+        // The position may belong to another peer by now.
         if self
             .peers
             .get(&position)
@@ -249,6 +256,7 @@ impl Shaper {
         {
             self.remove(position);
         }
+
         let peer = self.peers.entry(position).or_insert_with(|| {
             self.deadlines.insert((now, position));
             let (sender, receiver) = (
@@ -267,6 +275,7 @@ impl Shaper {
                 deadline: now,
             }
         });
+
         peer.last_input = now;
         if peer.deadline > now {
             self.deadlines
@@ -296,6 +305,7 @@ impl Shaper {
             let Some(peer) = self.peers.get_mut(&position) else {
                 continue;
             };
+
             let is_alive = |row: &&PeerRow| {
                 Arc::ptr_eq(&peer.shared, &row.shared) && now < peer.last_input + IDLE_TIME
             };
@@ -304,12 +314,12 @@ impl Shaper {
                 .session(peer.receiver.session())
                 .filter(|session| session.peer == position);
             let row = tables.peer(position).filter(is_alive);
-            let Some((row, session)) =
-                row.zip(row.and_then(|row| row.session.as_ref()).or(receiving))
-            else {
+            let sending = row.and_then(|row| row.session.as_ref());
+            let Some((row, session)) = row.zip(sending.or(receiving)) else {
                 self.remove(position);
                 continue;
             };
+
             let mut turn = Turn {
                 tables,
                 row,
@@ -323,12 +333,13 @@ impl Shaper {
                 turn.transmit(peer, has_backlog, deliveries, now);
             }
             peer.update_memory(&self.memory);
-            let deadlines = peer
-                .sender
-                .deadline()
-                .filter(|_| row.session.is_some())
-                .into_iter()
-                .chain(peer.receiver.deadline());
+
+            let send_at = if row.session.is_some() {
+                peer.sender.deadline()
+            } else {
+                None
+            };
+            let deadlines = send_at.into_iter().chain(peer.receiver.deadline());
             peer.deadline = deadlines.fold(now + SHAPING_REVIEW_INTERVAL, Instant::min);
             self.deadlines.insert((peer.deadline, position));
         }
@@ -378,6 +389,7 @@ impl Turn<'_> {
                 self.drops.count(DropReason::PeerOffline);
                 continue;
             };
+
             let range = deliveries.bytes.len()..deliveries.bytes.len() + bytes.len();
             deliveries.bytes.extend(bytes);
             let sender = Sender {
@@ -393,6 +405,7 @@ impl Turn<'_> {
                 None,
                 remote,
             );
+
             if let Inbound::Packet(opened, notice) = verdict {
                 deliveries.packets.push(opened);
                 deliveries.notices.extend(notice);
@@ -402,6 +415,7 @@ impl Turn<'_> {
                 self.drops.count(reason);
             }
         }
+
         while let Some((path, report)) = peer.receiver.poll_report(now) {
             // A report belongs to the session whose counters it lists. It goes only to an address that has been verified.
             if let Some(session) = self.tables.session(peer.receiver.session())
@@ -432,12 +446,13 @@ impl Turn<'_> {
         if peer.session.replace(self.session.local_index) != Some(self.session.local_index) {
             peer.sender.handle_new_session();
         }
+
         // If shaping has just ended, the queued packets leave over the usual path.
-        let usual = self
-            .row
-            .way
-            .map(|way| way.remote)
-            .filter(|_| self.row.shaped_paths.is_empty());
+        let usual = if self.row.shaped_paths.is_empty() {
+            self.row.way.map(|way| way.remote)
+        } else {
+            None
+        };
         peer.sender
             .set_paths(self.row.shaped_paths.iter().copied().chain(usual), now);
         if let Some(way) = self.row.way
@@ -446,6 +461,7 @@ impl Turn<'_> {
             peer.sender
                 .handle_stream(way.remote, has_backlog(number), now);
         }
+
         loop {
             let mut counter = u64::MAX;
             let take_counter = || {
@@ -459,10 +475,13 @@ impl Turn<'_> {
                 self.seal(self.session, to, counter, transmit.header, transmit.payload);
             }
         }
+
         let statistics = peer.sender.take_statistics(now);
         peer.shared.shaping.store(&statistics);
         (0..statistics.dropped).for_each(|_| self.drops.count(DropReason::Queue));
-        if let Some(remote) = self.row.remote.filter(|_| statistics.has_stalled) {
+        if statistics.has_stalled
+            && let Some(remote) = self.row.remote
+        {
             deliveries.notices.push((
                 SlowInput::Stalled {
                     peer: self.session.peer,

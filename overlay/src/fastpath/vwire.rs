@@ -74,12 +74,14 @@ impl Sealer<'_> {
         let Some((link, parsed)) = ip_packet(frame, self.from.is_ethernet) else {
             return self.opaque(offload, frame);
         };
+
         let offload = offload.shifted(-(link as i16));
         let room = room(self.way.mtu, link);
         let (link, packet) = frame.split_at_mut(link);
         if room.is_measured && is_syn(&parsed, packet) {
             clamp_mss(&parsed, packet, room.whole, offload.checksum.is_none());
         }
+
         match fit(offload, parsed, packet, room)? {
             Form::Whole(kind) => {
                 let form = if kind == PlaintextKind::Data {
@@ -152,6 +154,7 @@ impl Sealer<'_> {
             .session
             .take_counters(count as u64 * step)
             .map_err(|_| OFFLINE)?;
+
         let mut bytes = 0;
         for number in 0..count {
             let counter = first + number as u64 * step;
@@ -172,6 +175,7 @@ impl Sealer<'_> {
             }
             bytes += length as u64;
         }
+
         self.way.shared.tx_bytes.fetch_add(bytes, Relaxed);
         self.way.shared.tx_packets.fetch_add(count as u64, Relaxed);
         Ok(())
@@ -249,12 +253,14 @@ pub(super) fn inbound_vwire(
         .as_ref()
         .and_then(|ends| ends.port(header.to, header.is_ethernet));
     let port = port.ok_or(DropReason::NoVwire)?;
+
     let VwireForm::Half(half) = header.form else {
         return Ok(Inbound::Packet(
             admit(sender.peer, header, port, datagram, range)?,
             notice(sender, remote),
         ));
     };
+
     if range.len() > WHOLE_LENGTH_MIN {
         return Err(DropReason::MalformedPacket);
     }
@@ -285,10 +291,12 @@ fn admit(
         .unwrap_or_else(|| (0, Packet::opaque(frame.len())));
     let range = frame.start + link..frame.end;
     let bytes = &mut buffer[range.clone()];
+
     let transport = Transport::of(&packet, bytes);
     if bytes.is_empty() || (is_checksum_offloaded && transport.is_none()) {
         return Err(DropReason::MalformedPacket);
     }
+
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
         clamp_mss(
             &packet,
@@ -297,6 +305,7 @@ fn admit(
             !is_checksum_offloaded,
         );
     }
+
     peer.shared.rx_bytes.fetch_add(frame.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
     Ok(Opened {

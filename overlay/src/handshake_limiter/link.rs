@@ -32,6 +32,7 @@ impl HandshakeLimiter {
         else {
             return Verdict::Refuse(DropReason::BadMac1);
         };
+
         let seen = &self.counts.link;
         let prefix = Prefix::of_remote(remote);
         let verdict = |may| {
@@ -41,6 +42,7 @@ impl HandshakeLimiter {
                 Verdict::Refuse(DropReason::HandshakeFlood)
             }
         };
+
         match (message.stage, message.body.len()) {
             (1, FIRST_BODY_LENGTH) | (3, FIRST_BODY_LENGTH..) => {}
             // A reply to our own renewal. Its source is unproved, so it must not use the budget of a prefix.
@@ -54,6 +56,8 @@ impl HandshakeLimiter {
             }
             _ => return Verdict::Refuse(DropReason::Enrolment),
         }
+
+        // The previous challenge also counts, because the period may have ended during the work.
         let period = self.second() / CHALLENGE_LIFE_S;
         let challenges =
             [period, period.wrapping_sub(1)].map(|it| self.challenge(message, remote, it));
@@ -69,6 +73,7 @@ impl HandshakeLimiter {
                     && self.take(&seen.with_cookie, LINK_WITH_WORK),
             );
         }
+
         if self.take(&seen.without_cookie, LINK_WITHOUT_WORK) {
             Verdict::Admit
         } else if self.take(&seen.replies, COOKIE_REPLIES_MAX) {

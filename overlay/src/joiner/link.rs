@@ -110,12 +110,18 @@ impl Joiner {
         let suspect = self
             .answered_by()
             .filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
+
         if let Some(link) = &mut self.link {
-            let suspect = suspect.filter(|_| link.refused_by.len() < REFUSALS_DOUBTED_MAX);
-            link.refused_by
-                .push((self.invite.issuer, suspect.map(Prefix::of_remote)));
+            let may_doubt = link.refused_by.len() < REFUSALS_DOUBTED_MAX;
+            let doubted = if may_doubt {
+                suspect.map(Prefix::of_remote)
+            } else {
+                None
+            };
+            link.refused_by.push((self.invite.issuer, doubted));
             link.refusal = Some((refusal, now + ENROLMENT_RESTART_AFTER));
         }
+
         self.stage = Stage::Over;
         self.begin_again();
         self.next = now;

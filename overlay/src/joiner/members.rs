@@ -145,9 +145,11 @@ impl Joiner {
                 None
             }
         };
+
         let Some((network, contacts)) = admitted else {
             return self.ask_others(remote, now);
         };
+
         let contacts = self.contacts(responder, contacts, remote);
         self.stage = Stage::Over;
         self.outputs
@@ -170,6 +172,7 @@ impl Joiner {
     ) -> Option<Network> {
         let chain = self.members.chain.as_ref()?;
         let terms = chain.terms()?;
+
         let committed = match record {
             None => terms.commitment,
             Some(bytes) => {
@@ -186,6 +189,7 @@ impl Joiner {
         if committed != Commitment::of(&self.invite.network, &secret) {
             return None;
         }
+
         Some(Network {
             policy_number: terms.policy_number,
             ..self.membership(&chain.encode(), secret)?
@@ -217,6 +221,7 @@ impl Joiner {
         {
             return None;
         }
+
         // A hostile responder may publish our earlier chain, so this one must outrank it.
         let earliest = self
             .members
@@ -231,6 +236,7 @@ impl Joiner {
             serial: earliest.max(offer.joined_s << SERIAL_BITS),
             has_left: false,
         };
+
         let proof = InviteProof::sign(&self.invite, &place.node, &place.noise_key);
         let chain = Chain::provisional(&maker, &signed, proof, &place, &self.identity.signing);
         // If the responder is honest, names and tags are too long for a provisional chain.

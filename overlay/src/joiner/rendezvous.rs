@@ -104,6 +104,7 @@ impl Rendezvous {
                 now + STAND_IN_AFTER,
             ),
         ];
+
         Self {
             params,
             began: now,
@@ -216,7 +217,11 @@ impl Rendezvous {
     }
 
     fn meeting_due(&self) -> Option<Instant> {
-        let at = self.next_meeting.filter(|_| self.state.is_entered)?;
+        if !self.state.is_entered {
+            return None;
+        }
+
+        let at = self.next_meeting?;
         Some(if self.seen.is_empty() {
             at.max(self.addresses_known())
         } else {
@@ -242,6 +247,7 @@ impl Rendezvous {
         now: Instant,
     ) -> Vec<DhtRequest> {
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
+
         let mut requests = vec![];
         for at in 0..self.exchanges.len() {
             let is_due = |due: Option<Instant>| due.is_some_and(|due| now >= due);
@@ -262,6 +268,7 @@ impl Rendezvous {
                 });
             }
         }
+
         requests
     }
 
@@ -336,6 +343,7 @@ impl Exchange {
         body.unix_s = sequence;
         let address_record = AddressRecord::sign(&body, &invite.network, &identity.signing)
             .expect("candidates are bounded, and the node is the key's");
+
         let nonce = random.bytes();
         if self.answers.len() >= RENDEZVOUS_RECORDS_MAX {
             self.answers.pop_front();
@@ -348,6 +356,7 @@ impl Exchange {
             sequence,
             is_refused: false,
         });
+
         let value = address_record.seal(self.to_issuer.seal_key(), nonce);
         DhtRequest::Put {
             seed: *self.to_issuer.seed(),

@@ -128,6 +128,7 @@ impl LogSources {
                 });
             }
         }
+
         let founder = self.founder();
         let take_overs = self.first_take_overs(entries);
         let mut events = vec![];
@@ -150,6 +151,7 @@ impl LogSources {
                         .map(|it| self.event(entry.signed_s, Some(*admin), it, source)),
                 );
             }
+
             if let Some(real) = self
                 .credentials
                 .get(&node)
@@ -164,6 +166,7 @@ impl LogSources {
                 ));
             }
         }
+
         events
     }
 
@@ -222,6 +225,7 @@ impl LogSources {
         let mut events = vec![];
         // The claims that the node is assumed to have started with, if its admission has no entry.
         let mut first: Option<Details> = None;
+
         for evidence in evidence {
             let earlier =
                 &logged[..logged.partition_point(|it| it.change.serial <= evidence.serial)];
@@ -243,6 +247,7 @@ impl LogSources {
                     claims
                 })],
             };
+
             let candidates = expected
                 .into_iter()
                 .map(|claims| differences(node, claims, &evidence.claims));
@@ -255,6 +260,7 @@ impl LogSources {
                 ));
             }
         }
+
         events
     }
 
@@ -342,6 +348,7 @@ fn admission(node: NodeId, claims: &Details) -> Action {
 fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
     let action = |verb: Verb| verb.of_node(node, value(after, NAME));
     let changed = |name| Some(value(after, name)).filter(|new| *new != value(before, name));
+
     let mut actions = vec![];
     actions.extend(
         changed(NAME).map(|_| action(Verb::Renamed).with("former name", value(before, NAME))),
@@ -354,6 +361,7 @@ fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
             Verb::Promoted
         })
     }));
+
     for (name, set, cleared) in [
         (TAGS, Verb::Tagged, Verb::Untagged),
         (SERVICES, Verb::Delegated, Verb::Undelegated),
@@ -366,6 +374,7 @@ fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
             }
         }));
     }
+
     let [old, new] = [before, after].map(|claims| {
         value(claims, ROUTES)
             .split_terminator(',')
@@ -379,5 +388,6 @@ fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
         old.difference(&new)
             .map(|route| action(Verb::RejectedRoute).with("route", route)),
     );
+
     actions
 }

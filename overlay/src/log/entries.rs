@@ -18,6 +18,7 @@ impl LogSources {
         for (admin, entry) in entries.iter().rev() {
             logs.entry(*admin).or_default().push(entry);
         }
+
         let mut gaps = vec![];
         for (admin, log) in logs {
             let mut add = |reason, count| {
@@ -27,6 +28,7 @@ impl LogSources {
                     count,
                 })
             };
+
             let sealed = self.sealed.get(&admin).copied();
             let missing = count_missing(&log, sealed.unwrap_or(0));
             let backdated = count_backdated(&log);
@@ -39,6 +41,7 @@ impl LogSources {
             if backdated > 0 {
                 add(GapReason::Backdated, backdated);
             }
+
             let repeated = log
                 .windows(2)
                 .filter(|pair| pair[0].number == pair[1].number)
@@ -46,6 +49,7 @@ impl LogSources {
             if repeated > 0 {
                 add(GapReason::Forked, repeated as u64);
             }
+
             if self.full_seals.contains(&admin) {
                 add(GapReason::Pruned, 0);
             }
@@ -53,6 +57,7 @@ impl LogSources {
                 add(GapReason::Unsealed, log.len() as u64);
             }
         }
+
         gaps
     }
 }

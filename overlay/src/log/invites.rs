@@ -33,6 +33,7 @@ pub(crate) fn invited(terms: &Terms) -> Action {
         ),
         ("replaces", terms.replaces.map(|node| node.short())),
     ];
+
     action.details.extend(
         details
             .into_iter()
@@ -66,6 +67,7 @@ pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> 
     let terms = invite.terms();
     let mut statements = vec![];
     let mut used_s = 0;
+
     for (key, fact) in invite.facts() {
         let unix_s = date_s(key);
         let mut add = |action, source| {
@@ -97,6 +99,7 @@ pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> 
         }
         used_s = unix_s.max(used_s);
     }
+
     let count = |action| Statement {
         unix_s: used_s,
         actor: None,

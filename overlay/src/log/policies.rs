@@ -56,6 +56,7 @@ impl LogSources {
     fn actions_of(&self, version: &PolicyVersion) -> Vec<Action> {
         let id = format!("{:.SHORT_ID_LENGTH$}", version.id.to_string());
         let changed_policy = || Verb::ChangedPolicy.of_network().with("version", &id);
+
         let (before, _conflicts) = self.policies.merged(&version.header.parents);
         let after = version.files().unwrap_or_default();
         let names = before.keys().chain(after.keys());
@@ -65,6 +66,7 @@ impl LogSources {
         if self.policies.follows_gap(version) || !(1..=FILE_EVENTS_MAX).contains(&changed.len()) {
             return vec![changed_policy()];
         }
+
         let action = |name: &String| {
             let text = after.get(name).map_or("", String::as_str);
             if name == RULES {
@@ -89,6 +91,7 @@ fn setting(name: &str, text: &str) -> Action {
             Verb::Tagged.of(guest).with("tags", tags.join(","))
         };
     }
+
     let values = || {
         format!(
             "{:.DNS_VALUES_LENGTH_MAX$}",
@@ -102,6 +105,7 @@ fn setting(name: &str, text: &str) -> Action {
         (_, Some(domain)) => return Verb::ForwardedDns.of(domain).with("servers", values()),
         (None, None) => {}
     }
+
     match name {
         ADMISSION if text == "open" => Verb::Opened.of_network(),
         ADMISSION => Verb::Closed.of_network(),

@@ -61,5 +61,8 @@ pub(crate) fn kept_node(change: &Change) -> Option<NodeId> {
     let Change::Other(action) = change else {
         return None;
     };
-    action.node.filter(|_| action.name == Verb::Kept.name())
+    if action.name != Verb::Kept.name() {
+        return None;
+    }
+    action.node
 }

@@ -48,6 +48,7 @@ impl LogSources {
                 .or_default()
                 .push(&action.details);
         }
+
         let mut events = vec![];
         for Statement {
             unix_s,
@@ -66,12 +67,14 @@ impl LogSources {
                     .iter()
                     .all(|(name, value)| details.get(name) == Some(value))
             });
+
             let is_void = *source == EventSource::Unlogged
                 && actor.is_some_and(|it| self.is_former_admin(&it));
             if !is_logged && !is_void {
                 events.push(self.event(*unix_s, *actor, action.clone(), *source));
             }
         }
+
         events
     }
 
@@ -84,12 +87,14 @@ impl LogSources {
         let take_overs: BTreeSet<_> = take_overs
             .map(|event| (admin(event), event.unix_s))
             .collect();
+
         let logged = logged
             .iter()
             .filter(|event| Verb::is_revocation(&event.action));
         let logged: BTreeSet<_> = logged
             .map(|event| (admin(event), event.action.node))
             .collect();
+
         let mut events = vec![];
         for body in self.revocations.iter().map(Record::body) {
             let Some(node) = NodeId::parse(&body.name) else {
@@ -103,6 +108,7 @@ impl LogSources {
                     source,
                 )
             };
+
             if node == body.owner {
                 // A former admin can invent nodes that leave.
                 let was_member = self
@@ -121,6 +127,7 @@ impl LogSources {
                 }
             }
         }
+
         events
     }
 

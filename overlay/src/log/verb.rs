@@ -124,6 +124,7 @@ pub(super) fn sentence(action: &Action) -> String {
     let template = known.map_or_else(unknown, |(_, template)| (*template).to_owned());
     let mut details = action.details.clone();
     details.retain(|name, _| !HIDDEN.contains(&name.as_str()));
+
     let mut text = String::new();
     for part in template.split_inclusive('}') {
         let (words, name) = part.trim_end_matches('}').split_once('{').unzip();
@@ -134,6 +135,7 @@ pub(super) fn sentence(action: &Action) -> String {
             Some(name) => text += &details.remove(name).unwrap_or_default(),
         }
     }
+
     let others: Vec<String> = details
         .iter()
         .map(|(name, value)| format!("{name} {value}"))

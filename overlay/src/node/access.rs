@@ -206,6 +206,7 @@ impl Access {
         if !has_new_records && !is_handover_over {
             return false;
         }
+
         let records = registry
             .of_kind(Kind::Policy)
             .filter(|record| !members.is_void_record(record));
@@ -217,6 +218,7 @@ impl Access {
         if history == self.policy.history && self.policy.files.is_some() && !is_handover_over {
             return false;
         }
+
         let (files, conflicts) = history.merged(&history.heads());
         let latest = history.latest_number();
         // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules: then they stay
@@ -232,15 +234,18 @@ impl Access {
         } else {
             latest
         };
+
         let is_rollback = is_handover_over && latest < self.required;
         if is_rollback {
             self.required = self.required.min(self.fallback);
         }
+
         self.policy.history = history;
         self.policy.is_outdated = latest < self.required;
         if self.policy.is_outdated {
             return false;
         }
+
         if latest != self.required || is_rollback {
             self.resets_from = now;
         }
@@ -273,15 +278,16 @@ impl Access {
 
     /// Ages flows if that is due. Returns whether the peers' budgets for rejections must be refilled.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
-        let aging = self.enforcement.as_ref().filter(|_| now >= self.next_aging);
-        if let Some(enforcement) = aging {
+        let must_age = self.enforcement.is_some() && now >= self.next_aging;
+        if must_age && let Some(enforcement) = &self.enforcement {
             enforcement.filter.age_flows();
             self.next_aging = now + FLOW_AGE_INTERVAL;
             self.rego.retry_failures();
             // Former names expire.
             self.is_inventory_old = true;
         }
-        self.refill_due.take_if(|at| now >= *at).is_some() || aging.is_some()
+
+        self.refill_due.take_if(|at| now >= *at).is_some() || must_age
     }
 
     /// Whether [`Access::handle_inventory`] must be called before the next snapshot.
@@ -309,10 +315,8 @@ impl Access {
 
     /// Notes the peers with a session. Rego documents are evaluated for them.
     pub(super) fn handle_sessions(&mut self, peers: impl FnOnce() -> BTreeSet<NodeId>) {
-        if let Some(enforcement) = self
-            .enforcement
-            .as_ref()
-            .filter(|_| !self.policy.document.allows_all())
+        if let Some(enforcement) = &self.enforcement
+            && !self.policy.document.allows_all()
         {
             self.rego
                 .handle_sessions(peers, enforcement.placement.own, &enforcement.table);

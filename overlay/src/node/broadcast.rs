@@ -61,11 +61,12 @@ impl BroadcastCommands<'_> {
     pub fn switch_broadcast(&mut self, is_on: bool, now: Instant) -> Result<(), CommandError> {
         self.node.membership.must_be_admin()?;
         let policy = self.node.access().policy().clone();
-        // A new version would replace rules that we have never seen.
-        let current = policy
-            .files
-            .filter(|_| !policy.is_outdated)
-            .ok_or(CommandError::PolicyMissing)?;
+        if policy.is_outdated {
+            // A new version would replace rules that we have never seen.
+            return Err(CommandError::PolicyMissing);
+        }
+        let current = policy.files.ok_or(CommandError::PolicyMissing)?;
+
         if self.node.broadcast().is_broadcast_on() != is_on {
             let changed = files::with(&current, BROADCAST_FILE, if is_on { "on\n" } else { "" });
             self.node
@@ -146,6 +147,7 @@ impl BroadcastCommands<'_> {
         if self.node.tables_are_old() {
             self.node.publish_tables();
         }
+
         let mut all = std::mem::take(&mut self.node.broadcasts.staged);
         all.retain(|staged| now < staged.until);
         for Staged {
@@ -169,6 +171,7 @@ impl BroadcastCommands<'_> {
             let allowed =
                 current.filter(|peer| self.node.broadcast().release_copy(*packet, bytes, peer));
             let peers: Vec<usize> = allowed.map(|peer| peer.position).collect();
+
             if !peers.is_empty() {
                 self.node.outputs.push_back(Output::Broadcast {
                     packet: bytes.clone(),
@@ -176,6 +179,7 @@ impl BroadcastCommands<'_> {
                 });
             }
         }
+
         all.retain(|staged| !staged.receivers.is_empty());
         self.node.broadcasts.staged = all;
     }

@@ -130,6 +130,7 @@ impl Budgets {
         };
         let mut wants: Vec<(i64, NodeId)> = self.shares.iter_mut().map(want).collect();
         wants.sort_unstable();
+
         let mut rest = self.total();
         let mut others = wants.len() as i64;
         let mut parts = Vec::with_capacity(wants.len());
@@ -141,6 +142,7 @@ impl Budgets {
             rest -= part;
             others -= 1;
         }
+
         // Divide the remaining bytes, so that any node can start to send.
         let spare = if parts.is_empty() {
             0

@@ -190,7 +190,8 @@ impl Certificates {
                 leaf,
             } => {
                 let mut is_changed = self.store.accept_authority(authority);
-                is_changed |= match (intermediate.filter(|_| is_from_admin), leaf) {
+                is_changed |= match (intermediate, leaf) {
+                    _ if !is_from_admin => false,
                     (None, _) => false,
                     (Some(intermediate), None) => {
                         self.store.accept_intermediate(intermediate, context.today)

@@ -159,6 +159,7 @@ impl ClockQueries<'_> {
                 precedence: claims.precedence(),
             }
         };
+
         let reading = |peer: &Peer| {
             let is_recent = peer.is_connected() || now < peer.clock?.at + CLOCK_READING_LIFE;
             let ahead_s = self.clock_ahead_s(peer, now)?;
@@ -167,6 +168,7 @@ impl ClockQueries<'_> {
                 .filter(|claims| !claims.roles.is_provisional)?;
             (is_recent && ahead_s.unsigned_abs() <= CLOCK_ERROR_S_MAX).then_some((claims, ahead_s))
         };
+
         let readings = self.node.transport.peers.values().filter_map(reading);
         let (public, invited): (Vec<_>, Vec<_>) =
             readings.partition(|(claims, _)| claims.roles.is_public());
@@ -175,6 +177,7 @@ impl ClockQueries<'_> {
         } else {
             invited
         };
+
         let own = (members.own().claims(), 0);
         voters
             .into_iter()

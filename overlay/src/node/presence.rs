@@ -74,14 +74,10 @@ impl PresenceQueries<'_> {
         let own = self.node.identity.node();
         let mut reported = self.reported_sightings();
         // Our own observations are newer than our records.
-        reported.extend(
-            self.node
-                .sightings
-                .guests
-                .iter()
-                .chain(self.node.sightings.absences.values())
-                .map(|it| (own, *it)),
-        );
+        let sightings = &self.node.sightings;
+        let observed = sightings.guests.iter().chain(sightings.absences.values());
+        reported.extend(observed.map(|it| (own, *it)));
+
         let online = self.online_nodes(&reported, now);
         let reports = Reports::new(&reported, network_s);
         let presence = |address: Ipv6Addr, is_online: Option<bool>, reported_s: Option<u64>| {
@@ -100,6 +96,7 @@ impl PresenceQueries<'_> {
                 age,
             }
         };
+
         let mut all = BTreeMap::new();
         let mut nodes = BTreeMap::new();
         for claims in self.node.members().iter() {
@@ -109,11 +106,13 @@ impl PresenceQueries<'_> {
             nodes.insert(claims.node, of_node);
             all.insert(address, of_node);
         }
+
         for guest in self.node.naming().guests() {
             let host = nodes.get(&guest.host).copied().unwrap_or_default();
             let (is_online, seen_s) = self.guest_presence(&guest, host, &reports);
             all.insert(guest.v6, presence(guest.v6, is_online, seen_s));
         }
+
         all
     }
 

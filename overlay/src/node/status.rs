@@ -130,6 +130,7 @@ impl StatusQueries<'_> {
             .filter(|claims| claims.node != own.node);
         let mut peers: Vec<PeerView> = others.map(|claims| self.peer_view(claims, now)).collect();
         peers.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
+
         View {
             network_name: network.name.clone(),
             has_root_key: network.root.is_some(),
@@ -165,23 +166,24 @@ impl StatusQueries<'_> {
 
     fn peer_view(self, claims: &Claims, now: Instant) -> PeerView {
         let is_revoked = self.node.members().is_former(&claims.node);
-        let peer = self
-            .node
-            .transport
-            .peers
-            .get(&claims.node)
-            .filter(|_| !is_revoked);
+        let peer = if is_revoked {
+            None
+        } else {
+            self.node.transport.peers.get(&claims.node)
+        };
         let absent = if is_revoked {
             PeerState::Revoked
         } else {
             PeerState::Offline
         };
+
         let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
         let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
         let connected = peer.filter(|peer| peer.is_connected());
         let mtu = connected
             .map(|peer| peer.path_mtu.mtu())
             .filter(|mtu| mtu.is_measured);
+
         PeerView {
             node: claims.node,
             name: claims.name.clone(),

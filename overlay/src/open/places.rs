@@ -182,24 +182,28 @@ impl Places {
             former,
             ..
         } = applicant;
+
         if !share.is_open && former.is_none() && ended.is_none() {
             return Err(EnrolmentRefusal::Closed);
         }
         if self.taken() >= share.places {
             return Err(EnrolmentRefusal::Full);
         }
+
         let part = (share.places / PREFIX_PART).max(PREFIX_PLACES_MIN);
         if self.count(Group::Narrow(prefix)) >= part.min(PREFIX_PLACES_MAX)
             || self.count(Group::Wide(prefix.wide())) >= 2 * part
         {
             return Err(EnrolmentRefusal::Crowded);
         }
+
         let former = former
             .filter(|address| share.pool.contains(address) && self.holder(*address).is_none());
         let kept = ended.map(|place| place.address).or(former.map(u32::from));
         let address = kept
             .or_else(|| self.free_address(share.pool))
             .ok_or(EnrolmentRefusal::Full)?;
+
         let expires_s = ended.map_or(0, |place| place.expires_s);
         Ok(MemberPlace {
             node,

@@ -53,6 +53,7 @@ pub(super) fn continuity(run: &Run, opened: &Opened, bytes: &[u8]) -> Continuity
     if (theirs.start, theirs.headers) != (ours.start, ours.headers) {
         return Continuity::None;
     }
+
     let first = &bytes[run.first.clone()];
     let next = &bytes[opened.range.clone()];
     let (first_ip, first_transport) = first[..theirs.headers].split_at(theirs.start);
@@ -64,6 +65,7 @@ pub(super) fn continuity(run: &Run, opened: &Opened, bytes: &[u8]) -> Continuity
     if !continues {
         return Continuity::None;
     }
+
     if opened.packet.source.is_ipv4() {
         match ipv4_step(first_ip, next_ip, run) {
             Some(step) => Continuity::Next { step: Some(step) },

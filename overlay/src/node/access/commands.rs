@@ -30,16 +30,15 @@ impl AccessCommands<'_> {
         if self.node.access().policy().files.is_none() && !files.contains_key(files::RULES) {
             return Err(CommandError::PolicyMissing);
         }
+
         // A plain count, so that no clock decides which version applies. `membership::is_ahead` limits it.
         let records = self.node.directory.registry().of_kind(Kind::Policy);
         let numbers = records
             .filter(|it| !self.node.members().is_void_record(it))
             .map(|it| it.body().sequence);
-        let number = numbers
-            .chain(self.node.access.required())
-            .max()
-            .unwrap_or(0)
-            .saturating_add(1);
+        let highest = numbers.chain(self.node.access.required()).max();
+        let number = highest.unwrap_or(0).saturating_add(1);
+
         let header = VersionHeader {
             number,
             signed_s,
@@ -53,6 +52,7 @@ impl AccessCommands<'_> {
         );
         let chunks = chunks.ok_or(CommandError::PolicyTooLong)?;
         let id = chunks[0].id();
+
         self.publish_chunks(chunks, now);
         self.node.run_access(now);
         if self.node.access.required() == Some(number) {
@@ -76,6 +76,7 @@ impl AccessCommands<'_> {
         if tags.len() > TAGS_MAX {
             return Err(CommandError::TooManyTags);
         }
+
         if !self.node.naming().is_guest(selector) {
             let mut claims = self
                 .node
@@ -87,6 +88,7 @@ impl AccessCommands<'_> {
             }
             return Ok(self.node.amend(claims, now)?.name.to_string());
         }
+
         let guest = self.node.naming().select_guest(selector)?;
         let PolicyView { history, files, .. } = self.node.access().policy().clone();
         let files = files.unwrap_or_default();

@@ -15,11 +15,12 @@ impl AccessCommands<'_> {
     pub fn change_dns(&mut self, mut change: Change, now: Instant) -> Result<(), CommandError> {
         self.node.membership.must_be_admin()?;
         let policy = self.node.access().policy().clone();
-        // A new version would replace rules that we have never seen.
-        let files = policy
-            .files
-            .filter(|_| !policy.is_outdated)
-            .ok_or(CommandError::PolicyMissing)?;
+        if policy.is_outdated {
+            // A new version would replace rules that we have never seen.
+            return Err(CommandError::PolicyMissing);
+        }
+        let files = policy.files.ok_or(CommandError::PolicyMissing)?;
+
         match &mut change {
             Change::Add(name, _) => {
                 let is_new = |name: &Name| {
@@ -44,6 +45,7 @@ impl AccessCommands<'_> {
                     .collect::<Result<_, _>>()?;
             }
         }
+
         let changed = change.apply(&files)?;
         // From now on, an unconfirmed claim to the target does not count.
         if let Change::Add(_, Value::Cname(target)) = &change
@@ -52,6 +54,7 @@ impl AccessCommands<'_> {
             self.node
                 .with_naming(|naming, context| naming.attest_owner(name, context), now);
         }
+
         let parents = policy.history.heads();
         if changed != *files || parents.len() > 1 {
             self.set_policy(&changed, parents, now)?;
@@ -88,6 +91,7 @@ impl AccessQueries<'_> {
                 Err(DnsError::OutsideMesh(*address).into())
             };
         }
+
         let claims = self
             .node
             .membership

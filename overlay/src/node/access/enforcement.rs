@@ -31,6 +31,7 @@ pub(crate) fn inventory(
         .into_iter()
         .map(|claims| (&claims.name, claims))
         .collect();
+
     let node = |claims: &Claims| {
         let former = claims
             .former_name
@@ -48,6 +49,7 @@ pub(crate) fn inventory(
             is_provisional: claims.roles.is_provisional,
         }
     };
+
     let guests = naming.guests(members).into_iter().filter_map(|guest| {
         let host = named
             .get(&guest.host_name)
@@ -68,11 +70,13 @@ pub(crate) fn inventory(
             ..of_host
         })
     });
+
     let mut machines: Vec<Machine> = named
         .values()
         .map(|claims| node(claims))
         .chain(guests)
         .collect();
+
     // An address identifies the machine that passes the source check with it.
     let owners: RouteTable<NodeId> = members.owners().collect();
     for machine in &mut machines {
@@ -82,6 +86,7 @@ pub(crate) fn inventory(
                 .is_none_or(|owner| owner == machine.node)
         });
     }
+
     Inventory {
         machines,
         subnets: members.routers().into_keys().collect(),
@@ -196,12 +201,14 @@ fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
             .into_iter()
             .for_each(|node| behind.entry(node).or_default().push(number));
     }
-    let local = behind
-        .remove(&placement.own)
-        .filter(|_| table.inventory().position_of(placement.own).is_some());
-    let Some(local) = local else {
+
+    if table.inventory().position_of(placement.own).is_none() {
+        return BTreeSet::new();
+    }
+    let Some(local) = behind.remove(&placement.own) else {
         return BTreeSet::new();
     };
+
     behind.retain(|_, sources| {
         sources
             .iter()

@@ -63,6 +63,7 @@ impl RegoCache {
         let Some(peers) = peers.filter(|peers| self.peers.as_ref() != Some(peers)) else {
             return;
         };
+
         let machines = &table.inventory().machines;
         let local: Vec<&Machine> = machines
             .iter()
@@ -77,6 +78,7 @@ impl RegoCache {
                 .iter()
                 .flat_map(move |local| [(other, *local), (*local, other)])
         });
+
         let expected = table
             .expected_pairs()
             .filter_map(|(from, to)| machines.get(from).zip(machines.get(to)));
@@ -84,21 +86,22 @@ impl RegoCache {
             .chain(expected)
             .filter(|(from, to)| from != to)
             .take(REGO_PAIRS_MAX);
+
         // A grant to any machine opens the links between all hubs.
         let grantees = if files::may_grant(&self.documents) {
             REGO_PAIRS_MAX
         } else {
             0
         };
-        let wanted = wanted.chain(
-            machines
-                .iter()
-                .take(grantees)
-                .map(|machine| (machine, machine)),
-        );
+        let reflexive = machines
+            .iter()
+            .take(grantees)
+            .map(|machine| (machine, machine));
         let wanted: BTreeSet<_> = wanted
+            .chain(reflexive)
             .map(|(from, to)| (from.clone(), to.clone()))
             .collect();
+
         if self.results.len() > REGO_PAIRS_MAX {
             self.results.retain(|pair, _| wanted.contains(pair));
         }

@@ -68,12 +68,18 @@ impl AccessQueries<'_> {
             .get(&claims.node)
             .and_then(|peer| peer.revisions);
         let in_handshake = revisions.map(|revisions| revisions.highest());
+
         // After a downgrade, the last report stays behind.
         let is_old = in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision());
-        let report = self.held_report(claims.node).filter(|_| !is_old);
+        let report = if is_old {
+            None
+        } else {
+            self.held_report(claims.node)
+        };
         let reported = report
             .as_ref()
             .and_then(|report| Revision::new(report.revision));
+
         MachinePolicy {
             name: claims.name.clone(),
             report,
@@ -105,6 +111,7 @@ impl AccessQueries<'_> {
                 None | Some(_) => None,
             }
         };
+
         let workloads = if document.allows_all() {
             Obstacle::OpenWorkloads
         } else {
@@ -112,18 +119,23 @@ impl AccessQueries<'_> {
         };
         let workloads = document.grants_workloads().then_some(workloads);
         let services = document.services().next().map(|_| Obstacle::FreeNames);
+
         let mut groups = BTreeMap::<Obstacle, Vec<Name>>::new();
         for machine in self.machine_policies() {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
             let is_lenient = (needed..Revision::FIFTH).contains(&revision);
-            let gaps = workloads.into_iter().chain(services).filter(|_| is_lenient);
-            for obstacle in obstacle(&machine).into_iter().chain(gaps) {
+            let mut obstacles = Vec::from_iter(obstacle(&machine));
+            if is_lenient {
+                obstacles.extend(workloads.into_iter().chain(services));
+            }
+            for obstacle in obstacles {
                 groups
                     .entry(obstacle)
                     .or_default()
                     .push(machine.name.clone());
             }
         }
+
         groups
             .iter()
             .map(|(obstacle, names)| obstacle.sentence(names))

@@ -96,13 +96,15 @@ impl<'a> CertificatesQueries<'a> {
             .as_ref()
             .ok_or(CertificateError::Unanswered)?;
         let store = &certificates.store;
-        let valid = store
-            .certificate(name)
-            .filter(|_| store.is_valid(name, self.node.today(now)));
-        valid.ok_or_else(|| {
-            self.node
-                .read_context(|context| certificates.why_missing(Some(name), context), now)
-        })
+        if let Some(certificate) = store.certificate(name)
+            && store.is_valid(name, self.node.today(now))
+        {
+            return Ok(certificate);
+        }
+
+        Err(self
+            .node
+            .read_context(|context| certificates.why_missing(Some(name), context), now))
     }
 
     /// The CA's certificate in DER. The root key has signed it, and it permits only [`crate::CertificatesQueries::certificate_zone`].

@@ -30,6 +30,7 @@ impl Certificates {
                 .is_admin()
                 .then_some(CertificateMessage::Refused { reason, name })
         };
+
         if zone != self.store.zone {
             return refuse(Refusal::OtherZone);
         }
@@ -37,6 +38,7 @@ impl Certificates {
         let Some(authority) = self.store.saved.authority else {
             return refuse(Refusal::NoIntermediate);
         };
+
         let (intermediate, leaf) = match subject {
             Subject::Authority => (None, None),
             Subject::Admin(key) => {
@@ -62,6 +64,7 @@ impl Certificates {
                 (Some(intermediate), Some((name.clone(), leaf)))
             }
         };
+
         Some(CertificateMessage::Issued {
             authority,
             intermediate,

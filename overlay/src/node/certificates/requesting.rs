@@ -20,6 +20,7 @@ impl Certificates {
         if context.is_revoked {
             return;
         }
+
         self.sign_own_issuers(context);
         self.store
             .forget_lost_names(|name| context.is_own_name(name), context.today);
@@ -30,6 +31,7 @@ impl Certificates {
             name.as_ref()
                 .is_none_or(|name| self.store.saved.names.contains_key(name))
         });
+
         if context.is_admin() {
             self.ask_self(context, now);
         }
@@ -38,6 +40,7 @@ impl Certificates {
             return;
         }
         self.ask_peers(&subjects, context);
+
         let lacks_name = self.store.saved.names.values().any(Option::is_none);
         let quick_rounds = if lacks_name {
             CERTIFICATE_QUICK_ROUNDS
@@ -82,6 +85,7 @@ impl Certificates {
         if context.is_admin() && self.store.needs_intermediate(context.today) {
             subjects.push(Subject::Admin(Key::of_admin(own, zone).public()));
         }
+
         let is_due = |name: &Name| {
             self.store.needs_leaf(name, context.today) && context.check_request(name).is_ok()
         };
@@ -96,6 +100,7 @@ impl Certificates {
                 Key::of_name(own, zone, name, context.today).public(),
             ));
         }
+
         subjects
     }
 
@@ -126,6 +131,7 @@ impl Certificates {
                     .push_back(CertificatesOutput::Send(*node, Box::new(request.clone())));
             }
         }
+
         if self.is_authority_wanted || subjects != [Subject::Authority] {
             let is_absent = |node: &NodeId| {
                 context

@@ -125,10 +125,12 @@ impl Directory {
         if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX {
             return Err(AppRecordError::TooLong);
         }
+
         let ttl_s = ttl.map(lease_ttl_s).transpose()?;
         let node = self.own;
         let key = key_of_app_record(node, name, ttl.is_some());
         self.check_name_quotas(name, &key)?;
+
         let Some(ttl_s) = ttl_s else {
             let value = ByteVec::from(value.to_vec());
             let is_new = self.applications.own.insert(name.clone(), value.clone()) != Some(value);
@@ -136,6 +138,7 @@ impl Directory {
             self.withdraw_app_lease(name, context, now);
             return Ok(());
         };
+
         let content = Content::AppRecord {
             node,
             name: name.clone(),
@@ -204,6 +207,7 @@ impl Directory {
         if context.is_revoked {
             return;
         }
+
         let node = self.own;
         let key = key_of_app_record(node, name, false);
         let published = self
@@ -211,6 +215,7 @@ impl Directory {
             .get(&key)
             .filter(|record| !record.is_tombstone())
             .map(Record::app_value);
+
         match self.applications.own.get(name) {
             Some(own) if published != Some(&own[..]) => {
                 let value = own.to_vec();
@@ -225,6 +230,7 @@ impl Directory {
             None if published.is_some() => self.withdraw(&key, context, now),
             Some(_) | None => {}
         }
+
         self.lookups.check_own_names(now);
     }
 

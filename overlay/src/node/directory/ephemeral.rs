@@ -20,6 +20,7 @@ impl Directory {
         if !claims.roles.is_ephemeral {
             return 0;
         }
+
         if key.kind == Kind::Member {
             return if self.is_closing {
                 TTL_S_MIN
@@ -27,6 +28,7 @@ impl Directory {
                 EPHEMERAL_TTL_S
             };
         }
+
         // A restriction must stay, like a revocation. Otherwise the machine could return with its earlier credential.
         let is_restricted = self
             .reissues_for(claims.node)

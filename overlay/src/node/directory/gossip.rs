@@ -131,6 +131,7 @@ impl Directory {
         if self.gossip.next.is_none_or(|at| now < at) {
             return;
         }
+
         self.refresh_gossip_neighbours();
         loop {
             match self.gossip.broadcast.poll_output(now) {

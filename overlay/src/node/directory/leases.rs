@@ -112,6 +112,7 @@ impl Directory {
             )
         };
         let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
+
         // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
         let mut app_bytes = 0;
         let fits = |record: &&Record| {
@@ -122,11 +123,13 @@ impl Directory {
         let stored = kinds
             .flat_map(|kind| self.registry.of_kind(kind))
             .filter(fits);
+
         let sequences = self
             .registry
             .sequences()
             .filter(|it| it.key.kind.can_be_withdrawn())
             .collect();
+
         Leases {
             places: None,
             written_s: system_s,
@@ -143,6 +146,7 @@ impl Directory {
             let Ok(content) = record.content(&context.members.id()) else {
                 continue;
             };
+
             let kind = record.body().kind;
             let is_stored = kind.can_be_withdrawn() && kind.rules().is_stored;
             // We may have missed its deletion, and other nodes no longer remember that.
@@ -150,6 +154,7 @@ impl Directory {
             if !is_stored || is_stale || !self.supports_kind(kind) {
                 continue;
             }
+
             if is_acceptable(&record, context)
                 && self
                     .registry
@@ -159,6 +164,7 @@ impl Directory {
                 self.lease_changed(record, content, true, now);
             }
         }
+
         for sequence in leases.sequences {
             // Do not raise the floor for our own leases: if a peer still has one, we want to receive it and withdraw
             // it, because our last withdrawal before a crash may have reached no peer. The sequence numbers of this run
@@ -208,6 +214,7 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
         }
         Authority::AnyAdmin => context.members.is_admin(&body.owner),
     };
+
     let end = body.not_before_s.saturating_add(body.ttl_s.into());
     let has_expired =
         record.ttl().is_some() && context.network_s > end.saturating_add(CLOCK_SKEW_S);

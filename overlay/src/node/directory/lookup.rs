@@ -201,6 +201,7 @@ impl Directory {
             .filter(|lookup| lookup.query.is_some())
             .count();
         let is_known = names.contains_key(name);
+
         if !is_known && names.len() >= LOOKUP_CACHE_NAMES_MAX {
             // Drop the cached name that would expire first, unless all have queries in progress.
             let idle = names.iter().filter(|(_, lookup)| lookup.query.is_none());
@@ -212,6 +213,7 @@ impl Directory {
         if !self.registry.keep(name) {
             return false;
         }
+
         let until = now + LOOKUP_IDLE_TIMEOUT;
         let lookup = self.lookups.names.entry(name.clone()).or_insert(Lookup {
             query: None,
@@ -222,6 +224,7 @@ impl Directory {
             check: None,
         });
         lookup.until = lookup.until.max(until);
+
         if lookup.query.is_none() {
             if in_progress >= CONCURRENT_LOOKUPS_MAX {
                 return false;
@@ -232,6 +235,7 @@ impl Directory {
                 complete: None,
             });
         }
+
         if !is_known {
             // Gossip that we have forwarded may not have reached the members that we query.
             for (record, age) in self.forwarded_about(name, now) {
@@ -248,6 +252,7 @@ impl Directory {
                 }
             }
         }
+
         self.lookups.next = Some(now);
         true
     }
@@ -286,6 +291,7 @@ impl Directory {
         if self.lookups.next.is_none_or(|at| now < at) {
             return;
         }
+
         let names: Vec<LookupName> = self.lookups.names.keys().cloned().collect();
         let is_due =
             |lookup: &Lookup| lookup.query.is_none() && lookup.check.is_some_and(|at| now >= at);
@@ -298,6 +304,7 @@ impl Directory {
             }
             self.continue_query(name, context, now);
         }
+
         let own = self.own_names(context);
         let over = |(name, lookup): &(&LookupName, &Lookup)| {
             lookup.query.is_none() && now >= lookup.until && !own.contains(*name)
@@ -311,6 +318,7 @@ impl Directory {
             .collect();
         old.iter()
             .for_each(|name| self.forget_name(name, context, now));
+
         let end = |lookup: &Lookup| match lookup.query {
             Some(_) => now + LOOKUP_SECOND_ANSWER_WAIT,
             None if lookup.until > now => lookup.until,
@@ -398,6 +406,7 @@ impl Directory {
         else {
             return;
         };
+
         let complete = query.complete().count();
         let in_progress = query
             .asked
@@ -414,6 +423,7 @@ impl Directory {
         if complete >= LOOKUP_PARALLELISM || is_enough || is_late || self.knows(name) {
             return self.end_query(name, context, now);
         }
+
         let wanted = LOOKUP_PARALLELISM - complete;
         let mut begun = vec![];
         if in_progress < wanted && query.asked.len() < QUERIES_PER_LOOKUP_MAX {
@@ -423,6 +433,7 @@ impl Directory {
         if begun.is_empty() && in_progress == 0 && complete > 0 {
             return self.end_query(name, context, now);
         }
+
         let Some(Lookup {
             query: Some(query), ..
         }) = self.lookups.names.get_mut(name)
@@ -441,6 +452,7 @@ impl Directory {
             });
             self.outputs.push_back(DirectoryOutput::NeedSession(node));
         }
+
         // Send the query to the chosen members that we have a session with by now.
         let may_answer =
             |peer: &DirectoryPeer| peer.is_connected() && peer.revision() >= Some(name.revision());
@@ -471,10 +483,11 @@ impl Directory {
     ) -> Vec<NodeId> {
         let position = ShardKey::of_name(name.as_str());
         let place = |peer: &DirectoryPeer| {
-            let reported = peer
-                .reported
-                .filter(|_| peer.is_connected())
-                .map(|(_, share)| share.known);
+            let reported = if peer.is_connected() {
+                peer.reported.map(|(_, share)| share.known)
+            } else {
+                None
+            };
             let is_outdated = peer
                 .revision()
                 .is_some_and(|revision| revision < name.revision());
@@ -483,6 +496,7 @@ impl Directory {
             let distance = self.position_of(&peer.node).distance(position);
             (lacks_shard, is_offline, reported.is_none(), distance)
         };
+
         let others = self.peers.values().filter(|peer| !but.contains(&peer.node));
         let mut others: Vec<_> = others.map(|peer| (place(peer), peer.node)).collect();
         others.sort_unstable();
@@ -501,12 +515,14 @@ impl Directory {
         let Some(query) = lookup.query.take() else {
             return;
         };
+
         let has_records = query.complete().any(|(_, entries)| !entries.is_empty());
         if query.complete.is_some() {
             lookup.answered = Some((now, has_records));
         }
         let is_wanted = std::mem::take(&mut lookup.is_wanted);
         self.send_own_leases(name, &query, context, now);
+
         let LookupName::Service(name) = name else {
             return self.applications.handle_change(now);
         };
@@ -533,6 +549,7 @@ impl Directory {
             .filter(|r| r.body().owner == self.own)
             .cloned()
             .collect();
+
         let mut has_sent = false;
         for (node, entries) in query.complete() {
             for record in &own {
@@ -547,6 +564,7 @@ impl Directory {
                 }
             }
         }
+
         if has_sent {
             self.check_later(name.as_str(), context, now);
         }

@@ -121,17 +121,16 @@ impl Directory {
     }
 
     fn try_neighbour(&mut self, node: NodeId, now: Instant) {
-        match self
-            .peers
-            .get(&node)
-            .filter(|_| self.peers.are_listed(&node))
-        {
-            None => self.neighbours.views.handle_unreachable(&node, now),
-            Some(peer) if peer.is_connected() => self.neighbours.views.handle_connected(node, now),
-            Some(_) => {
-                self.neighbours.tried.insert(node);
-                self.push(DirectoryOutput::NeedNeighbour(node));
+        match self.peers.get(&node) {
+            Some(peer) if self.peers.are_listed(&node) => {
+                if peer.is_connected() {
+                    self.neighbours.views.handle_connected(node, now);
+                } else {
+                    self.neighbours.tried.insert(node);
+                    self.push(DirectoryOutput::NeedNeighbour(node));
+                }
             }
+            Some(_) | None => self.neighbours.views.handle_unreachable(&node, now),
         }
     }
 

@@ -196,6 +196,7 @@ impl Directory {
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }
+
         let key = record.key();
         let have = have_entry(&record);
         let was_there = self.registry.get(&key).is_some();
@@ -210,6 +211,7 @@ impl Directory {
             }
         }
         self.handle_log_record(key.owner, &content);
+
         let is_renewal = was_there && key.kind == Kind::Member && record.ttl().is_some();
         // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
         let is_of_revoked =
@@ -224,14 +226,16 @@ impl Directory {
         } else {
             usual_at
         };
+
         // A void record has no effect, so a demoted admin gains neither urgent writes nor unlimited flooding with it.
         let is_void = context.members.is_void_content(&content);
-        if let Some(at) = write_at.filter(|_| !is_void) {
+        if !is_void && let Some(at) = write_at {
             self.push(DirectoryOutput::Write {
                 file: StateFile::Records,
                 at,
             });
         }
+
         let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
         // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
         let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin)
@@ -244,6 +248,7 @@ impl Directory {
         } else {
             self.broadcast(have, from, now);
         }
+
         // In a large network, some link always changes, and a comparison costs more than the record. The digests in the
         // regular probes find a link state that got lost.
         let is_routine = (key.kind == Kind::LinkState || is_renewal || self.peers.are_we_unlisted)
@@ -252,6 +257,7 @@ impl Directory {
         if !self.peers.is_alone() && !is_routine {
             self.sync.handle_new_record(now);
         }
+
         let is_outdated = from.is_some() && key.owner == self.own;
         if key.kind.can_be_withdrawn() {
             self.lease_changed(record, content, was_there, now);

@@ -265,6 +265,7 @@ impl Directory {
                 .entry(claims.node)
                 .or_insert_with(|| ShardKey::of_node(&claims.node));
         }
+
         let own = self.registry.position();
         let has_enough_replicas = |depth: &u8| {
             let half = Shard::around(own, *depth).sibling();
@@ -274,6 +275,7 @@ impl Directory {
             holders.take(HOLDERS_MIN).count() == HOLDERS_MIN
         };
         let deepest = (1..=DEPTH_MAX).take_while(has_enough_replicas).count();
+
         let before = self.registry.shard();
         self.registry
             .allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
@@ -286,9 +288,11 @@ impl Directory {
         if self.sharding.next.is_none_or(|at| now < at) {
             return;
         }
+
         if context.members.iter().nth(1).is_none() {
             self.sharding.known = self.registry.shard();
         }
+
         if self.is_sharded() {
             if self
                 .sharding
@@ -301,6 +305,7 @@ impl Directory {
             self.fit(context, now);
             self.merge_if_room(now);
         }
+
         self.learn_part(context, now);
         let is_known = self.sharding.known == self.registry.shard();
         let waits = !is_known && !self.peers.is_alone();
@@ -338,6 +343,7 @@ impl Directory {
             .filter(|share| share.known != Shard::NOTHING)
             .map(|share| share.known.depth());
         let widest = depths.min();
+
         let sharding = &mut self.sharding;
         if sharding.known == shard {
             // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
@@ -353,6 +359,7 @@ impl Directory {
             sharding.doubt(now);
             self.push(DirectoryOutput::KnownShardChanged);
         }
+
         match widest {
             _ if is_known_to_peer => {}
             Some(depth) if self.sharding.known == Shard::NOTHING && depth > shard.depth() => {

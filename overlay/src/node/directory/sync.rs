@@ -56,6 +56,7 @@ impl Directory {
         if self.sync.next.is_none_or(|at| now < at) {
             return;
         }
+
         let (agreeing, others): (Vec<&DirectoryPeer>, Vec<&DirectoryPeer>) =
             self.peers.connected().partition(|peer| self.agrees(peer));
         // In a sharded network, only peers whose shard overlaps with ours can help.
@@ -71,6 +72,7 @@ impl Directory {
             .filter(is_near)
             .map(|peer| peer.node)
             .collect();
+
         // Records of the latest kinds are held only by peers that use the latest revision, and private ones only by
         // invited members.
         let rank = |peer: &DirectoryPeer| {
@@ -79,6 +81,7 @@ impl Directory {
         };
         let latest = self.peers.connected().map(rank).max();
         let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
+
         let to_ask: Vec<NodeId> = if !near.is_empty() {
             near
         } else if agreeing.len() < SYNC_AGREED {
@@ -96,6 +99,7 @@ impl Directory {
             self.sync.next = None;
             return;
         }
+
         for node in random.some_of(to_ask, SYNC_PEERS) {
             let ping = self.ping_to(&node, random.u64());
             self.send(&node, ping);
@@ -143,6 +147,7 @@ impl Directory {
             // The peer does not know our current shard yet. Our next ping or pong contains it.
             return self.sync.schedule_comparison(now);
         }
+
         let own = self.registry.digest_in(common, self.peers.audience(&node));
         let Some(peer) = self.peers.get(&node) else {
             return;
@@ -150,17 +155,20 @@ impl Directory {
         let is_recent = peer
             .last_summary
             .is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
+
         if digest == own {
             self.note_known(share, now);
             self.push(DirectoryOutput::Agreed);
             return;
         }
+
         self.sync.schedule_comparison(now);
         // With few peers, send the summary at once: a peer that could forward a record may be gone in a moment.
         let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
         if is_recent || (are_many && self.sync.is_early(now)) || !self.is_our_turn(&node, now) {
             return;
         }
+
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.last_summary = Some(now);
         }

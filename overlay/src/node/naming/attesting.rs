@@ -106,6 +106,7 @@ impl Naming {
         let own = context.own().node;
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
         let notified = std::mem::take(&mut self.attestations.notified);
+
         // Skip names whose records other nodes hold: we cannot tell whether those claims still exist.
         for (name, node) in attestations(context)
             .into_iter()
@@ -131,6 +132,7 @@ impl Naming {
                 }
                 now >= over
             };
+
             if is_over {
                 self.outputs
                     .push_back(NamingOutput::Withdraw(key_of_attestation(own, &name)));
@@ -174,6 +176,7 @@ impl Naming {
                 self.attestations.waiting.insert(name, (node, since));
             }
         }
+
         let by = context.own().node;
         for (name, node) in due {
             let key = key_of_attestation(by, &name);
@@ -185,9 +188,8 @@ impl Naming {
     pub(crate) fn attest_owner(&mut self, name: Name, context: Context<'_>) {
         let by = context.own().node;
         let key = key_of_attestation(by, &name);
-        if let Some(node) = self
-            .keeper(&name, context)
-            .filter(|_| context.has_room_for(&key))
+        if let Some(node) = self.keeper(&name, context)
+            && context.has_room_for(&key)
         {
             self.publish_record(Content::Attestation { by, node, name }, key, 0);
         }
@@ -210,6 +212,7 @@ impl Naming {
         let reserved: BTreeSet<&Name> = members()
             .flat_map(|c| c.services.iter().chain([&c.name]))
             .collect();
+
         let mut unattested = vec![];
         let has_room = |name: &Name| context.has_room_for(&key_of_attestation(own, name));
         for name in self
@@ -218,23 +221,23 @@ impl Naming {
             .filter(|name| facts.knows(name))
         {
             if self.services.reservations().in_rules.contains(name) {
-                let keeper = self
-                    .keeper(name, context)
-                    .filter(|node| attested.get(name) != Some(node));
-                unattested.extend(
-                    keeper
-                        .filter(|_| has_room(name))
-                        .map(|node| (name.clone(), node)),
-                );
+                if let Some(keeper) = self.keeper(name, context)
+                    && attested.get(name) != Some(&keeper)
+                    && has_room(name)
+                {
+                    unattested.push((name.clone(), keeper));
+                }
                 continue;
             }
-            let ownership = self
-                .ownership(name, context.members)
-                .filter(|ownership| ownership.hosts.is_none());
-            let Some(ownership) = ownership.filter(|_| !reserved.contains(name)) else {
+
+            let Some(ownership) = self.ownership(name, context.members) else {
                 continue;
             };
+            if ownership.hosts.is_some() || reserved.contains(name) {
+                continue;
+            }
             let node = ownership.holder.node;
+
             // After a restart, the node that we attested may still have a claim that we have not received yet.
             let may_return = |before: &NodeId| {
                 now < self.started + ATTESTATION_GRACE_PERIOD
@@ -247,12 +250,14 @@ impl Naming {
             {
                 continue;
             }
+
             let count = counts.entry(node).or_default();
             if has_room(name) && *count < ATTESTATIONS_PER_CLAIM {
                 *count += 1;
                 unattested.push((name.clone(), node));
             }
         }
+
         unattested
     }
 
@@ -261,6 +266,7 @@ impl Naming {
         if self.named_node(name, context.members).is_some() {
             return None;
         }
+
         let holder = self
             .ownership(name, context.members)
             .map(|ownership| ownership.holder.node);
@@ -271,22 +277,23 @@ impl Naming {
         if let Some(delegate) = delegates.min_by_key(|claims| Some(claims.node) != holder) {
             return Some(delegate.node);
         }
-        let holder = holder.filter(|_| self.reserved(name, context.members).is_none())?;
-        if context.members.is_ephemeral(&holder) {
+
+        let holder = holder?;
+        if self.reserved(name, context.members).is_some() || context.members.is_ephemeral(&holder) {
             return None;
         }
+
         // A machine with new keys has a new id and the old address.
-        let replaced = context
-            .members
-            .chain(&holder)
-            .filter(|_| context.credentials(&holder).is_none());
-        let successor = replaced.and_then(|old| {
-            context
+        if let Some(old) = context.members.chain(&holder)
+            && context.credentials(&holder).is_none()
+            && let Some(successor) = context
                 .members
                 .iter()
                 .find(|new| new.ipv6() == old.claims().ipv6())
-        });
-        Some(successor.map_or(holder, |claims| claims.node))
+        {
+            return Some(successor.node);
+        }
+        Some(holder)
     }
 }
 

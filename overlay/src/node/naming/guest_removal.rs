@@ -8,7 +8,7 @@ use policy::files::guest_tags;
 use registry::ZoneGuest;
 use std::time::Instant;
 use wire::record::{Content, Key, RemovedGuest};
-use wire::{Claims, Kind, Name, Revision};
+use wire::{Kind, Name, Revision};
 
 /// The result of [`crate::NamingCommands::revoke_guest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +38,7 @@ impl NamingCommands<'_> {
         if guest.host != self.node.identity.node() {
             return Err(CommandError::GuestElsewhere(guest.name, guest.host_name));
         }
+
         let files = self
             .node
             .access()
@@ -55,6 +56,7 @@ impl NamingCommands<'_> {
         {
             return Err(CommandError::GuestNameInUse(guest.name));
         }
+
         self.node.with_naming(
             |naming, context| naming.rename_guest(&guest.name, name, context),
             now,
@@ -80,13 +82,13 @@ impl NamingCommands<'_> {
                 outdated: vec![],
             });
         }
-        let host = self
-            .node
-            .members()
-            .credentials(&guest.host)
-            .filter(|_| self.node.members().is_admin(&own));
-        let Some(host) = host.map(Claims::ipv6) else {
-            return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
+
+        let members = self.node.members();
+        let host = match members.credentials(&guest.host) {
+            Some(claims) if members.is_admin(&own) => claims.ipv6(),
+            Some(_) | None => {
+                return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
+            }
         };
         if !self
             .node
@@ -96,6 +98,7 @@ impl NamingCommands<'_> {
         {
             return Err(CommandError::TooManyRemovals(guest.host_name));
         }
+
         let removed = RemovedGuest {
             name: guest.name.clone(),
             host,
@@ -109,6 +112,7 @@ impl NamingCommands<'_> {
                 .with("host", &guest.host_name),
             now,
         );
+
         // All packets of a guest pass its host, so an up-to-date host also protects the older machines.
         let outdated = self.node.peering().machines_before(Revision::SIXTH);
         let outdated = if outdated.contains(&guest.host_name) {

@@ -58,9 +58,11 @@ impl Naming {
         if self.is_removed(context.own().ipv6(), key) {
             return Err(CommandError::GuestKeyRemoved);
         }
+
         let position =
             (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
         let position = position.ok_or(CommandError::TooManyGuests)?;
+
         // A replica that moves has the same name on two hosts for a while.
         let is_moving = is_transient
             && policy::is_replica(&name)
@@ -72,12 +74,14 @@ impl Naming {
         if !is_moving {
             self.must_be_free_for_guest(&name, context)?;
         }
+
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
         }
         let requested = address
             .map(|address| self.requested_guest_address(address, context))
             .transpose()?;
+
         self.hosting.own.insert(
             position,
             Guest {
@@ -232,6 +236,7 @@ impl Naming {
         if context.is_revoked {
             return;
         }
+
         let host = context.own().node;
         let is_hosted = |name: &str| {
             self.hosting
@@ -246,6 +251,7 @@ impl Naming {
         let gone = published.filter(|record| !is_hosted(&record.body().name));
         self.outputs
             .extend(gone.map(|record| NamingOutput::Withdraw(record.key())));
+
         let own: Vec<Guest> = self.hosting.own.values().cloned().collect();
         for Guest { name, key, ipv4 } in own {
             let record = key_of_guest(host, &name);
@@ -353,6 +359,7 @@ impl Naming {
         let Some(mut claims) = context.credentials(&host).cloned() else {
             return;
         };
+
         let mut taken = taken(context.members, context.invites, None);
         let mut given: Vec<Ipv4Net> = vec![];
         for requested in self.requested_addresses(&claims) {
@@ -361,6 +368,7 @@ impl Naming {
                 taken.blocks.push(requested.into());
             }
         }
+
         let own: Vec<Ipv4Net> = claims.guest_blocks().chain(given.iter().copied()).collect();
         if self.lacks_addresses(&claims) {
             given.extend(allocate_block(
@@ -370,6 +378,7 @@ impl Naming {
                 GUESTS_MAX as u32,
             ));
         }
+
         given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
         if !given.is_empty() {
             claims.prefixes.extend(given.into_iter().map(IpNet::V4));

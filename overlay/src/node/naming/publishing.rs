@@ -263,13 +263,13 @@ impl Naming {
             self.publishing.name_statuses.remove(name);
             return;
         }
+
         let name_status = status.unwrap_or_else(|| self.name_status_of(name, context));
-        match (
-            self.publishing
-                .name_statuses
-                .insert(name.clone(), name_status),
-            name_status,
-        ) {
+        let before = self
+            .publishing
+            .name_statuses
+            .insert(name.clone(), name_status);
+        match (before, name_status) {
             (before, _) if before == Some(name_status) => {}
             (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {
                 self.outputs
@@ -281,6 +281,7 @@ impl Naming {
             }
             _ => {}
         }
+
         if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
             self.renew_instances(name, context, random, now);
         } else {
@@ -310,12 +311,14 @@ impl Naming {
             // A claim from before a restart. Its service is gone, and with it the sharing rules.
             (None, None) => return,
         };
+
         let is_held = self.services.is_claimed_by(name, &node);
         let is_unchanged =
             |claimed: &Claimed| is_held && claimed.sharing == sharing && now < claimed.renewal;
         if self.publishing.claimed.get(name).is_some_and(is_unchanged) {
             return;
         }
+
         let renewal = now + renewal_pause(TTL_S_MAX, random);
         self.publishing.claimed.insert(
             name.clone(),
@@ -324,6 +327,7 @@ impl Naming {
                 renewal,
             },
         );
+
         let content = Content::Claim {
             node,
             name: name.clone(),
@@ -347,6 +351,7 @@ impl Naming {
                 .instances_of(name)
                 .for_each(|(_, offered)| offered.renewal = None);
         }
+
         let ttl_s_min = if context.own().roles.is_public() {
             PUBLIC_TTL_S_MIN
         } else {
@@ -358,6 +363,7 @@ impl Naming {
             let key = key_of_service(node, name, version);
             let content = content_of(node, published, offered.is_healthy);
             let labels = labels_of(published, offered.is_ipv4_only);
+
             let is_unchanged = |record: &Record| {
                 let body = record.body();
                 record.content(&context.members.id()).as_ref() == Ok(&content)
@@ -367,6 +373,7 @@ impl Naming {
             if is_current && context.registry.get(&key).is_some_and(is_unchanged) {
                 continue;
             }
+
             if offered.renewal.is_none() {
                 // The filter admits only services that our zone lists, and a peer may connect as soon as it has the record.
                 self.zone.end_pause();

@@ -52,13 +52,11 @@ impl Naming {
         if self.removed_guests.is_empty() {
             return parts;
         }
+
         let host_ipv6 = host.ipv6();
         let of_host = (host_ipv6, GuestKey([0; 32]))..=(host_ipv6, GuestKey([u8::MAX; 32]));
-        for address in self
-            .removed_guests
-            .range(of_host)
-            .filter_map(|(_, ipv4)| *ipv4)
-        {
+        let removed = self.removed_guests.range(of_host);
+        for address in removed.filter_map(|(_, ipv4)| *ipv4) {
             let is_reused = self
                 .guests
                 .of_host(&host.node)
@@ -70,6 +68,7 @@ impl Naming {
                     .collect();
             }
         }
+
         parts
     }
 }

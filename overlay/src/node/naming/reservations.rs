@@ -59,21 +59,17 @@ impl NamingCommands<'_> {
         let Some(table) = self.node.access.table() else {
             return;
         };
+
         let dns = &self.node.access.policy().dns;
-        let has_same_dns = Arc::ptr_eq(
-            &std::mem::replace(&mut self.node.naming.reserved.dns, dns.clone()),
-            dns,
-        );
-        let has_same_grants = self
-            .node
-            .naming
-            .reserved
-            .table
-            .replace(table.clone())
-            .is_some_and(|old| old.has_same_grants(table));
+        let reserved = &mut self.node.naming.reserved;
+        let old_dns = std::mem::replace(&mut reserved.dns, dns.clone());
+        let old_table = reserved.table.replace(table.clone());
+        let has_same_dns = Arc::ptr_eq(&old_dns, dns);
+        let has_same_grants = old_table.is_some_and(|old| old.has_same_grants(table));
         if has_same_dns && has_same_grants {
             return;
         }
+
         let document = &self.node.access.policy().document;
         let in_rules = document
             .services()
@@ -84,6 +80,7 @@ impl NamingCommands<'_> {
         for name in dns.reserved_names() {
             for_hosts.entry(name).or_insert_with(name_of_record);
         }
+
         let lacks_policy = **document == Document::default();
         let context = naming::Context::new(
             &self.node.membership,
@@ -167,12 +164,14 @@ fn reserved_names(
     if requests.is_empty() {
         return names;
     }
+
     let grants = Grants::new(table);
     let (deployed, mut reported): (Vec<_>, Vec<_>) = requests
         .iter()
         .partition(|request| grants.may_deploy(&request.publisher, request));
     // Hosts repeat the requests whose deployers are gone.
     reported.retain(|request| !request.is_deleted && grants.may_host(&request.publisher, request));
+
     // Later entries replace earlier ones.
     let reported = latest(reported).into_iter().map(|request| (request, false));
     let all = reported.chain(latest(deployed).into_iter().map(|request| (request, true)));
@@ -191,6 +190,7 @@ fn reserved_names(
             has_replicas: request.has_replicas,
             hosts,
         };
+
         if request.has_replicas
             && let Some(private) = policy::private_set(&request.name)
         {
@@ -198,6 +198,7 @@ fn reserved_names(
         }
         names.insert(request.name.clone(), name);
     }
+
     names
 }
 

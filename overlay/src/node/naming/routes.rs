@@ -159,6 +159,7 @@ impl Subnets {
             let is_wider = other.prefix_len() < subnet.prefix_len();
             may_yield && is_wider && networks.local.contains(other) && !self.is_offered(other)
         };
+
         // A DHCP server can name a router anywhere.
         let is_on_link = |router: &&IpNet| self.reached().any(|other| other.contains(*router));
         let routers = networks
@@ -166,6 +167,7 @@ impl Subnets {
             .iter()
             .filter(|it| !networks.attached.contains(it))
             .filter(is_on_link);
+
         let rivals = self
             .reached()
             .filter(move |other| !yields(other))
@@ -493,6 +495,7 @@ impl Naming {
             .filter(|offer| !offer.is_exit())
             .map(|offer| offer.prefix)
             .collect();
+
         self.add_exits(routes, context);
         for (prefix, state) in &self.subnets.states {
             let RouteState::Active(node) = state else {
@@ -501,16 +504,11 @@ impl Naming {
             let Some(nearest) = position(node) else {
                 continue;
             };
+
             routes.table.insert(*prefix, nearest);
             routes.subnets.insert(*prefix, routes.routers.len());
-            routes.routers.push(
-                routers
-                    .get(prefix)
-                    .into_iter()
-                    .flatten()
-                    .filter_map(position)
-                    .collect(),
-            );
+            let approved = routers.get(prefix).into_iter().flatten();
+            routes.routers.push(approved.filter_map(position).collect());
         }
     }
 
@@ -532,6 +530,7 @@ impl Naming {
                 });
             }
         }
+
         let view = |(prefix, routers)| {
             let state = self
                 .subnets
@@ -562,6 +561,7 @@ impl Naming {
             RouteState::PendingApproval => self.subnets.emitted.blocked.contains(prefix),
             RouteState::Serving | RouteState::Rejected(_) => false,
         };
+
         let is_around = |prefix: &&IpNet| {
             self.subnets.is_nearby(prefix) && self.subnets.refusal_of(prefix).is_none()
         };
@@ -572,6 +572,7 @@ impl Naming {
             .filter(is_lost)
             .map(|(prefix, _)| prefix)
             .filter(is_around);
+
         let problem = |prefix: &IpNet| Problem::LocalSubnetUnreachable {
             prefix: prefix.to_string(),
             accept: self.subnets.consent.accepted_without(prefix),

@@ -240,6 +240,7 @@ impl Naming {
             ..
         } = published;
         let own = context.own().node;
+
         if context.is_revoked {
             return Err(PublishError::Revoked);
         }
@@ -253,6 +254,7 @@ impl Naming {
         if matches!(sharing, Sharing::Nodes(nodes) if nodes.len() > SHARED_NODES_MAX) {
             return Err(PublishError::TooManyShared);
         }
+
         let offered = &self.publishing.offered;
         let keys = [
             key_of_service(own, name, version.as_ref()),
@@ -263,6 +265,7 @@ impl Naming {
         if !has_room && !offered.contains_key(&(name.clone(), version.clone())) {
             return Err(PublishError::TooMany);
         }
+
         if self
             .services
             .excludes(name, &own, |node| context.credentials(node))
@@ -275,6 +278,7 @@ impl Naming {
         {
             return Err(PublishError::GuestName(name.clone()));
         }
+
         match self.name_status_of(name, context) {
             NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
                 Err(PublishError::Taken {

@@ -86,6 +86,7 @@ impl Naming {
             Some(Step::Grant(host)) => self.grant(host, context, now),
             Some(Step::Hosts) => self.refresh_guest_hosts(context, now),
         }
+
         !self.steps.is_empty()
     }
 

@@ -25,6 +25,7 @@ impl NamingQueries<'_> {
         if self.node.membership.is_revoked() {
             return None;
         }
+
         let address = address.to_canonical();
         let owners = self
             .node
@@ -34,6 +35,7 @@ impl NamingQueries<'_> {
         let owner = owners
             .max_by_key(|(prefix, _)| prefix.prefix_len())
             .map(|(_, node)| node);
+
         let owns_address = |claims: &&Claims| {
             [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address)
         };
@@ -43,18 +45,14 @@ impl NamingQueries<'_> {
         {
             return Some(WhoIs::Node(Box::new(claims.clone())));
         }
+
         // Only IPv4 addresses of guests are in prefixes of their hosts.
         let is_it = |guest: &ZoneGuest| {
             guest.addresses().contains(&address) && owner.is_none_or(|owner| owner == guest.host)
         };
         let guest = self.guests().into_iter().find(is_it)?;
-        let tags = self
-            .node
-            .access()
-            .policy()
-            .files
-            .as_ref()
-            .map(|files| guest_tags(files, &guest.name, &guest.addresses()));
+        let files = self.node.access().policy().files.as_ref();
+        let tags = files.map(|files| guest_tags(files, &guest.name, &guest.addresses()));
         Some(WhoIs::Guest(guest, tags.unwrap_or_default()))
     }
 }

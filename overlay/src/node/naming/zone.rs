@@ -104,9 +104,16 @@ impl Naming {
     /// Builds the zone, and publishes it if it has changed.
     pub(crate) fn make_zone(&mut self, context: Context<'_>, known: Shard, unix_s: u64) {
         self.zone.is_old = false;
-        let members = context.members.iter().filter(|_| !context.is_revoked);
-        let members: BTreeMap<NodeId, &Claims> =
-            members.map(|claims| (claims.node, claims)).collect();
+        let members: BTreeMap<NodeId, &Claims> = if context.is_revoked {
+            BTreeMap::new()
+        } else {
+            context
+                .members
+                .iter()
+                .map(|claims| (claims.node, claims))
+                .collect()
+        };
+
         let mut zone = self.services.zone(ZoneInputs {
             network: &context.members.network.name,
             own: context.own().node,
@@ -119,6 +126,8 @@ impl Naming {
         zone.former_names = former_names(context.members, unix_s);
         zone.former_names
             .retain(|name, _| self.reserved(name, context.members).is_none());
+
+        // With the old serial, the comparison shows whether anything else has changed.
         zone.serial = self.zone.current.serial;
         if zone != *self.zone.current {
             zone.serial = zone.serial.wrapping_add(1);

@@ -85,6 +85,7 @@ impl Circuits {
         let Some((hop, others)) = route.hops.split_first() else {
             return;
         };
+
         make_room(&peer, context.transport, now);
         // A lost `CircuitOpen` is not sent again. A new circuit replaces it, sooner if the route is short.
         let usual = Duration::from_millis(u64::from(route.cost_ms)) * 3;
@@ -104,10 +105,12 @@ impl Circuits {
         else {
             return;
         };
+
         self.opening.insert((late, label));
         if let Some(peer) = context.transport.peers.get_mut(&peer) {
             peer.circuit_search.opening = Some(label);
         }
+
         let route = others.iter().copied().chain([peer]).collect();
         let origin = context.own;
         context.transport.send(
@@ -166,12 +169,14 @@ impl Circuits {
             ref passed,
             ..
         } = *request;
+
         // Accept only peers whose record we have. Other nodes can connect when their record has arrived.
         // Unlisted members of an open network have no record.
         let is_stranger = !context.transport.peers.contains_key(origin);
         if (is_stranger && !is_open_network) || passed.is_empty() {
             return Err(CircuitEnd::Refused);
         }
+
         make_room(origin, context.transport, now);
         let hops = passed.iter().rev().copied().collect();
         let end = End {
@@ -187,9 +192,11 @@ impl Circuits {
             .circuits
             .insert(Circuit::End(end), context.random.u64());
         let own = own.ok_or(CircuitEnd::Refused)?;
+
         if is_stranger {
             self.note_stranger(own, context.transport, now);
         }
+
         // Workers must know the label before the first datagram arrives.
         context.transport.push(PeeringOutput::PublishTables);
         context.transport.send(
@@ -342,15 +349,18 @@ fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant)
     let Some(peer) = transport.peers.get_mut(&node) else {
         return;
     };
+
     peer.circuit_search.forget_failures();
     peer.paths.handle_circuit(Remote::Circuit(label));
     if peer.is_connected() {
         return;
     }
+
     let is_over_tcp = matches!(first_link, Some(Remote::Stream(_)));
     if is_over_tcp {
         peer.untried_fallback = Some(Remote::Circuit(label));
     }
+
     let pending = peer
         .attempts
         .back()

@@ -92,6 +92,7 @@ impl PeeringQueries<'_> {
             .members()
             .iter()
             .all(|claims| claims.node == own.node);
+
         let is_entry_node = own.roles.admin
             && self
                 .node
@@ -104,6 +105,7 @@ impl PeeringQueries<'_> {
             .values()
             .any(|guest| !guest.is_transient);
         let is_public = !own.roles.is_public() && self.node.peering.reachability().may_be_dialled();
+
         is_alone
             || is_entry_node
             || has_guests
@@ -294,6 +296,7 @@ impl PeeringCommands<'_> {
                 if !self.node.membership.invite_keys().any(passes) {
                     return self.node.drops.count(DropReason::BadMac1);
                 }
+
                 let invite = message.invite;
                 if self.node.with_membership(
                     |membership, context| membership.answers_on_lan(&invite, context),

@@ -86,6 +86,7 @@ impl ConnectionManager {
         if self.next.is_none_or(|at| now < at) {
             return;
         }
+
         let mut kept = BTreeSet::new();
         if context.members.is_open() {
             let open = self
@@ -93,10 +94,12 @@ impl ConnectionManager {
                 .get_or_insert_with(|| OpenConnections::new(context.random.u64(), now));
             kept = open.wanted_peers(topology, context, now);
         }
+
         let has_idle_peers =
             !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
         self.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
         kept.extend(self.wanted_peers(vwires, reachability, topology, context, now));
+
         let has_changed = |peer: &Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
         for peer in context.transport.peers.matching_mut(has_changed) {
             peer.keep_reason.is_kept = kept.contains(&peer.node);
@@ -104,6 +107,7 @@ impl ConnectionManager {
                 peer.start_handshake(now);
             }
         }
+
         if has_idle_peers {
             let is_listed = context.members.is_listed(&context.own);
             let life = if is_listed {
@@ -168,6 +172,7 @@ impl ConnectionManager {
                 .for_each(|(byte, own)| *byte ^= own);
             distance
         };
+
         let is_usable = |peer: &&Peer| topology.is_anchor(&peer.node) && !is_silent(peer);
         let mut anchors: Vec<&Peer> = context.transport.peers.values().filter(is_usable).collect();
         let rank = |peer: &&Peer| {
@@ -178,6 +183,7 @@ impl ConnectionManager {
             )
         };
         anchors.sort_by_cached_key(rank);
+
         let count = if reachability.is_anchor {
             ANCHOR_CONNECTIONS_MAX
         } else {
@@ -206,6 +212,7 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     if shard == Shard::WHOLE {
         return vec![];
     }
+
     let own = context.directory.registry().position();
     let near_half = Shard::around(own, shard.depth() + 1);
     let position = |peer: &Peer| context.directory.position_of(&peer.node);
@@ -216,6 +223,7 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
             peer.node,
         )
     };
+
     let nearest = |half: Shard| {
         let in_half = context
             .transport
@@ -229,6 +237,7 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
             .take(REPLICAS_TARGET)
             .map(|(.., node)| node)
     };
+
     nearest(near_half)
         .chain(nearest(near_half.sibling()))
         .collect()
@@ -248,6 +257,7 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
         let Some(peer) = transport.peers.get(&node) else {
             continue;
         };
+
         let flows = peer.keep_reason.traffic != peer.shared.traffic();
         let is_due = peer
             .keep_reason
@@ -256,6 +266,7 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
         if !flows && (peer.is_wanted(now) || !is_due) {
             continue;
         }
+
         let Some(peer) = transport.peers.get_mut(&node) else {
             continue;
         };
@@ -264,6 +275,7 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
             peer.keep_reason.note(life, now);
             continue;
         }
+
         peer.keep_reason.offered = Some(now);
         transport.send(&node, &Message::Rest { is_agreed: false }, None);
     }

@@ -351,6 +351,7 @@ impl Discovery {
         if context.membership.is_revoked() {
             return None;
         }
+
         let peers = &context.transport.peers;
         let dht = self
             .carriers
@@ -361,6 +362,7 @@ impl Discovery {
         let rendezvous = is_entered
             .then(|| self.rendezvous_points.deadline(&self.dht.candidates, now))
             .flatten();
+
         [
             self.beacons.deadline(peers),
             self.asks.deadline(peers),

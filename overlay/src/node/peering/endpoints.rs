@@ -35,10 +35,12 @@ impl PeeringCommands<'_> {
             .filter_map(Candidate::new)
             .filter(is_usable)
             .collect();
+
         let is_isolated = self.node.peering().is_isolated();
         let Some(peer) = self.node.transport.peers.get_mut(&node) else {
             return;
         };
+
         peer.paths.candidates.replace(Source::Name, &candidates);
         if !candidates.is_empty() && !peer.is_connected() {
             if is_isolated {
@@ -85,6 +87,10 @@ impl<'a> PeeringQueries<'a> {
     /// The DNS names to resolve now: those of the members that we need and do not reach. An isolated node needs any.
     #[must_use]
     pub fn names_of_missing_peers(self) -> Vec<(NodeId, HostPort)> {
+        if self.node.membership.is_revoked() {
+            return vec![];
+        }
+
         let is_isolated = self.is_isolated();
         let is_needed = |node: &NodeId| {
             self.node
@@ -93,12 +99,9 @@ impl<'a> PeeringQueries<'a> {
                 .get(node)
                 .is_some_and(|peer| is_isolated || peer.is_missing())
         };
+
         let mut all = vec![];
-        for node in self
-            .endpoint_owners()
-            .filter(is_needed)
-            .filter(|_| !self.node.membership.is_revoked())
-        {
+        for node in self.endpoint_owners().filter(is_needed) {
             let names = self
                 .endpoints_of(node)
                 .into_iter()
@@ -136,6 +139,7 @@ impl<'a> PeeringQueries<'a> {
             else {
                 continue;
             };
+
             let is_other = node != self.node.identity.node();
             let is_absent = !self
                 .node
@@ -151,6 +155,7 @@ impl<'a> PeeringQueries<'a> {
                 ));
             }
         }
+
         ranked.sort();
         let first_url = ranked
             .iter()
@@ -158,6 +163,7 @@ impl<'a> PeeringQueries<'a> {
         if let Some(position) = first_url.filter(|position| *position >= ENDPOINTS_MAX) {
             ranked.swap(ENDPOINTS_MAX - 1, position);
         }
+
         ranked
             .into_iter()
             .map(|(_, endpoint)| endpoint)

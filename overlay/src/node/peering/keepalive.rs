@@ -49,6 +49,7 @@ impl Keepalive {
         if !reachability.profile.translates {
             return None;
         }
+
         loop {
             match self.lifetime.poll_output(now) {
                 LifetimeOutput::OpenSocket => {

@@ -70,6 +70,7 @@ impl LinkStates {
                 self.routes = None;
             }
         }
+
         if let Some(peer) = context.transport.peers.get_mut(&node) {
             // The node is up, and may be in a different place.
             peer.circuit_search.forget_failures();
@@ -78,6 +79,7 @@ impl LinkStates {
                 peer.retry_now(now);
             }
         }
+
         if node != context.own {
             let was_ipv4_only = self
                 .topology
@@ -143,6 +145,7 @@ impl LinkStates {
         if now < self.next {
             return;
         }
+
         let is_alone = context.transport.peers.is_alone();
         self.next = now
             + if is_alone {
@@ -153,6 +156,7 @@ impl LinkStates {
         if context.membership.is_revoked() || !context.members.is_listed(&context.own) {
             return;
         }
+
         let key = Key {
             kind: Kind::LinkState,
             owner: context.own,
@@ -164,6 +168,7 @@ impl LinkStates {
             Some(Content::LinkState { state, .. }) => Some(state),
             _ => None,
         };
+
         let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
         // Every node receives every record, so the pause grows with their number.
         let factor = context.transport.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
@@ -180,6 +185,7 @@ impl LinkStates {
         if advertised.is_some_and(is_unchanged) {
             return;
         }
+
         let is_changing = now < self.last + LINK_STATE_REST;
         self.pause = if is_changing {
             (self.pause * 2).min(LINK_STATE_PAUSE_MAX)

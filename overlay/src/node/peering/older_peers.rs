@@ -63,7 +63,10 @@ impl PeeringQueries<'_> {
         let highest = self
             .reported_revision(peer.node)
             .max(peer.revisions.map(Revisions::highest))?;
-        Revisions::new(Revision::LOWEST, highest).filter(|_| highest < needed)
+        if highest >= needed {
+            return None;
+        }
+        Revisions::new(Revision::LOWEST, highest)
     }
 
     /// The highest revision of a node, according to its records.

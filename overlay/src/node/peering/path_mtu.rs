@@ -68,6 +68,7 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
     let Some(peer) = transport.peers.get(&node) else {
         return;
     };
+
     let remote = peer.sessions.current().and_then(|_| peer.paths.data_path());
     let snapshot = PathSnapshot {
         path: remote.and_then(|remote| {
@@ -80,12 +81,14 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
         round_trip: peer.paths.data_round_trip(),
         is_overdue: peer.paths.is_overdue(),
     };
+
     let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&snapshot, now), transport).flatten();
     if probe.is_some_and(|probe| probe.is_retry)
         && let Some(peer) = transport.peers.get_mut(&node)
     {
         peer.paths.probe_primary(now);
     }
+
     if let (Some(probe), Some(path)) = (probe, snapshot.path)
         && let Some(bytes) =
             transport.seal_control(&node, &Message::measure(probe.token, probe.length.into()))

@@ -105,16 +105,16 @@ impl Punching {
                     // No attempt is possible until one side reports a change.
                     return Some(now + PUNCH_REQUEST_PAUSE);
                 };
+
                 let at = at.max(hard).max(self.next_request.unwrap_or(hard));
                 // An attempt may be due and still have to wait for another attempt or for traffic, so check again
                 // later.
-                Some(at.max(
-                    now + if is_hard {
-                        PUNCH_REQUEST_PAUSE
-                    } else {
-                        PUNCH_REQUEST_PAUSE / 10
-                    },
-                ))
+                let pause = if is_hard {
+                    PUNCH_REQUEST_PAUSE
+                } else {
+                    PUNCH_REQUEST_PAUSE / 10
+                };
+                Some(at.max(now + pause))
             }
         }
     }
@@ -164,6 +164,7 @@ impl Puncher {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+
         let primary = peer.paths.primary();
         let is_relayed = peer.is_connected() && peer.primary_circuit().is_some();
         let punching = &mut peer.punching;
@@ -176,12 +177,14 @@ impl Puncher {
             }
             return self.release_held(node, primary, context.transport, now);
         }
+
         let (rx, tx) = peer.shared.bytes();
         let traffic = rx.wrapping_add(tx);
         punching.relayed_since.get_or_insert((now, traffic));
         if std::mem::replace(&mut punching.traffic, traffic) != traffic {
             punching.escalation.handle_use();
         }
+
         match &punching.state {
             PunchingState::Requested { since, .. } if now >= *since + PUNCH_REQUEST_TIMEOUT => {
                 punching.pause(now)
@@ -209,11 +212,13 @@ impl Puncher {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(level) = EscalationLevel::from_number(request.level)
-            .filter(|_| request.side.candidates.len() <= CANDIDATES_MAX)
-        else {
+        if request.side.candidates.len() > CANDIDATES_MAX {
+            return context.transport.count_drop(DropReason::Control);
+        }
+        let Some(level) = EscalationLevel::from_number(request.level) else {
             return context.transport.count_drop(DropReason::Control);
         };
+
         let we_go_first = context.own < node;
         let ours = prober.reachability().own_side(context, now);
         let is_busy = is_punching_hard(&node, &context.transport.peers);
@@ -221,6 +226,7 @@ impl Puncher {
         theirs
             .candidates
             .retain(|candidate| !context.is_inside(candidate.socket_address()));
+
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
@@ -249,6 +255,7 @@ impl Puncher {
                     // The peer will send another request later.
                     return;
                 }
+
                 let is_sampling =
                     needs_sample(strategy, prober.reachability()) && prober.sample(context, now);
                 let until = if is_sampling {
@@ -256,6 +263,7 @@ impl Puncher {
                 } else {
                     now
                 };
+
                 let Some(peer) = context.transport.peers.get_mut(&node) else {
                     return;
                 };
@@ -291,6 +299,7 @@ impl Puncher {
         else {
             return;
         };
+
         // The answer arrives after half a round trip. Both sides start then.
         let half = peer.paths.round_trip().unwrap_or(Duration::ZERO) / 2;
         let ours = reachability.own_side(context, now);
@@ -299,6 +308,7 @@ impl Puncher {
             &request_message(nonce, true, level, ours.clone()),
             None,
         );
+
         let plan = Plan {
             level,
             ours,
@@ -336,6 +346,7 @@ fn request_if_due(
         public: None,
         predicted: None,
     };
+
     let Some(peer) = context.transport.peers.get_mut(&node) else {
         return;
     };
@@ -345,6 +356,7 @@ fn request_if_due(
     if !due || punching.next_request.is_some_and(|at| now < at) {
         return;
     }
+
     let Some(step) = punching.escalation.step() else {
         return;
     };
@@ -358,10 +370,12 @@ fn request_if_due(
     {
         return;
     }
+
     if needs_sample(step.strategy, prober.reachability()) && prober.sample(context, now) {
         // The request follows when the fresh sockets have their answers.
         return;
     }
+
     let nonce = context.random.u64();
     if let Some(peer) = context.transport.peers.get_mut(&node) {
         peer.punching.state = PunchingState::Requested {
@@ -371,6 +385,7 @@ fn request_if_due(
             is_hard,
         };
     }
+
     let ours = prober.reachability().own_side(context, now);
     context.transport.send(
         &node,

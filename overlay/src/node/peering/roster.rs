@@ -102,10 +102,12 @@ impl Roster {
         if node == context.own || !context.membership.may_be_peer(&node) {
             return None;
         }
+
         if !context.transport.peers.contains_key(&node) {
             if context.transport.peers.len() >= PEERS_MAX {
                 return None;
             }
+
             let position = context.transport.peers.free_position();
             let mut peer = Peer::new(
                 node,
@@ -119,10 +121,12 @@ impl Roster {
             peer.keep_reason.is_kept =
                 context.transport.peers.len() < FULL_MESH_MAX && !context.members.is_open();
             peer.start_handshake(now);
+
             context.transport.peers.insert(node, peer);
             context.transport.push(PeeringOutput::RoutesChanged);
             context.transport.push(PeeringOutput::Added(node));
         }
+
         context.transport.peers.get_mut(&node)
     }
 }

@@ -71,6 +71,7 @@ impl Peering {
             .filter(|row| row.session.is_some() && row.remote.is_some());
         self.mtu
             .handle_longest(connected.map(|row| row.mtu.length).max());
+
         Tables {
             routes,
             local_filter: None,
@@ -526,6 +527,7 @@ impl Peering {
         let Some(step) = self.steps.pop() else {
             return false;
         };
+
         let reachability = self.prober.reachability();
         let topology = self.link_states.topology();
         match step {
@@ -609,6 +611,7 @@ impl Peering {
                 );
             }
         }
+
         !self.steps.is_empty()
     }
 
@@ -651,6 +654,7 @@ impl Peering {
             }
             nat::Output::Wait => return,
         }
+
         self.steps.push(Step::Paths(node));
     }
 

@@ -46,11 +46,14 @@ pub(super) fn exchange_if_due(
 
 pub(super) fn handle_encapsulation_key(node: NodeId, key: &[u8], context: &mut Context<'_>) {
     let asks = node < context.own;
-    let peer = context.transport.peers.get_mut(&node).filter(|_| asks);
-    let Some((secret, ciphertext)) = peer.and_then(|peer| peer.secrecy.answer(key, context.random))
-    else {
+    let answer = match context.transport.peers.get_mut(&node) {
+        Some(peer) if asks => peer.secrecy.answer(key, context.random),
+        Some(_) | None => None,
+    };
+    let Some((secret, ciphertext)) = answer else {
         return context.transport.count_drop(DropReason::Control);
     };
+
     context.transport.send(
         &node,
         &Message::Ciphertext {

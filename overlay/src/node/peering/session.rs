@@ -48,10 +48,12 @@ impl SessionTable {
             is_post_quantum,
             leads,
         };
+
         self.indices.install(session.clone());
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+
         let held = TimedSession::new(session.clone(), terms, peer.shared.traffic(), now);
         let gone = match session.role {
             Role::Initiator => {
@@ -63,6 +65,7 @@ impl SessionTable {
                 peer.sessions.install_next(held)
             }
         };
+
         gone.iter()
             .for_each(|held| self.indices.free(held.session.local_index));
         context.transport.push(PeeringOutput::TablesChanged);
@@ -87,6 +90,7 @@ impl SessionTable {
             // Another member has made this circuit, so it does not lead to this peer.
             return Err(DropReason::NoCircuit);
         }
+
         session.confirm();
         let peer = context
             .transport
@@ -94,6 +98,7 @@ impl SessionTable {
             .get_mut(&node)
             .ok_or(DropReason::NoSession)?;
         peer.shared.roaming_reported.store(false, Relaxed);
+
         let is_first = peer.sessions.confirm(index, context.own < node);
         if is_first {
             peer.attempts

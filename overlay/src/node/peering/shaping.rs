@@ -103,9 +103,11 @@ impl ShapingParams {
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
+
         let is_enabled = is_enabled && peer.shaping.is_accepted;
         peer.paths.set_choice(is_enabled, &self.uplinks);
         review_rate(peer, now);
+
         let data_path = peer.paths.data_path();
         // On a short path, shaping removes the queue that has woken it, and must continue while it does so.
         let is_saturated =
@@ -115,26 +117,32 @@ impl ShapingParams {
         let mut paths = vec![];
         if is_enabled && is_needed && !is_fast && !peer.path_mtu.mtu().is_narrow {
             paths = peer.paths.combined(now);
-            paths.extend(data_path.filter(|_| paths.is_empty()));
+            if paths.is_empty() {
+                paths.extend(data_path);
+            }
         }
+
         let alternatives: Vec<Remote> = peer
             .paths
             .alternatives()
             .filter(|remote| peer.paths.is_expected(*remote))
             .collect();
+
         let shaping = &mut peer.shaping;
         if (&shaping.paths, shaping.data_path, &shaping.alternatives)
             == (&paths, data_path, &alternatives)
         {
             return;
         }
+
         let before = std::mem::replace(&mut shaping.data_path, data_path);
         let was_diverted =
             std::mem::replace(&mut shaping.is_diverted, peer.paths.diversion().is_some());
         (shaping.paths, shaping.alternatives) = (paths, alternatives);
-        let moved =
-            data_path.filter(|_| before != data_path && (was_diverted || shaping.is_diverted));
-        if let Some(remote) = moved {
+        if let Some(remote) = data_path
+            && before != data_path
+            && (was_diverted || shaping.is_diverted)
+        {
             transport.push(PeeringOutput::Moved(node, remote));
         }
         transport.push(PeeringOutput::TablesChanged);

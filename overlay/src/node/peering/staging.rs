@@ -32,14 +32,17 @@ impl Staging {
         else {
             return transport.refuse_packet(packet, Unreachable::NoRoute, DropReason::NoRoute);
         };
+
         let node = peer.node;
         if transport.can_send(peer) {
             return transport.push(PeeringOutput::Retry { node, packet });
         }
+
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
         peer.need_session(now);
+
         let full = self.count >= STAGED_PACKETS_TOTAL_MAX;
         let refused = if full {
             Some(packet)

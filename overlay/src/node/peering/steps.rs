@@ -72,6 +72,7 @@ pub(super) fn next_of_peers(
         let Some(peer) = transport.peers.get(&node) else {
             continue;
         };
+
         let deadlines = [
             sessions.next_handshake(peer, now),
             due(peer.sessions.expiry(), WaitReason::Session),
@@ -89,10 +90,12 @@ pub(super) fn next_of_peers(
                 WaitReason::Circuit,
             ),
         ];
+
         transport.peers.plan(
             &node,
             deadlines.into_iter().flatten().min_by_key(|(at, _)| *at),
         );
     }
+
     transport.peers.next()
 }

@@ -84,6 +84,7 @@ impl Streams {
             // The other end sends first.
             return;
         }
+
         let owners = match remote {
             StreamAddress::Url(url) => {
                 endpoints::owners_of(url, context.directory, context.members)
@@ -98,6 +99,7 @@ impl Streams {
             StreamAddress::Url(_) if owners.is_empty() => peer.is_missing(),
             StreamAddress::Url(_) => !peer.is_connected() && owners.contains(&peer.node),
         };
+
         for peer in context.transport.peers.matching_mut(may_be_there) {
             peer.paths.handle_stream(Remote::Stream(number));
             peer.untried_fallback = Some(Remote::Stream(number));

@@ -101,7 +101,11 @@ impl Transport {
         ttl: Option<u8>,
     ) {
         // On a circuit, a TTL would count the routers up to the first hop instead of those up to the peer.
-        let ttl = ttl.filter(|_| !matches!(remote, Remote::Circuit(_)));
+        let ttl = if matches!(remote, Remote::Circuit(_)) {
+            None
+        } else {
+            ttl
+        };
         if let Some((remote, bytes)) = self.addressed(kind, remote, bytes) {
             self.emit(Output::Transmit { remote, bytes, ttl });
         }
@@ -168,6 +172,7 @@ impl Transport {
                     },
                 })
             };
+
             let diverted = peer.paths.diversion().and(peer.paths.primary());
             // Just after a change of the path, packets are still shaped over the former one.
             let others = peer.shaping.alternatives.iter().chain(&peer.shaping.paths);
@@ -193,6 +198,7 @@ impl Transport {
                 vwires: vwires.ends_with(&peer.node).cloned(),
             })
         };
+
         self.peers.positions().iter().map(row).collect()
     }
 

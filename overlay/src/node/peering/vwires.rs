@@ -30,12 +30,11 @@ impl PeeringQueries<'_> {
     /// The path of wires to a node. `None` unless both nodes are members.
     #[must_use]
     pub fn vwire_path(self, peer: &NodeId) -> Option<VwirePath> {
-        let claims = self
-            .node
-            .membership
-            .members()
-            .credentials(peer)
-            .filter(|_| !self.node.membership.is_revoked())?;
+        if self.node.membership.is_revoked() {
+            return None;
+        }
+        let claims = self.node.membership.members().credentials(peer)?;
+
         let name = claims.name.clone();
         if *peer == self.node.identity.node() {
             return Some(VwirePath {
@@ -45,6 +44,7 @@ impl PeeringQueries<'_> {
                 mtu: None,
             });
         }
+
         let peer = self.node.transport.peers.get(peer)?;
         let is_outdated = peer
             .revision()

@@ -63,15 +63,13 @@ impl PresenceCommands<'_> {
             .members()
             .credentials(&node)
             .is_some_and(|claims| !claims.roles.is_public());
-        let Some(report) = self
-            .node
-            .sightings
-            .machine_report
-            .clone()
-            .filter(|_| is_invited)
-        else {
+        if !is_invited {
+            return;
+        }
+        let Some(report) = self.node.sightings.machine_report.clone() else {
             return;
         };
+
         let root = self.node.members().network.root.clone();
         let content = Content::MachineReport {
             node,
@@ -100,6 +98,7 @@ impl PresenceQueries<'_> {
                 details,
             }
         };
+
         let mut machines = vec![];
         let mut hosted = BTreeMap::<NodeId, Vec<Name>>::new();
         let files = self
@@ -122,6 +121,7 @@ impl PresenceQueries<'_> {
                 MachineDetails::Guest(guest.clone()),
             ));
         }
+
         for claims in self.node.members().iter() {
             let details =
                 self.node_details(claims, hosted.remove(&claims.node).unwrap_or_default(), now);
@@ -132,6 +132,7 @@ impl PresenceQueries<'_> {
                 details,
             ));
         }
+
         machines.sort_by(|a, b| a.name.cmp(&b.name));
         machines
     }

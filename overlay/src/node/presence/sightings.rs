@@ -92,12 +92,11 @@ impl PresenceCommands<'_> {
     /// Notes that a peer is online now.
     pub(crate) fn handle_peer_seen(&mut self, node: &NodeId, now: Instant) {
         self.node.sightings.losses.remove(node);
-        let claims = self
-            .node
-            .members()
-            .credentials(node)
-            .filter(|_| self.node.members().is_listed(node));
-        if let Some(address) = claims.map(wire::Claims::ipv6) {
+        let members = self.node.members();
+        if let Some(claims) = members.credentials(node)
+            && members.is_listed(node)
+        {
+            let address = claims.ipv6();
             self.note_seen(address, self.node.network_s(now), now);
         }
     }
@@ -156,9 +155,11 @@ impl PresenceCommands<'_> {
             self.handle_peer_seen(&node, now);
         }
         self.confirm_losses(now);
+
         if !std::mem::take(&mut self.node.sightings.needs_review) {
             return;
         }
+
         let reported = self.node.presence().reported_sightings();
         let known = self
             .node
@@ -174,15 +175,12 @@ impl PresenceCommands<'_> {
             .observed
             .retain(|node, _| absences.contains_key(node));
         self.node.sightings.absences = absences;
-        if self
-            .node
-            .sightings
-            .absences
-            .remove(&self.node.identity.node())
-            .is_some()
-        {
+
+        let own = self.node.identity.node();
+        if self.node.sightings.absences.remove(&own).is_some() {
             self.refute_absence(now);
         }
+
         if !self.node.membership.is_revoked() && !self.node.membership.is_public() {
             self.publish_sightings(&reported, now);
             self.report_machine(now);
@@ -201,6 +199,7 @@ impl PresenceCommands<'_> {
             let link_sequence = self.node.presence().link_sequence(node);
             // The upper half of a sequence counts the starts of its node.
             let has_restarted = link_sequence >> u32::BITS != loss.link_sequence >> u32::BITS;
+
             let address = self
                 .node
                 .members()
@@ -211,6 +210,7 @@ impl PresenceCommands<'_> {
             else {
                 continue;
             };
+
             // If all peers are gone, it is probably this machine that has lost its connection.
             if !has_restarted && !self.node.transport.peers.is_alone() {
                 self.node.sightings.absences.insert(
@@ -265,12 +265,14 @@ impl PresenceCommands<'_> {
         };
         let by_us = absent_in(&ours);
         let by_others = absent_in(&others);
+
         let is_observed = |node: &NodeId| {
             self.node.sightings.observed.get(node)
                 == Some(&self.node.presence().link_sequence(*node))
         };
         let is_unreported =
             |node: &NodeId| is_observed(node) && !by_us.contains(node) && !by_others.contains(node);
+
         let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
         let guests = ours
             .iter()
@@ -280,22 +282,19 @@ impl PresenceCommands<'_> {
             Sighting::NodeGone { node, .. } => self.node.members().chain(node).is_none(),
             Sighting::GuestOnline { .. } | Sighting::GuestGone { .. } => false,
         };
+
         if guests.eq(&self.node.sightings.guests)
             && !ours.iter().any(has_disappeared)
             && !self.node.sightings.absences.keys().any(is_unreported)
         {
             return;
         }
+
         let absences = self.node.sightings.absences.iter();
         let absences = absences.filter(|(node, _)| by_us.contains(*node) || is_unreported(node));
-        let all: Vec<Sighting> = self
-            .node
-            .sightings
-            .guests
-            .iter()
-            .chain(absences.map(|(_, it)| it))
-            .copied()
-            .collect();
+        let guests = self.node.sightings.guests.iter();
+        let all: Vec<Sighting> = guests.chain(absences.map(|(_, it)| it)).copied().collect();
+
         let mut pages = all.chunks(PAGE_SIGHTINGS_MAX);
         for page in 0..SIGHTING_PAGES_MAX {
             let key = Key {

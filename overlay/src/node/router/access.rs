@@ -19,27 +19,26 @@ impl Node {
         if has_changed {
             self.tables.outdate();
             self.access_mut().report_policy(now);
-            if let Some(files) = self
-                .access()
-                .policy()
-                .files
-                .as_ref()
-                .filter(|_| self.members().is_open())
+            if let Some(files) = &self.access().policy().files
+                && self.members().is_open()
             {
                 self.membership
                     .handle_settings(crate::open::Settings::read(files));
                 self.peering.connections.handle_change(now);
             }
         }
+
         if self.broadcast().is_broadcast_on() != was_broadcast_on {
             self.naming.outdate_routes();
         }
+
         self.membership
             .handle_provisional_setting(self.allows_provisional().ok());
         // The revocation of an admin can lower the number without changing the rules.
         if has_changed || self.access.required() < self.members().network.policy_number {
             self.store_policy_number(now);
         }
+
         if self.access.handle_timeout(now) {
             self.transport
                 .peers
@@ -74,6 +73,7 @@ impl Node {
         if has_private_replica {
             self.access.require_table();
         }
+
         if self.access.needs_inventory() {
             let mut inventory = self.access().inventory();
             let document = &self.access().policy().document;
@@ -87,6 +87,7 @@ impl Node {
                 .services()
                 .chain(all)
                 .for_each(|name| add_service(&mut inventory, zone, name));
+
             let exit = self.naming().exit().map_or(own, |exit| exit.node);
             let routers = self.members().routers();
             self.access.handle_inventory(
@@ -101,15 +102,13 @@ impl Node {
             );
             self.naming_mut().reserve_names();
         }
+
         let peers = &self.transport.peers;
         self.access.handle_sessions(|| {
-            tables
-                .sessions
-                .iter()
-                .flatten()
-                .filter_map(|it| peers.at(it.peer))
-                .collect()
+            let sessions = tables.sessions.iter().flatten();
+            sessions.filter_map(|it| peers.at(it.peer)).collect()
         });
+
         tables.local_filter = self.access.filter_for(&own);
         for (row, node) in tables.peers.iter_mut().zip(peers.positions()) {
             if let (Some(row), Some(node)) = (row, node) {

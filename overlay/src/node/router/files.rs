@@ -75,6 +75,7 @@ impl Node {
             // Only the daemon writes it.
             StateFile::Identity => return,
         };
+
         self.persist(file, bytes);
     }
 
@@ -87,6 +88,7 @@ impl Node {
             .iter()
             .find(|(_, latest)| **latest == ticket)
             .map(|(file, _)| *file);
+
         if !written && let Some(file) = file {
             self.files.due.entry(file).or_insert(now + PERSIST_RETRY);
         }
@@ -96,6 +98,7 @@ impl Node {
                 now,
             );
         }
+
         let is_latest = file == Some(StateFile::Network);
         self.with_membership(
             |membership, context| {

@@ -21,11 +21,13 @@ impl Node {
             }
             return;
         }
+
         let is_others = matches!(&content, Content::Member { chain, .. } if chain.claims().node != self.identity.node());
         if is_others || matches!(content, Content::Reissue { .. }) {
             // A credential may delegate a name, or replace its owner.
             self.with_naming(|naming, context| naming.names_changed(context, now), now);
         }
+
         match content {
             Content::Member { chain, candidates } => {
                 let node = chain.claims().node;
@@ -273,6 +275,7 @@ impl Node {
         if node == self.identity.node() {
             return;
         }
+
         // Its link state is no longer accepted, so drop it too. Nodes that received the revocation first never had it,
         // and records would differ forever.
         self.directory.forget(&Key {
@@ -284,10 +287,12 @@ impl Node {
         self.directory.forget_owner(Kind::MachineReport, node);
         self.directory.forget_owner(Kind::Sightings, node);
         self.directory.forget_owner(Kind::Endpoints, node);
+
         self.sightings.needs_review = true;
         self.peering.link_states.forget(node);
         self.forget_offers(node, now);
         self.forget_epochs(node, now);
+
         if self.transport.peers.contains_key(&node) {
             self.with_peering(
                 |peering, context| peering.forget_peer(&node, context.transport, now),

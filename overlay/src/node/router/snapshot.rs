@@ -79,6 +79,7 @@ impl Node {
         if self.membership.is_revoked() {
             return routes;
         }
+
         let own = self.claims();
         routes.own = self
             .naming()
@@ -87,6 +88,7 @@ impl Node {
             .iter()
             .map(IpNet::addr)
             .collect();
+
         // An admin can sign any address, also one outside the network's range.
         let is_usable =
             |prefix: &IpNet| own.is_of_network(prefix) && self.naming.consent().grants(prefix);
@@ -100,6 +102,7 @@ impl Node {
                 .guests
                 .extend(addresses.map(|address| (address, position)));
         }
+
         for guest in self.naming().guests() {
             // The IPv4 addresses of guests are in prefixes that belong to their hosts.
             let v6 = guest
@@ -113,11 +116,9 @@ impl Node {
                 }
             }
         }
-        for (prefix, owner) in self
-            .members()
-            .owners()
-            .filter(|(prefix, _)| is_usable(prefix))
-        {
+
+        let owners = self.members().owners();
+        for (prefix, owner) in owners.filter(|(prefix, _)| is_usable(prefix)) {
             if let (Some(peer), Some(chain)) = (
                 self.transport.peers.get(&owner),
                 self.members().chain(&owner),
@@ -127,6 +128,7 @@ impl Node {
                 }
             }
         }
+
         self.broadcast().add_broadcast_routes(&mut routes);
         routes
     }

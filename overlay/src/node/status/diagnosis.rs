@@ -198,20 +198,20 @@ pub struct WhyAttempt {
 impl StatusQueries<'_> {
     /// How packets travel to a peer.
     pub(crate) fn path_of(self, peer: &Peer) -> PathView {
-        let primary = peer.paths.data_path().filter(|_| peer.is_connected());
+        let primary = if peer.is_connected() {
+            peer.paths.data_path()
+        } else {
+            None
+        };
         let named = |node: NodeId| (node, self.node.name_of(&node));
         match primary.or(peer.paths.circuit()) {
-            Some(Remote::Circuit(label)) => PathView::Via {
-                hops: self
-                    .node
-                    .transport
-                    .circuits
-                    .hops_of(label)
-                    .into_iter()
-                    .map(named)
-                    .collect(),
-                is_established: primary.is_some(),
-            },
+            Some(Remote::Circuit(label)) => {
+                let hops = self.node.transport.circuits.hops_of(label);
+                PathView::Via {
+                    hops: hops.into_iter().map(named).collect(),
+                    is_established: primary.is_some(),
+                }
+            }
             Some(remote @ (Remote::Udp { .. } | Remote::Stream(_))) => PathView::Direct { remote },
             None => PathView::None,
         }
@@ -231,6 +231,7 @@ impl StatusQueries<'_> {
         let has_stream = remotes
             .iter()
             .any(|remote| matches!(remote, Remote::Stream(_)));
+
         let works = |is_so: bool| if is_so { Reach::Works } else { Reach::Unknown };
         let observed = |(node, address): (&NodeId, &SocketAddr)| Observed {
             address: *address,
@@ -245,6 +246,7 @@ impl StatusQueries<'_> {
                 round_trip,
             })
         };
+
         Netcheck {
             profile: reachability.profile,
             observed: reachability.observed_by.iter().map(observed).collect(),
@@ -286,6 +288,7 @@ impl StatusQueries<'_> {
         for (node, url) in endpoints::urls(&self.node.directory, self.node.members()) {
             nodes.extend((url.server().port == STREAM_PORT).then_some(node));
         }
+
         for (node, state) in self.node.peering.link_states.topology().states() {
             let revisions = self
                 .node
@@ -297,6 +300,7 @@ impl StatusQueries<'_> {
                 revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
             nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
         }
+
         nodes.retain(|node| {
             self.node
                 .members()
@@ -318,6 +322,7 @@ impl StatusQueries<'_> {
         let targets = peer
             .map(|peer| peer.paths.candidates.targets())
             .unwrap_or_default();
+
         let netcheck = self.netcheck(now);
         let topology = self.node.peering.link_states.topology();
         let theirs = Side {
@@ -340,6 +345,7 @@ impl StatusQueries<'_> {
             has_web_port: !netcheck.web_members.is_empty(),
             addresses: targets.len(),
         };
+
         let (mut attempts, next_handshake) =
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
         let escalation = peer.map(|peer| &peer.punching.escalation);
@@ -348,12 +354,20 @@ impl StatusQueries<'_> {
                 .into_iter()
                 .flat_map(|escalation| punch_attempts(escalation, now)),
         );
+
         let is_relayed =
             matches!(view.path, PathView::Via { .. }) && view.shaping.diversion.is_none();
-        let next_punch = escalation
-            .filter(|_| is_relayed)
-            .and_then(nat::Escalation::next_try);
-        let next_try = next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)));
+        let next_punch = if is_relayed {
+            escalation.and_then(nat::Escalation::next_try)
+        } else {
+            None
+        };
+        let next_try = if view.state == PeerState::Revoked {
+            None
+        } else {
+            next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)))
+        };
+
         let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
             Some(problem) => advice::for_problem(&problem),
             None => match choice_reason(&view.shaping) {
@@ -361,11 +375,12 @@ impl StatusQueries<'_> {
                 None => (reason(&situation), advise(&situation)),
             },
         };
+
         Some(Why {
             ours: netcheck.profile,
             theirs: theirs.profile,
             attempts,
-            next_try: next_try.filter(|_| view.state != PeerState::Revoked),
+            next_try,
             reason,
             advice,
             round_trip: view.round_trip,
@@ -412,6 +427,7 @@ fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, 
     else {
         return (vec![], None);
     };
+
     let took = now.saturating_duration_since(since);
     let addresses = u32::try_from(addresses).unwrap_or(u32::MAX);
     let attempt = WhyAttempt {
@@ -421,6 +437,7 @@ fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, 
         result: "no answer yet".to_owned(),
         ago: took,
     };
+
     let attempts = if attempt.probes > 0 {
         vec![attempt]
     } else {

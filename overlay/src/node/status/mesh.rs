@@ -49,6 +49,7 @@ impl StatusQueries<'_> {
             profile: self.node.peering.reachability().profile,
             links: BTreeMap::new(),
         };
+
         let advertised = |(node, state): (&NodeId, &LinkState)| MeshNode {
             node: *node,
             name: self.node.name_of(node),
@@ -65,11 +66,13 @@ impl StatusQueries<'_> {
             .states()
             .filter(|(node, _)| **node != own.node);
         let mut nodes: Vec<MeshNode> = others.map(advertised).collect();
+
         // Prefer anchors, because they connect the others.
         nodes.sort_by_cached_key(|node| (!node.is_anchor, node.name.clone(), node.node));
         let left_out = nodes.len().saturating_sub(MESH_SHOWN_MAX - 1);
         nodes.truncate(MESH_SHOWN_MAX - 1);
         nodes.push(own);
+
         self.add_links(&mut nodes);
         nodes.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
         MeshView { nodes, left_out }
@@ -80,20 +83,16 @@ impl StatusQueries<'_> {
         let own = self.node.identity.node();
         let shown: BTreeSet<NodeId> = nodes.iter().map(|node| node.node).collect();
         let mut links = self.links_of_others(&shown);
+
         // For our own links only our own measurements count.
-        for (other, ms) in self
-            .node
-            .transport
-            .peers
-            .links()
-            .into_iter()
-            .filter(|(other, _)| shown.contains(other))
-        {
+        let own_links = self.node.transport.peers.links().into_iter();
+        for (other, ms) in own_links.filter(|(other, _)| shown.contains(other)) {
             links.insert(
                 (own.min(other), own.max(other)),
                 Duration::from_millis(ms.into()),
             );
         }
+
         let mut ends: BTreeMap<NodeId, BTreeMap<NodeId, Duration>> = BTreeMap::new();
         for ((a, b), round_trip) in links {
             ends.entry(a).or_default().insert(b, round_trip);

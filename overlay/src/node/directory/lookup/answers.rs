@@ -27,6 +27,7 @@ impl Directory {
             .can_answer_for(name)
             .then(|| self.records_about(name, holder, &node));
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
+
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
@@ -36,6 +37,7 @@ impl Directory {
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         }
+
         let count = records.as_ref().map(|records| records.len() as u8);
         let records = records.unwrap_or_default();
         if records.is_empty() {
@@ -49,6 +51,7 @@ impl Directory {
                 },
             );
         }
+
         for record in records {
             let age_s = self.age_s(&record, now);
             let record = Some(record.bytes().to_vec().into());
@@ -100,21 +103,20 @@ impl Directory {
             record,
             age_s,
         } = answer;
+
         let found = self.lookups.names.iter_mut().find_map(|(name, lookup)| {
             let Query {
                 asked, complete, ..
             } = lookup.query.as_mut()?;
-            Some((
-                name,
-                asked
-                    .iter_mut()
-                    .find(|asked| asked.node == node && asked.nonce == nonce)?,
-                complete,
-            ))
+            let asked = asked
+                .iter_mut()
+                .find(|asked| asked.node == node && asked.nonce == nonce)?;
+            Some((name, asked, complete))
         });
         let Some((name, asked, complete)) = found else {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         };
+
         let LookupState::Answering(records) = &mut asked.state else {
             return;
         };
@@ -122,6 +124,7 @@ impl Directory {
             asked.state = LookupState::Declined;
             return self.lookups.next = Some(now);
         };
+
         if let Some(bytes) = record {
             let Some(new) =
                 Verified::parse(bytes, age_s, context).filter(|new| is_about(&new.record, name))
@@ -138,6 +141,7 @@ impl Directory {
                 records.push(new);
             }
         }
+
         if records.len() >= count.into() {
             let records = std::mem::take(records);
             asked.state = LookupState::Complete(

@@ -65,6 +65,7 @@ impl Consent {
             .into_iter()
             .filter(|it| !is_named(it))
             .collect();
+
         let rivals: Vec<IpNet> = if is_public {
             let used = || {
                 networks
@@ -90,6 +91,7 @@ impl Consent {
         } else {
             networks.local.iter().copied().filter(is_narrow).collect()
         };
+
         let parts = unnamed
             .iter()
             .flat_map(|range| rivals.iter().filter_map(|rival| overlap(range, rival)));
@@ -117,8 +119,13 @@ impl Consent {
     /// because it cedes whatever conflicts.
     #[must_use]
     pub fn objection(&self) -> Option<String> {
-        self.unnamed.iter().filter(|_| !self.is_public).find_map(|range| {
-            let conflict = match self.networks.attached.iter().find(|other| overlap(range, other).is_some()) {
+        if self.is_public {
+            return None;
+        }
+
+        self.unnamed.iter().find_map(|range| {
+            let mut attached = self.networks.attached.iter();
+            let conflict = match attached.find(|other| overlap(range, other).is_some()) {
                 Some(other) => format!("overlaps with {other}, to which this machine is connected"),
                 None if is_private_range(range) => return None,
                 None => "contains public addresses".to_owned(),

@@ -97,6 +97,7 @@ impl Naming {
         let peer = context.peers.get(&node);
         let is_chosen = self.subnets.exit == Some(node);
         let is_reached = peer.is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
+
         let state = if context.credentials(&node).is_none() {
             ExitState::Gone
         } else if !self.is_exit(&node) {
@@ -109,6 +110,7 @@ impl Naming {
         } else {
             ExitState::Silent
         };
+
         let name = context.members.name_of(&node);
         ExitView {
             node,

@@ -112,12 +112,9 @@ impl Naming {
                 problems.extend(self.router_problem(node, &context.members.name_of(node), prefix));
             }
         }
-        for fault in self
-            .subnets
-            .own_faults
-            .iter()
-            .filter(|fault| fault.cause == FaultCause::NoRoute)
-        {
+
+        let faults = self.subnets.own_faults.iter();
+        for fault in faults.filter(|fault| fault.cause == FaultCause::NoRoute) {
             let Some(offer) = self.subnets.offer(&context.own().node, &fault.prefix) else {
                 continue;
             };
@@ -130,6 +127,7 @@ impl Naming {
                 problems.push(Problem::ExitWithoutRoute);
             }
         }
+
         problems
     }
 }

@@ -75,6 +75,7 @@ impl Naming {
                 .filter(move |(_, state)| wanted(state))
                 .map(|(prefix, _)| *prefix)
         };
+
         let own = context.own();
         let consent = &self.subnets.consent;
         let exit = self
@@ -82,9 +83,11 @@ impl Naming {
             .own
             .iter()
             .filter(|offer| offer.is_exit() && !context.is_revoked);
+
         // Approved routers of a prefix do not drop packets to it, because they may reach it without the mesh.
         let is_blocked = |prefix: &IpNet| consent.accepts(prefix) && !own.prefixes.contains(prefix);
         let mut blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
+
         let network = own.network_prefixes();
         let parts = network.iter().flat_map(|prefix| {
             self.subnets
@@ -97,6 +100,7 @@ impl Naming {
                 .rivals_of(*subnet)
                 .filter_map(|rival| overlap(subnet, &rival))
         });
+
         let mut local: BTreeSet<IpNet> = parts
             .chain(subnet_parts)
             .chain(consent.ceded.iter().copied())
@@ -105,12 +109,14 @@ impl Naming {
             .into_iter()
             .filter(|prefix| !local.contains(prefix))
             .collect();
+
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
         let within = self
             .member_prefixes(context.members)
             .filter(|it| own.is_of_network(it) && is_local(it));
         let (members, contested): (Vec<IpNet>, Vec<IpNet>) =
             within.partition(|it| consent.grants(it));
+
         // Neither side gets a contested address: an admin could pose as the router, and a DHCP server as a
         // member. On a public member, the address is not even blocked.
         let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
@@ -120,21 +126,24 @@ impl Naming {
             .collect();
         local.retain(|part| !members.contains(part) && !contested.contains(part));
         blocked.extend(contested);
+
+        let nearby = taken
+            .iter()
+            .copied()
+            .filter(|subnet| self.subnets.is_nearby(subnet))
+            .collect();
+        let served = of(|state| matches!(state, RouteState::Serving))
+            .filter_map(|prefix| self.subnets.offer(&own.node, &prefix))
+            .chain(exit.copied())
+            .collect();
         HostRoutes {
             mesh,
             members,
-            nearby: taken
-                .iter()
-                .copied()
-                .filter(|subnet| self.subnets.is_nearby(subnet))
-                .collect(),
+            nearby,
             taken,
             blocked,
             local: local.into_iter().collect(),
-            served: of(|state| matches!(state, RouteState::Serving))
-                .filter_map(|prefix| self.subnets.offer(&own.node, &prefix))
-                .chain(exit.copied())
-                .collect(),
+            served,
             carries_broadcast,
         }
     }
@@ -181,6 +190,7 @@ impl Naming {
                 Some((range, *other))
             })
         };
+
         if let Some((range, part)) = overlap_with(&consent.ceded) {
             return Some(Problem::RangeInOtherUse {
                 range: range.to_string(),
@@ -189,6 +199,7 @@ impl Naming {
                 accept: consent.accepted_with(&range),
             });
         }
+
         let (range, other) = overlap_with(&consent.networks.attached)?;
         Some(Problem::RangeOverlapsLocalNetwork {
             range: range.to_string(),

@@ -112,6 +112,7 @@ impl Relay {
         let Transport {
             peers, circuits, ..
         } = &mut *context.transport;
+
         let count = circuits
             .relayed()
             .filter(|(_, relayed)| relayed.from == from)
@@ -120,6 +121,7 @@ impl Relay {
             return Err(CircuitEnd::Refused);
         }
         peers.direct_remote(&next).ok_or(CircuitEnd::Unreachable)?;
+
         let position = |node| {
             peers
                 .get(node)
@@ -140,6 +142,7 @@ impl Relay {
         };
         let onward = direction(from, next, position(&next)?, request.passed.is_empty());
         let back = direction(next, from, position(&from)?, others.is_empty());
+
         let there = circuits
             .insert(Circuit::Relayed(onward), context.random.u64())
             .ok_or(CircuitEnd::Refused)?;
@@ -155,6 +158,7 @@ impl Relay {
         if let Some(Circuit::Relayed(relayed)) = circuits.entries.get_mut(there) {
             relayed.twin = here;
         }
+
         context.transport.push(PeeringOutput::TablesChanged);
         let passed = request
             .passed
@@ -211,6 +215,7 @@ impl Relay {
                 relayed.last_used = now;
             }
         }
+
         let reason = CircuitEnd::Done;
         for label in labels {
             let direction = |label| transport.circuits.entries.get(label)?.relayed();
@@ -228,6 +233,7 @@ impl Relay {
                 super::close(label, reason, transport, now);
             }
         }
+
         let used: BTreeSet<NodeId> = transport
             .circuits
             .relayed()
@@ -269,9 +275,11 @@ pub(super) fn handle_opened(
     else {
         return;
     };
+
     if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.get_mut(there) {
         relayed.forward = Some(forward);
     }
+
     // The workers must know the label before a datagram can arrive with it.
     transport.push(PeeringOutput::PublishTables);
     transport.send(
@@ -282,6 +290,7 @@ pub(super) fn handle_opened(
         },
         None,
     );
+
     report_observed(
         |label, _| [here, there].contains(&label),
         reachability,
@@ -335,9 +344,11 @@ fn addresses_of(
     now: Instant,
 ) -> Option<Vec<Candidate>> {
     let seen = peers.direct_remote(neighbour)?.candidate()?;
-    let own = reachability
-        .public(now)
-        .filter(|_| is_private(seen.socket_address().ip()));
+    let own = if is_private(seen.socket_address().ip()) {
+        reachability.public(now)
+    } else {
+        None
+    };
     Some([seen].into_iter().chain(own).collect())
 }
 

@@ -59,15 +59,18 @@ pub(crate) fn route_if_due(
     if let Some((label, _)) = unanswered.filter(|(_, at)| now >= *at) {
         super::abandon(label, link_states, transport, now);
     }
+
     let peer = transport.peers.get(&node)?;
     if now < next_request(peer, link_states.topology(), transport)? {
         return None;
     }
+
     if let Some(label) = peer.primary_circuit() {
         // The circuit in use does not answer: choose other hops.
         link_states.handle_failure(&transport.circuits.hops_of(label), now);
     }
     let route = link_states.route_to(&node, &transport.peers, now);
+
     let peer = transport.peers.get_mut(&node)?;
     let doublings = peer.circuit_search.failures.min(6);
     peer.circuit_search.next = now + (CIRCUIT_RETRY * (1 << doublings)).min(CIRCUIT_RETRY_MAX);
@@ -106,11 +109,13 @@ pub(crate) fn detour_if_due(
 
 /// When to open a circuit to a peer, or to give one up.
 pub(crate) fn deadline(peer: &Peer, topology: &Topology, transport: &Transport) -> Option<Instant> {
-    let setup_at = next_request(peer, topology, transport).filter(|_| !transport.peers.is_alone());
-    setup_at
-        .into_iter()
-        .chain(unanswered_circuit(peer, transport).map(|(_, at)| at))
-        .min()
+    let setup_at = if transport.peers.is_alone() {
+        None
+    } else {
+        next_request(peer, topology, transport)
+    };
+    let give_up_at = unanswered_circuit(peer, transport).map(|(_, at)| at);
+    setup_at.into_iter().chain(give_up_at).min()
 }
 
 /// A circuit without a session, and when to give it up.
@@ -118,15 +123,13 @@ fn unanswered_circuit(peer: &Peer, transport: &Transport) -> Option<(u64, Instan
     let ConnectState::Handshaking { since, .. } = peer.connect_state else {
         return None;
     };
-    let label = peer
-        .paths
-        .circuit()?
-        .label()
-        .filter(|_| !peer.is_connected())?;
-    Some((
-        label,
-        transport.circuits.end(label)?.since.max(since) + CIRCUIT_TRIAL,
-    ))
+    let label = peer.paths.circuit()?.label()?;
+    if peer.is_connected() {
+        return None;
+    }
+
+    let since = transport.circuits.end(label)?.since.max(since);
+    Some((label, since + CIRCUIT_TRIAL))
 }
 
 /// Whether a circuit over another first hop can take over from a suspect path.

@@ -94,10 +94,13 @@ impl AddressQueries {
 
     pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
         let forget = self.asked.values().min().map(|at| *at + ASK_ROUND_TIME);
-        let pace = self
-            .pace
-            .filter(|_| self.is_searching(peers))
-            .map(|pace| pace.next);
+        let pace = if let Some(pace) = self.pace
+            && self.is_searching(peers)
+        {
+            Some(pace.next)
+        } else {
+            None
+        };
         forget.into_iter().chain(pace).min()
     }
 

@@ -270,6 +270,7 @@ impl Dht {
         let network_s = context.network_s;
         let day = rendezvous::day(network_s);
         let secrets = context.secrets();
+
         if self.publish_due(context, now).is_some_and(|at| now >= at) {
             let candidates = reachability.own_side(context, now).candidates;
             let stream = reachability.stream_port;
@@ -292,6 +293,7 @@ impl Dht {
                 is_stored: true,
             });
         }
+
         if self
             .earlier_due(reachability, context, now)
             .is_some_and(|at| now >= at)
@@ -309,6 +311,7 @@ impl Dht {
                 now,
             );
         }
+
         self.look_up_missing(reachability, context, now);
         if let Some(pace) = self.rendezvous.as_mut().filter(|pace| pace.is_due(now)) {
             let searches = pace.tries;
@@ -318,6 +321,7 @@ impl Dht {
                 self.publish_undated(reachability, context, now);
             }
         }
+
         if self.ping_due(reachability).is_some_and(|at| now >= at) {
             self.ping_servers(context, now);
         }
@@ -369,6 +373,7 @@ impl Dht {
         {
             return;
         }
+
         let turn = if reachability.is_anchor {
             self.undated_count as usize
         } else {
@@ -376,6 +381,7 @@ impl Dht {
         };
         self.undated_at = Some(now);
         self.undated_count += 1;
+
         // The DHT keeps the highest sequence, so it must not depend on the clock.
         let sequence = context.identity.starts << u32::BITS | u64::from(self.undated_count);
         let secret = context.secrets().in_turn(turn);
@@ -404,6 +410,7 @@ impl Dht {
             let Some(pace) = self.missing.get_mut(&node) else {
                 return;
             };
+
             // The node may also have missed new secrets.
             let undated_turn = pace.tries.checked_sub(UNDATED_AFTER_SEARCHES);
             let undated =
@@ -413,6 +420,7 @@ impl Dht {
                 // If the node is behind a NAT, it has to dial us.
                 self.publish_undated(reachability, context, now);
             }
+
             let current = context.secrets().current();
             for (secret, day) in days.iter().map(|day| (current, *day)).chain(undated) {
                 let slot = Slot::of_address_record(secret, day, &node);
@@ -470,7 +478,7 @@ impl Dht {
     /// When to ask DHT nodes for our public address. We need them only while fewer than two members have reported it.
     fn ping_due(&self, reachability: &Reachability) -> Option<Instant> {
         let is_wanted = !self.state.contacts.is_empty() && reachability.observed_by.len() < 2;
-        self.next_ping.filter(|_| is_wanted)
+        if is_wanted { self.next_ping } else { None }
     }
 
     fn ping_servers(&mut self, context: &mut Context<'_>, now: Instant) {

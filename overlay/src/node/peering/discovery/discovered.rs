@@ -59,6 +59,7 @@ impl DiscoveredPeers {
         if context.members.is_former(&body.node) {
             return context.transport.count_drop(DropReason::Revoked);
         }
+
         let known = context
             .transport
             .peers
@@ -69,6 +70,7 @@ impl DiscoveredPeers {
             .chain(&body.node)
             .map(|chain| chain.claims().noise_key)
             .or(known);
+
         let last_received = self.last_received.get(&body.node).copied();
         let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
         // A record from a fast clock must not block later ones.
@@ -82,6 +84,7 @@ impl DiscoveredPeers {
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
             return context.transport.count_drop(DropReason::AddressRecord);
         }
+
         if known.is_none() {
             let is_member = noise_key.is_some();
             let has_room = is_member || self.unknown_nodes.len() < ADDRESS_ONLY_PEERS_MAX;
@@ -97,6 +100,7 @@ impl DiscoveredPeers {
                     .insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
             }
         }
+
         let candidates = advertised_candidates(body, source, from, context);
         let below_min_connections = connections.below_min_connections(&context.transport.peers);
         let Some(peer) = context.transport.peers.get_mut(&body.node) else {
@@ -109,6 +113,7 @@ impl DiscoveredPeers {
             Source::AddressRecord
         };
         peer.paths.candidates.replace(kind, &candidates);
+
         let at = last_received
             .filter(|last| last.unix_s == body.unix_s)
             .map_or(now, |last| last.at);
@@ -120,6 +125,7 @@ impl DiscoveredPeers {
                 stream: body.stream,
             },
         );
+
         if peer.is_connected() {
             if source == AddressRecordSource::Lan && peer.primary_circuit().is_some() {
                 for candidate in candidates.iter().take(LAN_PROBES_MAX) {

@@ -50,7 +50,9 @@ impl EntryNode {
             };
             days(context.network_s).into_iter().map(lookup)
         };
-        if let Some(port) = port.filter(|_| membership.is_entry_node())
+
+        if let Some(port) = port
+            && membership.is_entry_node()
             && self
                 .announced
                 .is_none_or(|(last, at)| last != port || now >= at)
@@ -61,12 +63,14 @@ impl EntryNode {
                 port,
             });
         }
+
         if awaits_joiners(reachability, context) && self.next_lookup.is_none_or(|at| now >= at) {
             self.next_lookup = Some(now + MEETING_INTERVAL);
             requests.extend(lookups(open::joiners));
         }
-        if !std::mem::replace(&mut self.was_renewing, membership.is_renewing()) && self.was_renewing
-        {
+
+        let was_renewing = std::mem::replace(&mut self.was_renewing, membership.is_renewing());
+        if !was_renewing && membership.is_renewing() {
             // A renewal does not wait for the long pauses of an old search.
             self.search = None;
         }
@@ -76,6 +80,7 @@ impl EntryNode {
             self.search
                 .unwrap_or_else(|| RetrySchedule::after_pause(now))
         });
+
         if let Some(pace) = self.search.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
             requests.extend(lookups(open::entry_nodes));
@@ -84,6 +89,7 @@ impl EntryNode {
                 port,
             }));
         }
+
         requests
             .into_iter()
             .for_each(|request| context.transport.emit(Output::Dht(request)));

@@ -101,6 +101,7 @@ impl RendezvousPoints {
         else {
             return false;
         };
+
         let address_record = AddressRecord::open(
             rendezvous.to_issuer.seal_key(),
             &context.members.id(),
@@ -112,6 +113,7 @@ impl RendezvousPoints {
             context.transport.count_drop(DropReason::AddressRecord);
             return true;
         };
+
         let body = address_record.body();
         let is_new = rendezvous
             .record
@@ -121,6 +123,7 @@ impl RendezvousPoints {
         if !is_new || body.unix_s.abs_diff(context.network_s) > CLOCK_SKEW_S {
             return true;
         }
+
         let members = context.members;
         let outside = body
             .candidates
@@ -130,6 +133,7 @@ impl RendezvousPoints {
             .map(Candidate::socket_address)
             .take(OPENER_ADDRESSES_MAX)
             .collect();
+
         // If the joiner has not moved, do not start again with openers of a low TTL.
         let openers = rendezvous
             .record
@@ -188,6 +192,7 @@ impl RendezvousPoints {
         let open: Vec<_> = own.chain(of_others).take(RENDEZVOUS_POINTS_MAX).collect();
         self.0
             .retain(|invite, _| open.iter().any(|(id, _)| id == invite));
+
         for (id, mac_key) in open {
             if self.0.contains_key(&id) {
                 continue;
@@ -200,6 +205,7 @@ impl RendezvousPoints {
                 ),
                 (None, None) => continue,
             };
+
             let rendezvous = Rendezvous {
                 to_issuer,
                 to_joiner,
@@ -215,10 +221,11 @@ impl RendezvousPoints {
 
     pub(super) fn deadline(&self, own: &[Candidate], now: Instant) -> Option<Instant> {
         let of = |rendezvous: &Rendezvous| {
-            let record = rendezvous
-                .record
-                .as_ref()
-                .filter(|_| rendezvous.is_awaited(now));
+            let record = if rendezvous.is_awaited(now) {
+                rendezvous.record.as_ref()
+            } else {
+                None
+            };
             let answer = record.and_then(|record| record.answer_due(own, now));
             let opener = record.and_then(RendezvousRecord::opener_due);
             [Some(rendezvous.next), answer, opener]

@@ -85,6 +85,7 @@ impl Initiator {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+
         while let Some(old) = peer
             .attempts
             .pop_front_if(|attempt| now >= attempt.sent + HANDSHAKE_LIFE)
@@ -94,11 +95,13 @@ impl Initiator {
         if !matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
             return;
         }
+
         // The peer becomes idle if no session has been needed for a while.
         peer.start_handshake(now);
         let Some(attempts) = peer.unanswered() else {
             return;
         };
+
         let secrets = secrets_for(peer, attempts as usize, &context.members.network.secrets);
         let avoids_nat = attempts <= DIRECT_INITIATION_AFTER
             && has_hop_to_nat(&node, link_states, &context.transport.peers, now);
@@ -106,6 +109,7 @@ impl Initiator {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+
         let fallback = peer.take_fallback();
         let mut targets = fallback.map_or_else(|| peer.paths.targets(), |remote| vec![remote]);
         // If the fallback leads nowhere, the other addresses must not wait for long.
@@ -117,6 +121,7 @@ impl Initiator {
             })
         };
         peer.note_initiation(pause, now);
+
         if peer.is_connected() && attempts == 0 {
             // A rekey first uses only the primary path, and all addresses if that fails.
             targets.truncate(1);
@@ -127,11 +132,13 @@ impl Initiator {
                 |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);
             targets.retain(|remote| remote.candidate().is_none_or(is_safe));
         }
+
         peer.paths
             .limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
         if targets.is_empty() {
             return;
         }
+
         for secret in secrets {
             self.initiate(node, &secret, &targets, sessions, context, now);
         }
@@ -150,6 +157,7 @@ impl Initiator {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+
         let hybrid = peer
             .secrecy
             .latest()
@@ -167,6 +175,7 @@ impl Initiator {
             secret: hybrid.as_ref().map(|(id, _)| *id),
             run: Some(self.run),
         };
+
         let noise = Noise::session(&context.identity.noise, &context.members.id(), secret.psk());
         let mut handshake = noise.initiator(Some(&peer.noise_key), context.random);
         let Ok(message) = handshake.write(&wire::cbor::encode(&payload)) else {
@@ -175,6 +184,7 @@ impl Initiator {
         let Some(local_index) = sessions.indices.reserve(node, context.random) else {
             return;
         };
+
         let macs = MacKeys::of_receiver(secret, &peer.noise_key);
         let bytes = write_initiation(
             local_index,
@@ -182,6 +192,7 @@ impl Initiator {
             &macs,
             peer.fresh_cookie(now).as_ref(),
         );
+
         peer.last_initiation = Some(now);
         peer.attempts.push_back(SentInitiation {
             handshake,
@@ -194,6 +205,7 @@ impl Initiator {
             sent: now,
             cookies: 0,
         });
+
         for remote in targets {
             context.transport.transmit(*remote, bytes.clone());
         }
@@ -222,6 +234,7 @@ impl Initiator {
             payload,
             is_post_quantum,
         } = answered;
+
         let outcome = self.judge_response(node, payload, context, now);
         let position = context.transport.peers.get(&node).map(|peer| peer.position);
         let (Ok((suite, revision)), Ok(keys), Some(position)) =
@@ -233,6 +246,7 @@ impl Initiator {
                 .count_drop(outcome.err().unwrap_or(DropReason::Handshake));
             return None;
         };
+
         let local_index = attempt.local_index;
         let session = Arc::new(Session::new(
             &keys,
@@ -301,6 +315,7 @@ impl Initiator {
                 return Err(DropReason::Handshake);
             }
         };
+
         let root = context.members.own().root();
         let chain = Chain::verify_under(&bytes, root).map_err(|_| DropReason::Credential)?;
         let proved = peer.noise_key == chain.claims().noise_key;
@@ -308,6 +323,7 @@ impl Initiator {
         if !proved || chain.claims().node != node || !offered {
             return Err(DropReason::Credential);
         }
+
         // Note this first: if its lease seems to have ended, our own clock may be the reason.
         peer.clock = Some(ClockReading { unix_s, at: now });
         match context
@@ -318,11 +334,13 @@ impl Initiator {
             Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
             Some(_) => return Err(DropReason::Credential),
         }
+
         let Some(revision) = self.revisions.common(revisions) else {
             // The responder should have refused the handshake itself.
             peer.note_incompatible(revisions);
             return Err(DropReason::Revision);
         };
+
         peer.revisions = Some(revisions);
         context
             .transport
@@ -345,6 +363,7 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
     } else {
         again..again + 1
     };
+
     // A peer with a session has our epoch, or gets it through the session. Two new sessions at once would end the
     // current one.
     let has_session = peer.is_connected() && again < EARLIER_IN_USE_AFTER;
@@ -354,6 +373,7 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
         let is_shown = shown == Some(secret.epoch()) && shown != Some(secrets.current().epoch());
         !has_session && (is_shown || in_turn(*place))
     };
+
     let tried = earlier
         .iter()
         .enumerate()
@@ -394,6 +414,7 @@ pub(crate) fn read_response(
     if !transport.circuits.is_end_of(&node, remote) {
         return Err(DropReason::NoCircuit);
     }
+
     let peer = transport
         .peers
         .get_mut(&node)
@@ -404,20 +425,24 @@ pub(crate) fn read_response(
         .iter()
         .position(mine)
         .ok_or(DropReason::Handshake)?;
+
     let (payload, is_post_quantum) = peer.attempts[place]
         .read_response(response.noise)
         .map_err(|_| DropReason::Handshake)?;
     let attempt = peer.attempts.remove(place).ok_or(DropReason::Handshake)?;
+
     // The responder keeps only its latest session. If it has also answered a later attempt, we must finish that one
     // too.
     peer.attempts
         .drain(..place)
         .for_each(|earlier| sessions.indices.free(earlier.local_index));
+
     // The responder has now proved its key, so its answer ends the attempt in any case.
     peer.epoch = Some(attempt.secret.epoch());
     if !is_post_quantum && let Some((forgotten, _)) = attempt.hybrid {
         peer.secrecy.forget(forgotten);
     }
+
     let Ok(payload) = ResponsePayload::decode(&payload) else {
         sessions.indices.free(attempt.local_index);
         return Err(DropReason::Handshake);
@@ -447,6 +472,7 @@ pub(crate) fn handle_cookie_reply(
     let Some(peer) = peer else {
         return transport.count_drop(DropReason::Handshake);
     };
+
     // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources could make us
     // flood a third party.
     let asked = peer.paths.targets().contains(&remote);
@@ -462,6 +488,7 @@ pub(crate) fn handle_cookie_reply(
     let Some((cookie, attempt)) = opened else {
         return transport.count_drop(DropReason::Handshake);
     };
+
     attempt.cookies += 1;
     peer.cookie = Some((cookie, now));
     let bytes = attempt.initiation(Some(&cookie));

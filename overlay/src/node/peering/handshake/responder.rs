@@ -109,11 +109,13 @@ impl Responder {
         let secret = place
             .and_then(|place| context.secrets().all().nth(place))
             .ok_or(DropReason::BadMac1)?;
+
         let (mut handshake, payload, chain) = read_initiation(initiation, secret, context)?;
         let node = chain.claims().node;
         if !context.transport.circuits.is_end_of(&node, remote) {
             return Err(DropReason::NoCircuit);
         }
+
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
         let latest = context
             .transport
@@ -125,6 +127,7 @@ impl Responder {
             // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
             return Err(DropReason::Handshake);
         }
+
         let revisions = context.members.usable(self.revisions);
         let agreed = if is_stale {
             Err(HandshakeRefusal::Stale)
@@ -147,6 +150,7 @@ impl Responder {
                 return Err(drop_reason(refusal));
             }
         };
+
         if !has_room_for(chain.claims(), context) {
             return Err(DropReason::HandshakeFlood);
         }
@@ -157,6 +161,7 @@ impl Responder {
         let peer = roster
             .ensure_peer(node, noise_key, context, now)
             .ok_or(DropReason::HandshakeFlood)?;
+
         peer.highest_timestamp = payload.timestamp;
         peer.clock = Some(ClockReading {
             unix_s: payload.unix_s,
@@ -165,12 +170,14 @@ impl Responder {
         peer.epoch = Some(secret.epoch());
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
+
         // Mix the ML-KEM secret that the initiation names into the response, if we have it.
         let named = payload.secret.and_then(|id| peer.secrecy.named(id));
         if let Some(shared) = named {
             handshake.set_psk(&secret.hybrid_psk(shared));
         }
         let is_post_quantum = named.is_some();
+
         let local_index = sessions
             .indices
             .reserve(node, context.random)
@@ -183,6 +190,7 @@ impl Responder {
             unix_s: context.system_s,
             revisions,
         };
+
         let answered = write_answer(
             &mut handshake,
             &answer,
@@ -194,6 +202,7 @@ impl Responder {
             sessions.indices.free(local_index);
             return Err(DropReason::Handshake);
         };
+
         let session = Arc::new(Session::new(
             &raw,
             Role::Responder,
@@ -225,6 +234,7 @@ impl Responder {
         {
             return Err(refusal);
         }
+
         let node = shown.claims().node;
         let revision = context
             .members
@@ -234,12 +244,14 @@ impl Responder {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return revision;
         };
+
         if revision.is_err() {
             // Otherwise a replayed initiation would report an outdated revision of the peer.
             peer.highest_timestamp = asked.timestamp;
             peer.note_incompatible(asked.revisions);
             return revision;
         }
+
         let has_session = peer.is_connected() && !peer.paths.is_overdue();
         match asked.run.map(|run| peer.runs.take(run, has_session, now)) {
             None | Some(Run::Same) => {}

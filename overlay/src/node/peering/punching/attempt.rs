@@ -57,6 +57,7 @@ impl Puncher {
             theirs,
             start,
         } = plan;
+
         let strategy = nat::strategy_on(level, &ours, &theirs);
         if strategy.is_hard() && is_punching_hard(&node, &context.transport.peers) {
             // The attempt is harder than the peer's records suggested.
@@ -65,12 +66,14 @@ impl Puncher {
             }
             return;
         }
+
         let Some(first_socket) = self.allocate(&context.transport.peers) else {
             return;
         };
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+
         let seed = context.random.u64();
         let token = context.random.u64();
         // Send openers, probes with a short TTL, in easy attempts too. They cost two datagrams. Some NATs need them and
@@ -88,6 +91,7 @@ impl Puncher {
             seed,
             start,
         });
+
         let running = Running {
             punch,
             first_socket,
@@ -110,6 +114,7 @@ impl Puncher {
             let PunchingState::Running(running) = &mut peer.punching.state else {
                 return;
             };
+
             let token = running.token;
             match running.punch.poll_output(now) {
                 PunchOutput::OpenSockets { first, count } => {
@@ -159,6 +164,7 @@ impl Puncher {
             begun,
             ..
         } = *running;
+
         let lasted = now.saturating_duration_since(begun);
         let attempt = Attempt {
             level,
@@ -169,6 +175,7 @@ impl Puncher {
             result,
         };
         peer.punching.escalation.handle_over(attempt, now);
+
         if let PunchResult::Won { socket, .. } = result
             && socket != SocketId::MAIN
         {
@@ -230,6 +237,7 @@ impl Puncher {
         };
         let used: BTreeSet<(SocketId, NodeId)> =
             transport.peers.values().filter_map(used).collect();
+
         let mut unused = vec![];
         for (socket, node) in used {
             unused.push((next, socket.0));
@@ -240,6 +248,7 @@ impl Puncher {
             }
         }
         unused.push((next, end));
+
         for (start, end) in unused.into_iter().filter(|(start, end)| start < end) {
             transport.emit(Output::CloseSockets {
                 first: SocketId(start),

@@ -77,6 +77,7 @@ impl Prober {
         let (Remote::Udp { socket, address }, Some(observed)) = (remote, observed) else {
             return;
         };
+
         let observed = observed.socket_address();
         // A neighbour in the same private network cannot tell how we look from outside. An uplink may have another NAT.
         if socket.is_uplink()
@@ -85,6 +86,7 @@ impl Prober {
         {
             return;
         }
+
         // A host with several addresses has several sockets on the main port.
         let is_main_port = socket == SocketId::MAIN || self.reachability.is_local(observed);
         if is_main_port
@@ -97,6 +99,7 @@ impl Prober {
             // The node can be asked to dial back now.
             self.next_ask = Some(now);
         }
+
         self.reachability
             .seen
             .insert(Observer::Member(node), address, socket, observed, now);
@@ -173,6 +176,7 @@ impl Prober {
             // Our address is not translated, so there is no mapping that could depend on the destination.
             profile.mapping = Dependence::EndpointIndependent;
         }
+
         let known = self.reachability.profile;
         if profile.mapping == Dependence::Unknown && profile.translates == known.translates {
             // It is probably the same NAT. Its mapping was measured through other ports of members, which is done
@@ -183,10 +187,12 @@ impl Prober {
             // The measurement with fresh sockets has expired, but the NAT is the same. Do not advertise the change.
             profile.ports = known.ports;
         }
+
         if profile != known {
             self.reachability.profile = profile;
             self.changes.link_state = true;
         }
+
         let candidates = self.reachability.all_candidates(context, now);
         if candidates != self.reachability.advertised {
             self.reachability.advertised = candidates;
@@ -202,6 +208,7 @@ impl Prober {
         if places == 0 || self.next_ask.is_none_or(|at| now < at) {
             return;
         }
+
         let is_due = |node: &&NodeId| {
             self.last_asked
                 .get(node)
@@ -216,6 +223,7 @@ impl Prober {
             .collect();
         let may_ask = |node: &&NodeId| self.may_dial_back(node, topology, &context.transport.peers);
         let asked: Vec<NodeId> = due.iter().filter(may_ask).take(places).copied().collect();
+
         if asked.len() < places {
             // The others may soon have a direct path.
             let soon = (asked.len() < due.len()).then_some(now + DIAL_BACK_TIME);
@@ -223,6 +231,7 @@ impl Prober {
             let own = (!asked.is_empty()).then_some(now + DIAL_BACK_INTERVAL);
             self.next_ask = later.filter(|at| now < *at).chain(soon).chain(own).min();
         }
+
         for node in asked {
             self.last_asked.insert(node, now);
             let Some(observed) = self.reachability.observed_by.get(&node).copied() else {
@@ -275,6 +284,7 @@ impl Prober {
         let Some(address) = remote.address() else {
             return;
         };
+
         if is_for_tests(remote) {
             // The request arrived at our test port. The peer wants to know how we see it from there.
             let pong = context
@@ -282,6 +292,7 @@ impl Prober {
                 .pong_to(&node, token, remote.candidate(), false);
             return context.transport.send(&node, &pong, Some(remote));
         }
+
         let socket = if is_same_port {
             SocketId::MAIN
         } else {
@@ -289,6 +300,7 @@ impl Prober {
         };
         let address = SocketAddr::new(address.ip(), port);
         context.ping(&node, token, Some(Remote::Udp { socket, address }));
+
         // Behind a NAT, the external number of our test port is unknown.
         if socket == SocketId::TEST
             && !self.reachability.profile.translates
@@ -400,7 +412,7 @@ impl Prober {
             .min();
         // If the maximum number of requests is in progress, wait for one of them to finish.
         let may_ask = self.asked.len() < DIAL_BACKS_MAX;
-        let again = self.next_ask.filter(|_| may_ask);
+        let again = if may_ask { self.next_ask } else { None };
         [self.sampler.deadline(), asked, again]
             .into_iter()
             .flatten()

@@ -37,6 +37,7 @@ impl Sampler {
         if self.sampling.is_some() {
             return true;
         }
+
         if reachability.profile.mapping == Dependence::Unknown {
             // First find out whether the mapping depends on the destination. Only then do the ports of fresh sockets
             // matter.
@@ -44,6 +45,7 @@ impl Sampler {
             self.sampling = is_asking.then(|| (0, now + SAMPLE_TIME));
             return is_asking;
         }
+
         let peers = &context.transport.peers;
         let mut observers: Vec<(NodeId, SocketAddr)> = vec![];
         for (node, _) in peers.links() {
@@ -62,13 +64,14 @@ impl Sampler {
             }
         }
         observers.truncate(2);
-        let Some(count) = reachability
-            .seen
-            .wants_samples(now)
-            .filter(|_| !observers.is_empty())
-        else {
+
+        let Some(count) = reachability.seen.wants_samples(now) else {
             return false;
         };
+        if observers.is_empty() {
+            return false;
+        }
+
         let count = count.min(SAMPLES_MAX);
         context.transport.emit(Output::OpenSockets {
             first: SocketId(SAMPLE_FIRST),
@@ -81,6 +84,7 @@ impl Sampler {
                 context.ping(&node, token, Some(Remote::Udp { socket, address }));
             }
         }
+
         self.sampling = Some((count, now + SAMPLE_TIME));
         true
     }

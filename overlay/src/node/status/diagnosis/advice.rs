@@ -162,6 +162,7 @@ pub(super) fn reason(situation: &Situation<'_>) -> String {
         addresses,
         ..
     } = situation;
+
     match path {
         _ if *state == PeerState::Revoked => return format!("{peer} was removed from the network"),
         PathView::Direct {
@@ -173,12 +174,14 @@ pub(super) fn reason(situation: &Situation<'_>) -> String {
         PathView::None if *addresses == 0 => return format!("no address of {peer} is known yet"),
         PathView::None | PathView::Via { .. } => {}
     }
+
     if ours.udp == Reach::Blocked {
         return "this machine's network blocks UDP".to_owned();
     }
     if theirs.udp == Reach::Blocked {
         return format!("{peer}'s network blocks UDP");
     }
+
     match prospects(ours, theirs) {
         Prospects::Hopeless => {
             "the NATs on both sides use a different port for every peer, and neither side can predict the other's"
@@ -209,6 +212,7 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
         has_web_port,
         ..
     } = situation;
+
     if *state == PeerState::Revoked {
         return vec![
             "To readmit it, run `hopmesh leave` there, then `hopmesh join` with a new invite."
@@ -223,6 +227,7 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     ) {
         return vec![];
     }
+
     let mut advice = vec![];
     let is_stream = matches!(path, PathView::Direct { .. });
     if ours.udp == Reach::Blocked {
@@ -240,6 +245,7 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
         // Nothing else can help while UDP does not get out.
         return advice;
     }
+
     let prospects = prospects(ours, theirs);
     if **path == PathView::None && prospects != Prospects::Hopeless {
         advice.push(format!(
@@ -258,12 +264,14 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
             (false, false) => "Enable IPv6 on both machines.".to_owned(),
         });
     }
+
     if **path == PathView::None && prospects != Prospects::Hopeless && !has_web_port {
         advice.push(
             "If one of the two networks only allows web traffic, set `stream.url` on a machine that is reachable from outside."
                 .to_owned(),
         );
     }
+
     let needs_anchor = **path == PathView::None || prospects == Prospects::Unknown;
     if needs_anchor && !has_anchor {
         advice.push(
@@ -272,6 +280,7 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
                 .to_owned(),
         );
     }
+
     advice
 }
 
