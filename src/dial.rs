@@ -86,10 +86,12 @@ impl Dialer {
         if let Ok(address) = bare.parse::<IpAddr>() {
             return Ok(vec![address.to_canonical()]);
         }
+
         // RFC 6761: no member or name server may take this name.
         if host.trim_end_matches('.').eq_ignore_ascii_case("localhost") {
             return Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
         }
+
         match timeout(RESOLVE_TIMEOUT, self.look_up(host)).await {
             Ok(Some(addresses)) if !addresses.is_empty() => Ok(addresses),
             Ok(Some(_)) => {
@@ -161,6 +163,7 @@ impl Dialer {
                         }
                     });
                 }
+
                 tokio::select! {
                     ended = attempts.join_next() => match ended.transpose()? {
                         Some(Ok(connection)) => return Ok(connection),
@@ -171,6 +174,7 @@ impl Dialer {
                 }
             }
         };
+
         timeout(CONNECT_TIMEOUT, race).await?
     }
 }

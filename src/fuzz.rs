@@ -18,16 +18,19 @@ use crate::reach::stun;
 pub fn stun(bytes: &[u8]) -> bool {
     let reported = stun::response_transaction(bytes).and_then(|id| stun::parse_response(bytes, id));
     assert!(reported.is_none_or(|address| address.port() != 0 && !address.ip().is_multicast()));
+
     let mut is_answered = false;
     for (from, headers) in [("192.0.2.1:9", 28), ("[2001:db8::1]:9", 48)] {
         let from: SocketAddr = from.parse().expect("the literal is valid");
         let Some(answer) = stun::answer(bytes, from, &mut stun::budget(), Instant::now()) else {
             continue;
         };
+
         assert!(
             2 * (answer.len() + headers) <= bytes.len() + headers,
             "the answer amplifies the request"
         );
+
         let id = stun::response_transaction(&answer).expect("the answer is a response");
         assert_eq!(id, bytes[8..20]);
         let is_error = answer[..2] == [1, 0x11];
@@ -35,6 +38,7 @@ pub fn stun(bytes: &[u8]) -> bool {
             stun::parse_response(&answer, id),
             (!is_error).then_some(from)
         );
+
         assert!(
             stun::response_transaction(bytes).is_none(),
             "a response must not get a response"

@@ -36,6 +36,7 @@ pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> Config
     let Some(at) = error.span() else {
         return syntax(text, error);
     };
+
     let refused = KEYS.iter().find_map(|key| {
         let mut spans = key::spans(document, key).into_iter();
         spans
@@ -45,6 +46,7 @@ pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> Config
     let Some((key, span)) = refused else {
         return syntax(text, error);
     };
+
     // The smallest invalid part of the text: a single list element if the parser reports its position.
     let element = text
         .get(at.clone())
@@ -53,12 +55,14 @@ pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> Config
         .or_else(|| text.get(span))
         .unwrap_or_default()
         .trim();
+
     // The URL of a proxy may contain a password.
     let found = if key.name == "proxy" {
         "this value".to_owned()
     } else {
         shown(found)
     };
+
     let heading = key::heading(key.table);
     at_offset(
         text,

@@ -248,6 +248,7 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigErro
             (None, None) => mistakes.push((at, stray_key(name))),
         }
     }
+
     let first = mistakes.into_iter().min_by_key(|(at, _)| *at);
     first.map_or(Ok(()), |(at, message)| {
         Err(error::at_offset(text, at, message))

@@ -175,9 +175,10 @@ impl Stream {
     /// The URL, unless this node accepts no streams.
     #[must_use]
     pub fn served_url(&self) -> Option<&StreamUrl> {
-        self.url
-            .as_ref()
-            .filter(|_| self.enabled && self.listen != Some(0))
+        if !self.enabled || self.listen == Some(0) {
+            return None;
+        }
+        self.url.as_ref()
     }
 }
 

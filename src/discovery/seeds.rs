@@ -124,6 +124,7 @@ impl Seeds {
     fn take_due(&mut self, wanted: &BTreeSet<Seed>, urgency: Urgency, now: Instant) -> Vec<Seed> {
         self.known
             .retain(|seed, _| seed.member.is_none() || wanted.contains(seed));
+
         let mut due = vec![];
         for seed in wanted {
             let known = self.known.entry(seed.clone()).or_default();
@@ -138,6 +139,8 @@ impl Seeds {
                 due.push((known.started, seed.clone()));
             }
         }
+
+        // Seeds that were never resolved come first, then those with the oldest lookup.
         due.sort();
         let round_max = if urgency == Urgency::Connected {
             ROUND_LOOKUPS
@@ -145,6 +148,7 @@ impl Seeds {
             ROUND_LOOKUPS_ISOLATED
         };
         due.truncate(round_max.min(RUNNING_MAX.saturating_sub(self.running.len())));
+
         for (_, seed) in &due {
             self.known.entry(seed.clone()).or_default().started = Some(now);
         }

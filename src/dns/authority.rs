@@ -110,6 +110,7 @@ fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
                 name: name.to_string(),
             })
             .or_default();
+
         for (position, instance) in service.instances.iter().enumerate() {
             let second = instance
                 .labels
@@ -132,6 +133,8 @@ fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
             }
         }
     }
+
+    // The nearest instance comes first, and those without a measurement last.
     for offers in kinds.values_mut() {
         offers.sort_by_key(|offer| {
             let round_trip = zone.services[&offer.service].instances[offer.position].round_trip;

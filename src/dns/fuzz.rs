@@ -35,12 +35,14 @@ fn query(bytes: &[u8], transport: Transport, length_max: u16) -> bool {
     let Some(parsed) = parse(bytes, transport) else {
         return false;
     };
+
     let mut sent = Vec::new();
     let summary = match &parsed {
         Ok(request) => request.respond(AUTHORITY.answer(&request.question), &mut sent),
         Err(fault) => fault.respond(&mut sent),
     };
     let summary = summary.expect("every query has a response");
+
     assert!(
         sent.len() <= length_max.into(),
         "the response must fit its transport"
@@ -50,8 +52,10 @@ fn query(bytes: &[u8], transport: Transport, length_max: u16) -> bool {
         parse(&sent, transport).is_none(),
         "a response must not get a response"
     );
+
     let decoded = Message::from_vec(&sent).expect("a client can decode the response");
     assert_eq!(decoded.metadata.truncation, summary.is_truncated);
+
     let Ok(request) = parsed else { return false };
     assert!(
         fits(bytes, request.question_end, &sent),
@@ -69,8 +73,10 @@ fn response(bytes: &[u8]) -> bool {
     let Some(question) = message.queries.first() else {
         return false;
     };
+
     // The DNS server of `hopmesh-wire` looks for private addresses in reverse names.
     let _may_be_no_address = question.name.parse_arpa_name();
+
     let Some(request) = Request::new(question, Transport::Udp) else {
         return false;
     };
@@ -78,6 +84,7 @@ fn response(bytes: &[u8]) -> bool {
         return false;
     }
     assert_eq!(message.metadata.message_type, MessageType::Response);
+
     let mut answer = AUTHORITY.answer(question);
     answer.answers = message.answers;
     answer.authorities = message.authorities;

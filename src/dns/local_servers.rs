@@ -56,6 +56,7 @@ async fn exchange(server: SocketAddr, question: Query) -> io::Result<Vec<IpAddr>
             "the server is on this machine, and may forward into the mesh",
         ));
     }
+
     let [high, low, ..] = entropy::seed();
     let mut query = Message::new(
         u16::from_be_bytes([high, low]),
@@ -67,9 +68,11 @@ async fn exchange(server: SocketAddr, question: Query) -> io::Result<Vec<IpAddr>
     socket
         .send(&query.to_vec().map_err(io::Error::other)?)
         .await?;
+
     let mut bytes = [0; RESPONSE_LENGTH_MAX];
     let length = socket.recv(&mut bytes).await?;
     let response = Message::from_vec(&bytes[..length]).map_err(io::Error::other)?;
+
     let is_answer = response.metadata.id == query.metadata.id
         && response.queries == query.queries
         && matches!(
@@ -79,6 +82,7 @@ async fn exchange(server: SocketAddr, question: Query) -> io::Result<Vec<IpAddr>
     if !is_answer {
         return Err(io::ErrorKind::InvalidData.into());
     }
+
     Ok(response
         .answers
         .iter()

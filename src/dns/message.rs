@@ -58,6 +58,7 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     if metadata.message_type == MessageType::Response {
         return None;
     }
+
     let fault = |code| Some(Err(Fault { metadata, code }));
     if metadata.op_code != OpCode::Query {
         return fault(ResponseCode::NotImp);
@@ -65,10 +66,12 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     if (counts.queries, counts.answers, counts.authorities) != (1, 0, 0) {
         return fault(ResponseCode::FormErr);
     }
+
     let Some(question) = parse_question(&mut decoder) else {
         return fault(ResponseCode::FormErr);
     };
     let question_end = decoder.index();
+
     let additionals = Message::read_records(
         &mut decoder,
         usize::from(counts.additionals),
@@ -78,6 +81,7 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     let Ok((_, edns, _)) = additionals else {
         return fault(ResponseCode::FormErr);
     };
+
     Some(Ok(Request {
         bytes: bytes.to_vec(),
         transport,
@@ -179,11 +183,13 @@ fn encode(
     let mut encoder = BinEncoder::new(into);
     encoder.set_max_size(if has_edns { limit - OPT_LENGTH } else { limit });
     let header = encoder.place::<Header>()?;
+
     let mut counts = HeaderCounts::default();
     if let Some(request) = request {
         request.question.emit(&mut encoder)?;
         counts.queries = 1;
     }
+
     let mut is_whole;
     (counts.answers, is_whole) = emit(&mut encoder, &answer.answers)?;
     if is_whole {
@@ -192,6 +198,7 @@ fn encode(
     if is_whole {
         (counts.additionals, _) = emit(&mut encoder, &answer.additionals)?;
     }
+
     if has_edns {
         let mut edns = Edns::new();
         edns.set_max_payload(UDP_ANSWER_LENGTH_MAX)
@@ -200,12 +207,14 @@ fn encode(
         Record::from(&edns).emit(&mut encoder)?;
         counts.additionals += 1;
     }
+
     metadata.response_code = answer.code;
     metadata.truncation = !is_whole;
     header.replace(&mut encoder, Header { metadata, counts })?;
     // If a record did not fit, the buffer still contains its beginning.
     let end = encoder.offset();
     into.truncate(end);
+
     Ok(ResponseSummary {
         code: answer.code,
         has_records: !answer.answers.is_empty(),

@@ -126,9 +126,11 @@ impl Dns {
             .enable_time()
             .build()?;
         let handle = runtime.handle().clone();
+
         let counters = Arc::<Mutex<Counters>>::default();
         let (listening, changes) = watch::channel(Listening::new());
         let (jobs, queue) = mpsc::channel(limits::JOBS_MAX);
+
         let thread = std::thread::Builder::new().name("dns".to_owned()).spawn({
             let forwarding = forwarding.clone();
             let counters = counters.clone();
@@ -138,6 +140,7 @@ impl Dns {
                     .block_on(&runtime, server::serve_all(Rc::new(server), changes, queue));
             }
         })?;
+
         Ok(Self {
             listening,
             on_stack: vec![],
@@ -202,6 +205,7 @@ impl Dns {
                 });
             }
         }
+
         self.on_stack = addresses
             .map(|address| SocketAddr::new(address, port))
             .collect();

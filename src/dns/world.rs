@@ -21,6 +21,7 @@ pub(crate) fn home() -> Zone {
     for (node, number) in NODES {
         add_node(&mut zone, node, number.into());
     }
+
     let web = [
         labelled(
             instance("laptop", 80),
@@ -35,6 +36,7 @@ pub(crate) fn home() -> Zone {
         )),
     ];
     add_service(&mut zone, "web", web);
+
     let wiki = labelled(instance("server", 8081), &[("type", "HTTP")], "1");
     add_service(
         &mut zone,
@@ -44,6 +46,7 @@ pub(crate) fn home() -> Zone {
             ..wiki
         }],
     );
+
     add_service(
         &mut zone,
         "syslog",
@@ -52,9 +55,11 @@ pub(crate) fn home() -> Zone {
             ..instance("server", 514)
         }],
     );
+
     add_service(&mut zone, "printer", [instance("nas", 631)]);
     add_service(&mut zone, "sick", [unhealthy(instance("nas", 99))]);
     add_service(&mut zone, "idle", []);
+
     add_guest(&mut zone, "phone", "nas", Some(9));
     add_guest(&mut zone, "phone", "server", Some(10));
     add_guest(&mut zone, "web", "nas", Some(11));

@@ -114,6 +114,7 @@ impl Driver {
         let changed = config::changes(&self.settings, &settings);
         let has = |table| changed.iter().any(|key| key.table == table);
         params::apply(&mut self.node, &settings);
+
         if has("addresses") || has("stream") {
             self.host.handle_underlay_settings(&settings);
         }
@@ -131,6 +132,7 @@ impl Driver {
                 .refresh_addresses(&self.shared.udp, &mut self.node)
                 .await;
         }
+
         if has("dns") {
             self.node
                 .certificates_mut()
@@ -140,12 +142,14 @@ impl Driver {
                 .handle_dns_settings(&settings.dns, &self.node, self.files.directory())
                 .await;
         }
+
         if has("routes") {
             self.host.handle_route_settings(&settings.routes);
             self.host
                 .refresh_networks(&*self.underlay, &mut self.node, self.files.directory())
                 .await;
         }
+
         if has("inbound") {
             self.node
                 .access_mut()
@@ -157,10 +161,12 @@ impl Driver {
                 .handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
             self.host.handle_broadcast_settings(&settings.broadcast);
         }
+
         if has("service") {
             self.services
                 .reconfigure(&mut self.node, settings.service.clone());
         }
+
         self.settings = settings;
         if has("stream") || self.reach.has_url_problem() {
             self.rotation.apply_settings(&self.settings);

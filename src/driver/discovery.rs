@@ -111,6 +111,7 @@ impl Discovery {
             (false, false) => Urgency::Connected,
             (false, true) => return,
         };
+
         let configured = settings.addresses.seeds.iter().map(|host| Seed {
             member: None,
             host: host.clone(),
@@ -125,6 +126,7 @@ impl Discovery {
             });
         }
         wanted.retain(|seed| !is_mesh_name(&seed.host.host, settings, node));
+
         self.seeds.resolve(
             &wanted,
             urgency,
@@ -186,6 +188,7 @@ impl Discovery {
             }
             DiscoveryEvent::Dht(dht::Event::LookupEnded) => {}
         }
+
         if let Some(contacts) = self.contacts_to_save(now)
             && let Err(error) = state::save_dht(directory, contacts)
         {

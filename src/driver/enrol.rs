@@ -95,6 +95,7 @@ pub(super) async fn enrol(
             "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
         );
     }
+
     let mut buffers = ReceiveBuffers::new();
     let mut steps = Steps::new(on_progress, clock::now());
     let mut tcp = Tcp::new(
@@ -102,6 +103,7 @@ pub(super) async fn enrol(
         proxy,
         tcp.then(|| clock::now() + JOINER_STREAM_AFTER),
     );
+
     let dht_after = if has_only_dht {
         Duration::ZERO
     } else {
@@ -109,6 +111,7 @@ pub(super) async fn enrol(
     };
     let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
     let mut lookups = names::resolve(&invite);
+
     let mut joiner = Joiner::new(
         invite,
         identity,
@@ -117,6 +120,7 @@ pub(super) async fn enrol(
         entropy::seed(),
         clock::now(),
     );
+
     loop {
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
@@ -163,6 +167,7 @@ pub(super) async fn enrol(
                         continue;
                     }
                 }
+
                 wait(
                     &mut joiner,
                     udp,
@@ -176,6 +181,7 @@ pub(super) async fn enrol(
                 rendezvous.receive(&mut joiner, &mut buffers);
                 receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
                 receive_lan(&mut joiner, lan);
+
                 tcp.note_answer(joiner.answered_by());
                 match joiner.answered_by().and_then(|remote| remote.address()) {
                     Some(address) => steps.answered(address),

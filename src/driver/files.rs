@@ -76,12 +76,14 @@ impl StateFiles {
                 tracing::debug!(%error, "cannot use the reserve");
             }
         }
+
         let Err(error) = written else {
             if self.unwritten.remove(&file).is_some() && self.unwritten.is_empty() {
                 self.catch_up();
             }
             return true;
         };
+
         let _retried_from_memory = self.directory.defer(state::store_file(file), bytes);
         self.failure = Some(error.to_string());
         if self.unwritten.insert(file, error.to_string()).is_none() {

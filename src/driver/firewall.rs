@@ -53,6 +53,7 @@ impl Firewall {
         let Some(watch) = &self.watch else {
             return false;
         };
+
         let refused = host.refused_routes();
         let fault = |&prefix| {
             let found = self
@@ -66,7 +67,10 @@ impl Firewall {
                 Some(ForwardingFault {
                     cause: FaultCause::NoRoute,
                     ..
-                }) => found.filter(|_| prefix.addr().is_ipv4() || prefix.prefix_len() > 0),
+                }) => {
+                    let is_ipv6_default = prefix.addr().is_ipv6() && prefix.prefix_len() == 0;
+                    if is_ipv6_default { None } else { found }
+                }
                 _ if refused.contains(&prefix) => Some(ForwardingFault {
                     prefix,
                     cause: FaultCause::Refused,
@@ -75,10 +79,12 @@ impl Firewall {
             }
         };
         let faults: Vec<ForwardingFault> = needs.routes.keys().filter_map(fault).collect();
+
         watch.set_needs(needs);
         if faults == self.reported {
             return false;
         }
+
         tracing::info!(
             ?faults,
             "the routes that this machine cannot forward have changed"

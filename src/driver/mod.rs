@@ -141,15 +141,18 @@ impl Driver {
             index: interface_index,
             network,
         } = interface;
+
         let guest_key = loaded.identity.guest_key();
         let offers = loaded.offers.clone();
         let network_name = loaded.network.name.to_string();
         let port = udp.port();
         let mut node = params::make_node(loaded, &settings, &network, udp.test_port());
+
         let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
         let (to_node, from_worker) = channel(SLOW_MAX);
         let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
         let (lookup, lookups) = channel(LOOKUPS_MAX);
+
         let reach =
             reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
         let snapshots = Snapshots::new(&node, lookup.clone());
@@ -158,6 +161,7 @@ impl Driver {
             lookups: lookup,
             network: network.clone(),
         };
+
         let params = HostParams {
             network_name,
             offers,
@@ -174,6 +178,7 @@ impl Driver {
             to_worker,
             &settings,
         )?;
+
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
             host: HostManager::new(host, node.claims(), params),
@@ -199,6 +204,7 @@ impl Driver {
             node,
         };
         driver.set_up().await?;
+
         let places = driver.files.guest_places().to_vec();
         let shared = driver.shared.clone();
         let guest_thread =
@@ -209,11 +215,13 @@ impl Driver {
             WorkerPool::start(device, &driver.shared, &to_node, from_node)?,
             guest_thread,
         ));
+
         driver.services.start(
             &mut driver.node,
             driver.host.own_ips(),
             driver.settings.service.clone(),
         );
+
         // Restore anything that changed before we subscribed to changes.
         driver
             .host
@@ -222,6 +230,7 @@ impl Driver {
         if interface_index != 0 {
             driver.firewall.start(driver.firewall_needs()).await;
         }
+
         tracing::info!(interface = %driver.host.name(), "up");
         Ok(driver)
     }
@@ -288,9 +297,11 @@ impl Driver {
                 self.discovery
                     .resolve_names(node, &self.host, &self.settings, true);
                 self.discovery.refresh_links().await;
+
                 self.host
                     .refresh_networks(&*self.underlay, node, self.files.directory())
                     .await;
+
                 self.reach.refresh_addresses(&self.shared.udp, node).await;
                 self.drain_outputs();
                 self.reach.refresh_gateway().await;
@@ -340,15 +351,18 @@ impl Driver {
             self.node.peering_mut().handle_resume(clock::now());
             self.drain_outputs();
         }
+
         self.files.catch_up();
         self.discovery
             .resolve_names(&self.node, &self.host, &self.settings, false);
         self.services.retry(&mut self.node);
+
         self.files.save_guest_places(
             self.shared.guests.places(),
             &self.node.naming().hosted_guests(),
         );
         self.report_guest_sessions();
+
         self.host.refresh_exit_servers(&self.node);
         self.shared.udp.retry_segmentation();
         self.shared
@@ -443,6 +457,7 @@ impl Driver {
         if let Network::Stack(stack) = &self.network {
             stack.close().await;
         }
+
         if shutdown != Shutdown::Restart {
             // Do this while sessions still exist, so that the names of guests disappear on other nodes.
             self.node.begin_close(clock::now());
@@ -450,6 +465,7 @@ impl Driver {
         self.drain_outputs();
         self.node.close(clock::now());
         self.apply_host().await;
+
         self.reach.close().await;
         self.host
             .stop(
@@ -460,6 +476,7 @@ impl Driver {
         if shutdown == Shutdown::Leave {
             self.host.leave(self.files.directory()).await;
         }
+
         self.files.save_guest_places(
             self.shared.guests.places(),
             &self.node.naming().hosted_guests(),

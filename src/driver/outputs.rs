@@ -96,6 +96,7 @@ impl Driver {
                 Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
             }
         }
+
         if has_packets {
             self.shared.wake_first();
         }

@@ -46,17 +46,21 @@ pub(super) fn make_node(
         unix_s: clock::unix_s(),
     };
     let mut node = Node::new(params, clock::now());
+
     node.access_mut()
         .handle_exposure(consent::exposure(&settings.inbound));
     node.broadcast_mut()
         .handle_broadcast_consent(allows_broadcast(settings, network));
+
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
     node.naming_mut().handle_offers(loaded.offers, clock::now());
+
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
     node.presence_mut()
         .handle_machine_report(report, clock::now());
     node.peering_mut()
         .handle_endpoints(own_endpoints(settings), clock::now());
+
     node.certificates_mut().start_certificates(
         &settings.dns.suffix,
         loaded.certificates,

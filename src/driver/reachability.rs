@@ -132,17 +132,14 @@ impl Reachability {
 
     /// The problems with streams. A failed dial only matters while the node is cut off.
     pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = Problem> {
-        let error = self
-            .streams
-            .as_ref()
-            .and_then(Streams::dial_error)
-            .filter(|_| node.peering().is_cut_off());
-        error
-            .map(|error| Problem::StreamFailed {
+        let error = self.streams.as_ref().and_then(Streams::dial_error);
+        let failure = match error {
+            Some(error) if node.peering().is_cut_off() => Some(Problem::StreamFailed {
                 reason: error.to_string(),
-            })
-            .into_iter()
-            .chain(self.url_problem.clone())
+            }),
+            Some(_) | None => None,
+        };
+        failure.into_iter().chain(self.url_problem.clone())
     }
 
     /// The addresses from the configuration that others may dial.
@@ -208,11 +205,13 @@ impl Reachability {
             Ok(local) => local,
             Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),
         };
+
         let from_others = local
             .iter()
             .filter(|address| !address.is_answered_from)
             .map(|address| address.ip);
         udp.answer_from(&from_others.collect::<Vec<_>>());
+
         let mut candidates = self.advertised.clone();
         // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family still advertises some
         // of the other.
@@ -224,6 +223,7 @@ impl Reachability {
             let both = v4.get(i).into_iter().chain(v6.get(i));
             candidates.extend(both.filter_map(|ip| Candidate::new((*ip, udp.port()).into())));
         }
+
         node.peering_mut()
             .handle_candidates(candidates, clock::now());
     }

@@ -94,6 +94,7 @@ impl KeyRotation {
             let message = "new keys were already requested from an admin: wait for the answer";
             return Err(CallError::new(CallErrorKind::Precondition, message));
         }
+
         let next = node.next_identity(entropy::seed());
         let rotated = match invite {
             Some(invite) => {
@@ -111,6 +112,7 @@ impl KeyRotation {
             }
             None => Rotated::NeedsInvite,
         };
+
         let (reply, pending) = oneshot::channel();
         let _is_received = reply.send(Ok(rotated));
         Ok(pending)

@@ -151,6 +151,7 @@ impl Services {
             .map(identity)
             .filter(is_selected)
             .collect();
+
         if selected.is_empty() {
             let what = version.map_or_else(String::new, |version| format!(" version {version}"));
             let message = format!(
@@ -158,6 +159,7 @@ impl Services {
             );
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
+
         let mut is_configured = false;
         for ours in &selected {
             node.naming_mut()
@@ -177,6 +179,7 @@ impl Services {
         if service.is_https() {
             return application_warning(service.target.as_ref()?, service.port, &self.proxy);
         }
+
         let port = service.port;
         let listener = self.listeners.of(service)?;
         if self.listeners.always_proxies(service) {
@@ -186,6 +189,7 @@ impl Services {
                         .to_owned(),
                 );
             }
+
             let is_absent = matches!(
                 listener,
                 Listener::Absent | Listener::Left(_) | Listener::Released
@@ -194,6 +198,7 @@ impl Services {
                 return (!service.sends_proxy_header).then(|| LOOKS_LOCAL.to_owned());
             }
         }
+
         match listener {
             Listener::Absent | Listener::Left(_) | Listener::Released
                 if service.proxies_loopback && service.health != HealthCheck::None =>
@@ -328,6 +333,7 @@ impl Services {
             .values()
             .map(|guest| (guest.name.to_string(), addresses(guest)))
             .collect();
+
         let orphans = node
             .naming()
             .published_services()
@@ -431,6 +437,7 @@ impl Services {
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         check_shared_server(node, &definition)?;
+
         if let Sharing::Nodes(ids) = &mut definition.sharing {
             for selector in sharing_nodes {
                 ids.push(node.select(selector)?.node);
@@ -438,6 +445,7 @@ impl Services {
             ids.sort_unstable();
             ids.dedup();
         }
+
         let offered = identity(&definition);
         let is_checked = definition.health != HealthCheck::None;
         let is_new = !node
@@ -445,6 +453,7 @@ impl Services {
             .published_services()
             .any(|ours| identity(ours) == offered);
         let now = clock::now();
+
         let mut proxied = Ok(());
         if definition.target.is_some() {
             proxied = self
@@ -455,6 +464,7 @@ impl Services {
         let published = proxied.and_then(|()| Ok(publish(node, definition, now)?));
         // An earlier service with this name and version is still valid, so restore its proxy.
         published.inspect_err(|_| self.refresh(node))?;
+
         if is_new || !is_checked {
             node.naming_mut()
                 .handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
@@ -498,6 +508,7 @@ impl Services {
             .filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
         self.proxy.keep(proxied, &self.addresses);
         self.refresh_health_checks(node);
+
         let listeners: Vec<_> = node
             .naming()
             .published_services()
@@ -510,6 +521,7 @@ impl Services {
                 node.naming_mut()
                     .handle_health(&ours.name, version, is_reachable, clock::now());
             }
+
             node.naming_mut().handle_ipv4_only_server(
                 &ours.name,
                 version,
@@ -570,9 +582,11 @@ fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallEr
 fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<String> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
-    let listed = platform::listeners::list(Protocol::Tcp)
-        .ok()
-        .filter(|_| is_local)?;
+    if !is_local {
+        return None;
+    }
+
+    let listed = platform::listeners::list(Protocol::Tcp).ok()?;
     let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
     let redirects = proxy
         .redirects()
@@ -580,23 +594,28 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
         .filter(|redirect| redirect.protocol == Protocol::Tcp);
     sockets.extend(redirects.map(|redirect| redirect.published));
     sockets.retain(|socket| socket.port() == port);
+
     if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
         return Some(format!(
             "The application listens on all addresses, so callers can bypass HTTPS at port {port}, and forge the \
              header Hopmesh-Caller. Make it listen only on 127.0.0.1."
         ));
     }
+
     // This includes our own proxy for another service, but not the one for HTTPS.
     let other = sockets
         .iter()
         .map(|socket| socket.ip().to_canonical())
         .find(|ip| !ip.is_loopback());
-    if let Some(ip) = other.filter(|_| port != https_port) {
+    if port != https_port
+        && let Some(ip) = other
+    {
         return Some(format!(
             "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the header Hopmesh-Caller. Make \
              the application listen only on 127.0.0.1, and unpublish other services with that port."
         ));
     }
+
     let mut loopback: Vec<IpAddr> = sockets
         .iter()
         .map(|socket| socket.ip().to_canonical())
@@ -630,6 +649,7 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         with if with.iter().any(|node| node == ANY) => (Sharing::Members, vec![]),
         with => (Sharing::Nodes(vec![]), with.to_vec()),
     };
+
     let version = service.version.as_ref().map(|version| version.parse());
     let target: Option<Target> = service
         .to
@@ -640,9 +660,11 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         config::Protocol::Tcp => Protocol::Tcp,
         config::Protocol::Udp => Protocol::Udp,
     };
+
     let is_https = service.https || service.https_port.is_some();
     let proxies_loopback =
         (service.proxy_loopback || service.proxy_protocol || is_https) && target.is_none();
+
     let mut published = PublishedService {
         name: service.name.parse()?,
         version: version.transpose()?,
@@ -660,11 +682,13 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         has_https_guard: false,
         sends_proxy_header: false,
     };
+
     if service.proxy_protocol {
         published = published
             .with_proxy_header()
             .context("the PROXY protocol needs the protocol tcp")?;
     }
+
     if !is_https {
         return Ok((published, nodes));
     }

@@ -44,12 +44,12 @@ pub struct Server {
 impl Server {
     /// Opens, moves or closes the port, as the driver's configuration and addresses say.
     pub fn configure(&mut self, driver: &Driver) {
-        let address = driver
-            .host
-            .own_ips()
-            .first()
-            .copied()
-            .filter(|_| driver.settings.speedtest.enabled);
+        let address = if driver.settings.speedtest.enabled {
+            driver.host.own_ips().first().copied()
+        } else {
+            None
+        };
+
         let is_due = matches!(self.serving, Some(Err(retry)) if clock::now() >= retry);
         if std::mem::replace(&mut self.address, address) == address && !is_due {
             return;
@@ -58,6 +58,7 @@ impl Server {
         if driver.is_userspace() && address.is_some() && matches!(self.serving, Some(Ok(_))) {
             return;
         }
+
         self.serving = address.map(|address| match listen(driver, address) {
             Ok(listener) => Ok(Task(tokio::spawn(serve(listener)))),
             Err(error) => {
@@ -100,10 +101,12 @@ async fn answer(mut client: ResetOnDrop) -> io::Result<()> {
     if ![UPLOAD, DOWNLOAD].contains(&direction) {
         return Ok(());
     }
+
     writer.write_u8(direction).await?;
     if direction == DOWNLOAD {
         return send_zeros(writer).await;
     }
+
     let total = watch::Sender::new(0);
     let report = async {
         let mut ticks = interval(REPORT_INTERVAL);
@@ -160,6 +163,7 @@ impl Test {
         } else {
             DOWNLOAD
         };
+
         let open = async {
             let mut server =
                 ResetOnDrop::new(network.connect(SocketAddr::new(address, PORT)).await?);
@@ -172,12 +176,14 @@ impl Test {
             }
         };
         let mut server = timeout(CONNECT_TIMEOUT, open).await??;
+
         let (counter, total) = watch::channel(0);
         let transfer = Task(tokio::spawn(async move {
             let (mut reader, writer) = split(server.connection());
             if direction == Direction::Download {
                 return count(reader, &counter).await;
             }
+
             let reports = async {
                 loop {
                     counter.send_replace(reader.read_u64().await?);
@@ -188,6 +194,7 @@ impl Test {
                 ended = reports => ended,
             }
         }));
+
         Ok(Self {
             start: clock::now(),
             total,

@@ -144,11 +144,13 @@ impl<D: Device> Opened<D> {
     ) -> Result<Self> {
         let invite = params.invite();
         check_invite(&params, invite)?;
+
         // This comes first, because any later step may fail. Those steps report the same errors themselves.
         // After a run in userspace, there is no kill switch to keep, and `exit use none` would not open a new one.
         if !super::was_userspace(&params.state_dir) {
             let _reported_later = host::close_exit(&mut *host, &params.state_dir).await;
         }
+
         let directory = open_directory(&params.state_dir, &mut *host).await?;
         let loaded = state::load(&directory)?;
         if let Some(loaded) = &loaded {
@@ -156,10 +158,12 @@ impl<D: Device> Opened<D> {
         } else if let Some(invite) = invite {
             check_expiry(invite)?;
         }
+
         let network_name = network_name(&params, loaded.as_ref(), invite)?;
         let underlay = platform::open_underlay()?;
         let udp = bind(&*underlay, &directory, params.settings.listen.port)?;
         let interface = create_interface(&params.settings, &network_name)?;
+
         let name = interface.device.name().to_owned();
         let is_userspace = interface.network.is_userspace();
         if is_userspace && loaded.is_some() && matches!(directory.read(state::USERSPACE), Ok(None))
@@ -167,6 +171,7 @@ impl<D: Device> Opened<D> {
             host::give_up_system(&directory).await?;
         }
         state::save_mode(&directory, is_userspace);
+
         let host =
             GuardedHost::new(host, &name, network_name.as_str(), &*underlay, &directory).await?;
         Ok(Self {
@@ -199,6 +204,7 @@ impl<D: Device> Opened<D> {
             underlay,
             host,
         } = self;
+
         let invite = params.invite().cloned();
         let name = interface.device.name().to_owned();
         let is_new = loaded.is_none() && invite.is_none();
@@ -217,10 +223,12 @@ impl<D: Device> Opened<D> {
                     // The machine's owner has accepted this network already, so its traces are no conflict.
                     reached = Reached::default();
                 }
+
                 let lan = match params.settings.lan.enabled {
                     true => MulticastClient::new(&underlay.lan_interfaces().await?),
                     false => MulticastClient::default(),
                 };
+
                 let local = underlay.local_addresses(&name).await?;
                 let local = local.into_iter().map(|address| address.ip).collect();
                 let may_move = params.settings.listen.port == 0;
@@ -231,6 +239,7 @@ impl<D: Device> Opened<D> {
                     local,
                     may_move,
                 });
+
                 let tcp = params.settings.stream.enabled;
                 let proxy = http_proxy::select(&params.settings.stream, &directory);
                 let transports = Transports {
@@ -240,6 +249,7 @@ impl<D: Device> Opened<D> {
                     proxy,
                     dht,
                 };
+
                 let (loaded, sockets) = join(
                     &directory,
                     &params,
@@ -249,6 +259,7 @@ impl<D: Device> Opened<D> {
                     on_progress,
                 )
                 .await?;
+
                 if let Some(sockets) = sockets {
                     state::save_port(&directory, sockets.port());
                     udp = sockets;
@@ -260,6 +271,7 @@ impl<D: Device> Opened<D> {
                 create(&directory, &params, network_name, &*underlay).await?
             }
         };
+
         state::count_start(&directory, &mut loaded.identity);
         Ok(Member {
             is_new,
@@ -320,6 +332,7 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
     if let Some(invite) = invite {
         check_same_network(network, invite)?;
     }
+
     match &params.network {
         Some(name) if name.to_ascii_lowercase() != network.name.as_str() => {
             let message = format!(
@@ -330,6 +343,7 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
         }
         Some(_) | None => {}
     }
+
     let own_name = loaded.network.chain.claims().name.as_str();
     if let Some(wanted) = &params.node_name
         && wanted.to_ascii_lowercase() != own_name
@@ -465,6 +479,7 @@ async fn create(
             )?
         }
     };
+
     let (name, _) = node_name(params)?;
     let identity = identity_of(directory)?;
     let found = if is_open { found_open } else { found };
@@ -476,6 +491,7 @@ async fn create(
         clock::unix_s(),
         entropy::seed(),
     );
+
     state::save_inherited(directory, &[]);
     directory.write(store_file(StateFile::Network), &network.encode())?;
     Ok(fresh(identity, network, vec![]))
@@ -492,6 +508,7 @@ async fn join(
     consent::check_network(&invite, &reached, &params.settings)?;
     let (name, requires_name) = node_name(params)?;
     let identity = identity_of(directory)?;
+
     tracing::info!(network = %invite.network_name, "joining");
     let Joined {
         network,
@@ -509,6 +526,7 @@ async fn join(
     )
     .await
     .context("cannot join")?;
+
     consent::check_range(network.chain.claims(), reached, &params.settings)?;
     // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
     state::save_inherited(directory, &[]);
@@ -518,6 +536,7 @@ async fn join(
         &overlay::state::encode(&contacts),
     )?;
     state::save_invite_urls(directory, &invite_urls)?;
+
     Ok((
         Loaded {
             by_tcp,

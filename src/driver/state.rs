@@ -116,6 +116,7 @@ fn take_new_keys(directory: &StateDirectory) -> Result<()> {
     let Rotation::Agreed { identity, network } = rotation else {
         return Ok(());
     };
+
     let next =
         Identity::decode(&identity).map_err(|error| unreadable(directory, "rotation", error))?;
     let has_keys =
@@ -124,6 +125,7 @@ fn take_new_keys(directory: &StateDirectory) -> Result<()> {
         .read(store_file(state::StateFile::Network))
         .ok()
         .flatten();
+
     if !has_keys || saved.is_none_or(|saved| Network::decode(&saved, &next).is_err()) {
         // If the old keys were stolen, so were the invites.
         directory.write_or_defer(
@@ -133,6 +135,7 @@ fn take_new_keys(directory: &StateDirectory) -> Result<()> {
         directory.write_or_defer(store_file(state::StateFile::Identity), &identity)?;
         directory.write_or_defer(store_file(state::StateFile::Network), &network)?;
     }
+
     if let Err(error) = directory
         .catch_up()
         .and_then(|()| forget_rotation(directory))
@@ -190,6 +193,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     let Some(network) = network else {
         return Ok(None);
     };
+
     let Some(identity) = identity else {
         bail!(CallError::precondition(
             format!(
@@ -199,6 +203,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
             "restore identity.state from a backup, or run `hopmesh leave --force` and join again",
         ));
     };
+
     Ok(Some(Loaded {
         network: Network::decode(&network, &identity)
             .map_err(|e| unreadable(directory, "network", e))?,
@@ -313,6 +318,7 @@ fn load_rebuildable<T: Default>(
         Err(error @ StoreError::Corrupt { .. }) => error.to_string(),
         Err(error) => return Err(error.into()),
     };
+
     match directory.set_aside(stored) {
         Ok(aside) => {
             let aside = aside.display();

@@ -159,6 +159,7 @@ impl Guests {
             // A node without guests ignores all `WireGuard` messages.
             _ if table.is_empty() => None,
             Ok(Packet::PacketData(data)) => {
+                // boringtun uses the low byte of an index for the session.
                 let position = data.receiver_idx >> 8;
                 let guest = table.get(position as usize).and_then(Option::as_ref);
                 let opened = guest.and_then(|guest| guest.open(datagram, remote, scratch, send));
@@ -174,9 +175,12 @@ impl Guests {
                 .then_some((0, 0)),
             Err(_) => None,
         };
+
         if opened.is_none() {
             self.drops.count(DropReason::Guest);
         }
+
+        // Handshake messages and keepalives have length 0: they are valid, but carry no packet.
         opened.filter(|(_, length)| *length > 0)
     }
 

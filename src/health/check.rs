@@ -65,6 +65,7 @@ pub(super) async fn check(
         HealthCheck::Tcp => None,
         HealthCheck::Http(path) => Some(path),
     };
+
     let checked = async {
         let (mut stream, host) = match at {
             CheckTarget::Own(addresses) => (connect(dialer.network(), addresses).await?, None),
@@ -80,6 +81,7 @@ pub(super) async fn check(
             Some(path) => status(stream, host, path).await.map(Some),
         }
     };
+
     match timeout(CHECK_TIMEOUT, checked)
         .await
         .map_err(|_| CheckFailure::Timeout)??
@@ -123,21 +125,20 @@ async fn status(
         Some(host) => host,
         None => stream.peer_addr()?.to_string(),
     };
+
     let version = env!("CARGO_PKG_VERSION");
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hopmesh/{version}\r\nAccept: */*\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).await?;
+
     let mut head = Vec::with_capacity(HEAD_LENGTH_MAX);
     while head.len() < HEAD_LENGTH_MAX {
-        if (&mut stream)
-            .take((HEAD_LENGTH_MAX - head.len()) as u64)
-            .read_buf(&mut head)
-            .await?
-            == 0
-        {
+        let left = (HEAD_LENGTH_MAX - head.len()) as u64;
+        if (&mut stream).take(left).read_buf(&mut head).await? == 0 {
             break;
         }
+
         // We need no headers, so the parser gets no space for them. It still returns the status code.
         let mut response = httparse::Response::new(&mut []);
         let parsed = response.parse(&head);

@@ -77,13 +77,11 @@ impl Listeners {
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a listener has changed.
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
         let before = self.found.clone();
-        for protocol in before
-            .keys()
-            .map(|(protocol, _)| *protocol)
-            .collect::<BTreeSet<_>>()
-        {
+        let protocols: BTreeSet<_> = before.keys().map(|(protocol, _)| *protocol).collect();
+        for protocol in protocols {
             let mut sockets = self.list(protocol);
             sockets.retain(|socket| !proxy.occupies(protocol, socket.address));
+
             for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX))
             {
                 let at_port: Vec<ServerSocket> = sockets
@@ -91,6 +89,7 @@ impl Listeners {
                     .filter(|it| it.address.port() == *port)
                     .copied()
                     .collect();
+
                 let first = at_port
                     .iter()
                     .min_by_key(|socket| !socket.address.ip().is_loopback());
@@ -101,6 +100,7 @@ impl Listeners {
                     Some(owner) => bound_addresses(&at_port, owner),
                     None => vec![],
                 };
+
                 let is_taken = bound.len() < at_port.len();
                 let found = match (*listener, classify(&bound, own)) {
                     (Listener::Left(_), Listener::Absent)
@@ -120,6 +120,7 @@ impl Listeners {
                     }
                     (_, found) => found,
                 };
+
                 if std::mem::replace(listener, found) != found {
                     tracing::debug!(port, ?found, "the listener of a published port has changed");
                 }
@@ -186,6 +187,7 @@ impl Listeners {
             // A server at this port belongs to another user.
             return service;
         }
+
         let host = match listener {
             // `localhost` prefers 127.0.0.1, where another user could listen.
             Listener::Loopback(IpAddr::V6(_)) | Listener::Left(IpAddr::V6(_)) => "[::1]",
@@ -197,6 +199,7 @@ impl Listeners {
             | Listener::Mesh => "localhost",
         };
         service.target = format!("{host}:{}", service.port).parse().ok();
+
         if service.health == HealthCheck::Listening {
             let is_listed = matches!(
                 listener,

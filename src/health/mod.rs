@@ -220,9 +220,11 @@ impl Check {
         )
         .await;
         drop(slot);
+
         let is_healthy = judge.judge(result.is_ok());
         let failure = if is_healthy { None } else { result.err() };
         let problem = failure.as_ref().map(|failure| self.describe(failure));
+
         let check = &self.health;
         if reported.replace(is_healthy) != Some(is_healthy) {
             let service = &self.identity.0;
@@ -235,6 +237,7 @@ impl Check {
                 None => tracing::info!(%service, %check, "the service is healthy"),
             }
         }
+
         *lock(&self.problem) = problem;
         let verdict = Verdict {
             identity: self.identity.clone(),

@@ -101,11 +101,13 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
         name_servers,
         ..
     } = reached;
+
     attached.extend(
         held.into_iter()
             .filter(|(number, _)| *number != table_number(network))
             .map(|(_, prefix)| prefix),
     );
+
     // This node may be among the name servers.
     let servers = name_servers
         .into_iter()

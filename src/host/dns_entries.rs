@@ -71,12 +71,14 @@ impl Machine<'_> {
     pub(super) fn apply(&self, rules: &mut Rules) -> Applied {
         let entries = &self.node.access().policy().dns;
         let mut applied = Applied::default();
+
         for (name, values) in &entries.records {
             for value in values {
                 let obstacle = self.add_record(name, value, rules).err();
                 if obstacle.is_none() && name.in_zone().is_none() {
                     applied.domains.extend(Zone::new(&name.full(self.zone)));
                 }
+
                 let kind = Some(value.kind());
                 let value = value.text(self.zone);
                 applied.views.push(DnsEntryView {
@@ -87,6 +89,7 @@ impl Machine<'_> {
                 });
             }
         }
+
         for (domain, servers) in &entries.servers {
             let mut name = domain.full(self.zone);
             let obstacle = self.add_servers(domain, servers, rules).err();
@@ -96,6 +99,7 @@ impl Machine<'_> {
             } else if obstacle.is_none() {
                 applied.domains.extend(Zone::new(&name));
             }
+
             let value = servers
                 .iter()
                 .map(Server::to_string)
@@ -108,6 +112,7 @@ impl Machine<'_> {
                 obstacle,
             });
         }
+
         applied.domains.sort();
         applied.domains.dedup();
         applied
@@ -147,6 +152,7 @@ impl Machine<'_> {
     ) -> Result<(), String> {
         self.check_consent(domain)?;
         let name = domain.full(self.zone);
+
         if servers.iter().any(|server| self.is_this_machine(server)) {
             rules.set_servers(&name, Servers::ThisMachine);
             return Err(
@@ -156,6 +162,7 @@ impl Machine<'_> {
         if domain.is_root() && self.uses_exit {
             return Err("the exit in use resolves all other names".to_owned());
         }
+
         let addresses = servers.iter().filter_map(|server| self.address_of(server));
         let addresses: Vec<SocketAddr> = addresses
             .map(|address| SocketAddr::new(address, PORT))
@@ -166,6 +173,7 @@ impl Machine<'_> {
                     .to_owned(),
             );
         }
+
         rules.set_servers(&name, Servers::Mesh(addresses));
         Ok(())
     }

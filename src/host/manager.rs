@@ -86,6 +86,7 @@ impl HostManager {
             port,
             names,
         } = params;
+
         let interface = MeshInterface {
             name: guarded.interface,
             index: interface_index,
@@ -94,6 +95,7 @@ impl HostManager {
             path_mtu: overlay::MTU_ASSUMED,
             addresses: HostAddresses::default(),
         };
+
         let mut desired = Desired {
             stage: Stage::Claiming,
             interface,
@@ -103,6 +105,7 @@ impl HostManager {
         };
         desired.routes.takes_groups = settings.broadcast.default_route;
         desired.names.underlay_hosts = underlay_hosts(settings);
+
         Self {
             host: guarded.host,
             desired,
@@ -160,6 +163,7 @@ impl HostManager {
             Ok(reached) => reached,
             Err(error) => return tracing::warn!("{error}; using the previous list of routes"),
         };
+
         if self.desired.exit.handle_networks(&reached) {
             self.desired
                 .names
@@ -169,6 +173,7 @@ impl HostManager {
             self.desired.routes.exit_bypass = self.desired.exit.bypass();
             self.is_outdated = true;
         }
+
         if self.desired.names.is_userspace() {
             ignore_own_network(&mut reached, node.claims());
         }
@@ -176,6 +181,7 @@ impl HostManager {
         if node.claims().roles.is_public() {
             networks.routed.extend(invited_ranges(directory.path()));
         }
+
         node.naming_mut()
             .handle_host_networks(networks, self.accept.clone());
         self.has_new_addresses = true;
@@ -276,6 +282,7 @@ impl HostManager {
                 .into_iter()
                 .chain([IpAddr::V6(guest.v6)])
         };
+
         let replicas = hosted
             .values()
             .filter(|guest| guest.is_transient && policy::is_replica(&guest.name));
@@ -283,14 +290,14 @@ impl HostManager {
             .names
             .forwarding
             .set_replicas(replicas.flat_map(addresses).collect());
+
         let guests = hosted.values().flat_map(addresses).map(IpNet::from);
-        let members = node
-            .claims()
-            .network_prefixes()
-            .into_iter()
-            .filter(|_| self.is_exit());
-        let clients: Vec<IpNet> = guests.chain(members).collect();
+        let mut clients: Vec<IpNet> = guests.collect();
+        if self.is_exit() {
+            clients.extend(node.claims().network_prefixes());
+        }
         self.desired.names.forwarding.permit(&clients);
+
         self.desired.routes.dns_clients = clients;
         self.desired.routes.port_redirects = self.desired.names.port_redirects();
         self.is_outdated = true;

@@ -127,11 +127,13 @@ impl NameService {
             ipv6_prefix(&own.network),
         )?;
         let domain = domain.without(ceded.to_vec());
+
         let name = domain.name();
         let ranges = own
             .network_prefixes()
             .into_iter()
             .filter(|range| !ceded.iter().any(|part| range.contains(part)));
+
         // In an open network, strangers choose the names.
         let has_short_names =
             self.settings.short_names && own.roles.admission == Admission::Private;
@@ -142,8 +144,14 @@ impl NameService {
             self.forwarding.clone(),
         )?;
         self.resolver.attach(&dns, has_short_names);
+
+        let search = if has_short_names {
+            Zone::new(&format!("{SHORT_NAMES_LABEL}.{name}"))
+        } else {
+            None
+        };
         Ok(Server {
-            search: Zone::new(&format!("{SHORT_NAMES_LABEL}.{name}")).filter(|_| has_short_names),
+            search,
             dns,
             zones: Zone::new(&name)
                 .into_iter()
@@ -160,11 +168,13 @@ impl NameService {
         let Some(server) = &mut self.server else {
             return;
         };
+
         if let (Network::Stack(stack), None) = (&self.sources.network, &self.settings.listen) {
             return server
                 .dns
                 .rebind_on_stack(stack, addresses.own.iter().map(IpNet::addr), PORT);
         }
+
         let loopback = HAS_LOOPBACK_RANGE.then(|| IpAddr::V4(loopback_address(&own.network)));
         let usual = addresses
             .own
@@ -207,8 +217,10 @@ impl NameService {
     /// The admins' entries, and their effect here.
     pub(super) fn entries(&self) -> Vec<DnsEntryView> {
         let mut views = self.entries.views.clone();
-        for view in views.iter_mut().filter(|_| self.server.is_none()) {
-            view.obstacle = Some("this machine's DNS server is not running".to_owned());
+        if self.server.is_none() {
+            for view in &mut views {
+                view.obstacle = Some("this machine's DNS server is not running".to_owned());
+            }
         }
         views
     }
@@ -249,10 +261,11 @@ impl NameService {
     /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
     /// resolver can reach them through the interface.
     pub(super) fn desired(&self, interface: &str, index: u32) -> Option<ResolverPlan> {
-        let server = self
-            .server
-            .as_ref()
-            .filter(|_| self.settings.host == DnsHost::Auto && !self.is_userspace())?;
+        let server = self.server.as_ref()?;
+        if self.settings.host != DnsHost::Auto || self.is_userspace() {
+            return None;
+        }
+
         let at_port = server
             .dns
             .addresses()
@@ -260,6 +273,7 @@ impl NameService {
             .filter(|address| address.port() == PORT);
         let mut servers: Vec<IpAddr> = at_port.map(|address| address.ip()).collect();
         servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
+
         Some(ResolverPlan {
             interface: interface.to_owned(),
             index,
@@ -312,6 +326,7 @@ impl NameService {
             let listen = listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
             format!("names under {domain} are available at {listen}; this machine's resolver is not changed")
         });
+
         let all = self.entries.views.len();
         if all > 0 {
             let applied = self
@@ -322,6 +337,7 @@ impl NameService {
                 .count();
             host += &format!("; {applied} of {all} entries of `hopmesh dns` apply");
         }
+
         Some(NameServiceView {
             domain: domain.clone(),
             listen,

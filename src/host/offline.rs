@@ -133,6 +133,7 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
             ),
         ));
     }
+
     undo_changes(&mut *host, directory, false)
         .await
         .map_err(|error| {
@@ -141,6 +142,7 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
                 format!("run {} first", privileged("hopmesh restore-host")),
             )
         })?;
+
     tracing::warn!(
         "this node now runs in userspace, and keeps that mode unless `interface.mode` selects another, such as \"tun\""
     );

@@ -174,11 +174,13 @@ fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) ->
         .into_iter()
         .flatten()
         .filter(|prefix| !is_ours(prefix));
+
     let containers = bridges
         .iter()
         .flat_map(|it| it.containers.iter().map(|prefix| (it.index, *prefix)));
     let is_direct =
         |prefix: &IpNet| bypass.is_some() && (!is_ours(prefix) || wanted.local.contains(prefix));
+
     Table {
         containers: containers.filter(|(_, prefix)| is_direct(prefix)).collect(),
         beside: wanted.local.iter().chain(beside).copied().collect(),

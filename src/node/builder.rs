@@ -124,6 +124,7 @@ impl Builder {
     async fn launch(self, launch: Launch, network: Option<Name>) -> Result<Node> {
         let mut settings = config::parse(&self.settings)
             .map_err(|error| Error::InvalidInput(format!("the settings are invalid: {error}")))?;
+
         let changed = config::changes(&config::Settings::default(), &settings);
         if let Some(key) = changed
             .iter()
@@ -134,10 +135,13 @@ impl Builder {
                 key.table
             )));
         }
+
         // A library must not preempt the program that it is a part of.
         settings.interface.realtime = false;
+
         let node_name = self.name.or_else(|| settings.node.name.clone());
         node_name.as_deref().map(parse::<Name>).transpose()?;
+
         let state_dir = match self.state_dir {
             // The program may change its working directory.
             Some(path) => std::path::absolute(path).map_err(|error| {
@@ -145,6 +149,7 @@ impl Builder {
             })?,
             None => IN_MEMORY.into(),
         };
+
         let network = network.map(|name| name.to_string());
         let params = StartParams {
             state_dir,
@@ -153,6 +158,7 @@ impl Builder {
             launch,
             settings,
         };
+
         let (thread, stack, dialer) = ControlThread::start(params).await?;
         let dialer = dialer.within_mesh();
         Ok(Node {

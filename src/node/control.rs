@@ -132,14 +132,15 @@ impl ControlThread {
             commands: sender,
             failure: Arc::default(),
         };
+
         let failure = control.failure.clone();
         let thread = thread::Builder::new()
             .name("hopmesh".to_owned())
             .spawn(move || {
-                match tokio::runtime::Builder::new_current_thread()
+                let runtime = tokio::runtime::Builder::new_current_thread()
                     .enable_all()
-                    .build()
-                {
+                    .build();
+                match runtime {
                     Ok(runtime) => {
                         runtime.block_on(run(params, &mut commands, ready, &failure));
                         // Do not wait for unanswered name lookups: they would block for half a minute.
@@ -148,6 +149,7 @@ impl ControlThread {
                     Err(error) => drop(ready.send(Err(Error::of_start(error.into())))),
                 }
             })?;
+
         let thread = Self {
             control,
             thread: Some(thread),

@@ -126,6 +126,7 @@ impl Node {
         let name = definition.name.clone();
         let stack = self.stack.clone();
         let control = self.control.clone();
+
         let offered = self.control.call(move |driver| {
             let PublishedService { name, version, .. } = definition.clone();
             if driver
@@ -136,12 +137,14 @@ impl Node {
             {
                 return Err(Error::InUse(format!("this node already publishes {name}")));
             }
+
             let (socket, port) = bind(&stack)?;
             definition.port = port;
             driver
                 .services
                 .publish_unsaved(&mut driver.node, definition)
                 .map_err(Error::of_call)?;
+
             let withdrawal = Some(Withdrawal {
                 name,
                 version,
@@ -155,6 +158,7 @@ impl Node {
                 },
             ))
         });
+
         let offered = offered.await?;
         self.await_name(name).await?;
         Ok(offered)
@@ -189,6 +193,7 @@ fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
     if instances.any(|instance| instance.node == zone.own) {
         return Ok(true);
     }
+
     match node.naming().name_status(name) {
         NameStatus::Taken(_) => Err(Error::InUse(format!(
             "the name {name} belongs to another machine, which does not share it: choose another"

@@ -32,6 +32,7 @@ impl Node {
             let port = listener.port();
             Ok((listener, port))
         };
+
         let control = self.control.clone();
         let wrap = |listener: stack::TcpListener, mut publication: Publication| {
             let port = listener.port();
@@ -48,6 +49,7 @@ impl Node {
                 _publication: publication,
             }
         };
+
         self.offer(service.into(), Protocol::Tcp, bind, wrap).await
     }
 }

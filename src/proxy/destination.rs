@@ -78,12 +78,14 @@ impl Upstream {
             Destination::Routed(routes) => routes.connect(client.destination).await?,
             Destination::Internet(internet) => internet.connect(client.destination).await?,
         };
+
         let entry = entry.fill(
             Protocol::Tcp,
             connection.local_addr()?,
             connection.peer_addr()?,
             client.source.ip(),
         );
+
         let mut server = ResetOnDrop::new(connection);
         if let Destination::Server {
             header_port: Some(port),

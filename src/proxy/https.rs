@@ -181,6 +181,7 @@ async fn serve_connection(
         LazyConfigAcceptor::new(Acceptor::default(), stream),
     )
     .await??;
+
     let requested = start
         .client_hello()
         .server_name()
@@ -190,10 +191,12 @@ async fn serve_connection(
         .find(port, &requested)
         .ok_or(io::ErrorKind::NotFound)?;
     drop(handshake);
+
     let Some(_permit) = site.upstream.permit(flow.source.ip()) else {
         site.upstream.count(|counters| counters.refused += 1);
         return Err(io::ErrorKind::QuotaExceeded.into());
     };
+
     let stream = timeout(HANDSHAKE_TIMEOUT, start.into_stream(settings)).await??;
     let exchange = Exchange::new(site.upstream, domain, flow);
     tokio::select! {

@@ -69,6 +69,7 @@ impl InternetGateway {
         let mut thread = Thread::start()?;
         let runtime = thread.runtime.clone();
         let _entered = runtime.enter();
+
         let (device, stack) = stack::open()?;
         let surroundings = Surroundings::open(mesh_index)?;
         let internet = Arc::new(Internet {
@@ -77,10 +78,12 @@ impl InternetGateway {
             own: ArcSwap::default(),
         });
         internet.routes.set(stack.serve_everything(GUEST_MTU));
+
         let dialer = UpstreamDialer::new(Network::Stack(stack.clone()), zone);
         let common = ServiceProxy::by(vec![], dialer, ASSOCIATION_IDLE).common;
         let [tcp, udp] =
             thread.serve_gateway(&stack, &Destination::Internet(internet.clone()), &common)?;
+
         let device = Arc::new(Mutex::new(device));
         let replies = Task(runtime.spawn(pass_replies(stack, device.clone(), deliver)));
         Ok(Self {

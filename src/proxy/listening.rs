@@ -87,6 +87,7 @@ impl Thread {
         {
             return Ok((address.port(), task));
         }
+
         let runtime = self.runtime.clone();
         let _entered = runtime.enter();
         let network = upstream.common.dialer.network().clone();
@@ -109,6 +110,7 @@ impl Thread {
                 )
             }
         };
+
         self.shared.retain(|_, task| task.strong_count() > 0);
         self.shared
             .extend(shared_key.map(|key| (key, Arc::downgrade(&task))));
@@ -272,9 +274,10 @@ impl ProxiedService {
 
     /// The redirects that clients need to reach it.
     pub(super) fn redirects(&self) -> impl Iterator<Item = ServiceRedirect> {
-        self.sockets
-            .iter()
-            .filter(|_| self.is_redirected)
+        let redirected = self.is_redirected.then_some(&self.sockets);
+        redirected
+            .into_iter()
+            .flatten()
             .map(|((ip, _), (port, _))| ServiceRedirect {
                 protocol: self.upstream.protocol,
                 published: SocketAddr::new(*ip, self.port),
@@ -296,6 +299,7 @@ impl ProxiedService {
                 let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else {
                     continue;
                 };
+
                 let sites = self.site.as_ref().map(|site| site.sites.clone());
                 match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
                     // A redirect leads to the same port on all interfaces.

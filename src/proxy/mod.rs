@@ -221,6 +221,7 @@ impl ServiceProxy {
             counters: Mutex::default(),
             idle,
         };
+
         let common = Arc::new(common);
         let sites = Arc::new(Sites::new(common.clone()));
         Self {
@@ -251,13 +252,15 @@ impl ServiceProxy {
             self.running.remove(&identity);
             return Ok(());
         };
+
         self.common.dialer.set_own(addresses);
         self.common.dialer.check(target)?;
-        if !self
+
+        let is_running = self
             .running
             .get(&identity)
-            .is_some_and(|proxied| proxied.is_for(published))
-        {
+            .is_some_and(|proxied| proxied.is_for(published));
+        if !is_running {
             self.running.remove(&identity);
             if self.running.len() >= self.common.limits.services {
                 return Err(ProxyError::TooMany);
@@ -265,6 +268,7 @@ impl ServiceProxy {
             if published.proxies_loopback {
                 tracing::info!(service = %published.name, %target, "proxying to a loopback address: all callers look local");
             }
+
             let mut proxied = ProxiedService::new(published, target.clone(), self.common.clone());
             if published.is_https() {
                 proxied.site = Some(self.sites.register(
@@ -275,11 +279,13 @@ impl ServiceProxy {
             }
             self.running.insert(identity.clone(), proxied);
         }
+
         let thread = started(&mut self.thread).map_err(ProxyError::Thread)?;
         let proxied = self
             .running
             .get_mut(&identity)
             .expect("the entry was inserted above if it was missing");
+
         if self.common.is_on_stack() {
             // One socket serves all addresses, and only the mesh reaches it.
             return proxied.listen(thread, &[Ipv6Addr::UNSPECIFIED.into()], &[None]);
@@ -288,6 +294,7 @@ impl ServiceProxy {
             proxied.listen(thread, &[], &[])?;
             return Err(ProxyError::NoRedirect);
         }
+
         let listening = proxied.listen(thread, addresses, &self.interfaces);
         if proxied.is_redirected && listening.is_err() {
             // Another program has the port on one interface. It must get no clients, and the retry takes another port.
@@ -307,6 +314,7 @@ impl ServiceProxy {
             .filter(|published| published.target.is_some())
             .map(|published| (identity(published), published))
             .collect();
+
         for (owner, proxied) in std::mem::take(&mut self.running) {
             // Services with the same server share a proxy, whose connections must outlast any one of them.
             let mut users = wanted
@@ -318,6 +326,7 @@ impl ServiceProxy {
                 self.running.insert(heir.clone(), proxied);
             }
         }
+
         for (identity, published) in wanted {
             let problem = self
                 .open(published, addresses)
@@ -326,6 +335,7 @@ impl ServiceProxy {
             let Some(proxied) = self.running.get_mut(&identity) else {
                 continue;
             };
+
             if problem != proxied.problem
                 && let Some(problem) = &problem
             {

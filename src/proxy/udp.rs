@@ -97,6 +97,7 @@ impl Table {
             permit = self.upstream.permit(flow.source.ip());
         }
         let Some(permit) = permit else { return };
+
         let (to_target, datagrams) = mpsc::channel(WAITING_MAX);
         let client = Client {
             flow,
@@ -169,10 +170,13 @@ impl Client {
 
     /// Sends a datagram to the target. Returns `false` if the association was removed, or must end.
     async fn send_to_target(&self, target: &Datagrams, datagram: Option<Waiting>) -> bool {
-        let Some((datagram, _share)) = datagram.filter(|_| self.upstream.still_permits(self.flow))
-        else {
+        let Some((datagram, _share)) = datagram else {
             return false;
         };
+        if !self.upstream.still_permits(self.flow) {
+            return false;
+        }
+
         // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this one was not sent.
         // Send it again; on other errors it is lost.
         if target

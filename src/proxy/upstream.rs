@@ -101,8 +101,10 @@ impl UpstreamDialer {
             }
             Host::Name(name) => name,
         };
+
         let found = timeout(RESOLVE_TIMEOUT, lookup_host((name.as_str(), target.port()))).await;
         let found = found.map_err(|_| DialError::NotResolved(name.clone()))??;
+
         let mut refused = DialError::NoAddress(name.clone());
         let mut addresses = Vec::new();
         for address in found {
@@ -114,6 +116,7 @@ impl UpstreamDialer {
                 Err(error) => refused = error,
             }
         }
+
         addresses.dedup();
         addresses.truncate(ADDRESSES_MAX);
         if addresses.is_empty() {

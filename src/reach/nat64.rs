@@ -81,6 +81,7 @@ pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
             return false;
         };
         let direct = [reached.attached, reached.routed].concat();
+
         // Only the network's own servers know its prefix (RFC 8880 section 7.1); an exit's would answer with another.
         let answer = local_servers::lookup(DISCOVERY_NAME).await;
         let is_certain = answer.is_some();
@@ -92,11 +93,13 @@ pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
                 .map(|found| found.ip())
                 .collect(),
         };
+
         found = Nat64::from_addresses(&addresses, direct);
         if found.is_none() && !is_certain {
             return false;
         }
     }
+
     let is_changed = nat64::set(found);
     match nat64::prefix() {
         Some(prefix) if is_changed => {

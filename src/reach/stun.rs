@@ -67,6 +67,8 @@ pub(crate) fn answer(
     if !is_whole_request(datagram) || !is_possible(from) {
         return None;
     }
+
+    // The source may be forged, so a response must not amplify the request.
     let shortest = if from.is_ipv4() {
         ANSWER_LENGTH_V4
     } else {
@@ -75,6 +77,7 @@ pub(crate) fn answer(
     if !is_within_half(shortest, datagram, from) || !budget.take(from.ip(), now) {
         return None;
     }
+
     let (request, _) = MessageDecoder::default().decode(datagram).ok()?;
     let unknown = request
         .attributes()
@@ -85,6 +88,7 @@ pub(crate) fn answer(
         list.add(attribute);
         list
     });
+
     let transaction = *request.transaction_id();
     if unknown.is_empty() {
         let answer = StunMessageBuilder::new(BINDING, MessageClass::SuccessResponse)
@@ -92,6 +96,8 @@ pub(crate) fn answer(
             .with_attribute(XorMappedAddress::from(from));
         return encode(&answer.build());
     }
+
+    // 420 is "Unknown Attribute" (RFC 8489 section 14.8).
     let error = stun_rs::ErrorCode::new(420, "").expect("420 is a code");
     let answer = StunMessageBuilder::new(BINDING, MessageClass::ErrorResponse)
         .with_transaction_id(transaction)

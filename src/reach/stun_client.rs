@@ -129,6 +129,7 @@ impl StunClient {
             return false;
         };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+
         for server in &mut self.servers {
             let ServerState::Asking {
                 questions,
@@ -138,15 +139,18 @@ impl StunClient {
             else {
                 continue;
             };
+
             let ours =
                 |question: &Question| question.to == from && question.transaction == transaction;
             let Some(at) = questions.iter().position(ours) else {
                 continue;
             };
+
             // Ignore error responses. The request stays open, and the server finally counts as silent.
             let Some(observed) = stun::parse_response(datagram, transaction) else {
                 return true;
             };
+
             questions.remove(at);
             *answered = true;
             self.outputs.push_back(Output::Observed {

@@ -106,16 +106,19 @@ impl StackDevice {
             // A broadcast, or a packet that was sent before our addresses changed.
             return Some(());
         }
+
         if packet.is_fragment {
             let whole = state.reassembly.add(&packet, bytes, now);
             return whole.map_or(Some(()), |mut whole| {
                 self.receive(state, Offload::NONE, &mut whole, now)
             });
         }
+
         let Some(transport) = Transport::of(&packet, bytes) else {
             self.receive_icmp(state, &packet, bytes);
             return Some(());
         };
+
         let word = |at: usize| {
             u16::from_be_bytes([bytes[transport.start + at], bytes[transport.start + at + 1]])
         };
@@ -125,6 +128,7 @@ impl StackDevice {
         if has_checksum && !transport.verifies(&packet, bytes) {
             return None;
         }
+
         let remote = SocketAddr::new(packet.source, word(0));
         let ends = Ends {
             remote,
@@ -133,6 +137,7 @@ impl StackDevice {
         let binding = state
             .settings
             .binding(packet.destination, ends.local.port())?;
+
         let answer = match (transport.kind, state.udp.0.get(&binding)) {
             (TransportKind::Tcp, _) => {
                 state

@@ -27,15 +27,18 @@ impl Reassembly {
         let (header, place) = Header::of_fragment(packet, bytes)?;
         self.0
             .retain(|partial| now < partial.started + REASSEMBLY_TIMEOUT);
+
         let known = self.0.iter().position(|partial| partial.header == header);
         let position = known.unwrap_or_else(|| {
             if self.0.len() >= REASSEMBLIES_MAX {
+                // A source that floods us displaces its own packets first.
                 let own = self
                     .0
                     .iter()
                     .position(|partial| partial.header.source == header.source);
                 self.0.remove(own.unwrap_or(0));
             }
+
             self.0.push_back(Partial {
                 header,
                 parts: BTreeMap::new(),
@@ -44,11 +47,13 @@ impl Reassembly {
             });
             self.0.len() - 1
         });
+
         let partial = &mut self.0[position];
         if !partial.add(place, &bytes[packet.payload_offset..packet.length]) {
             self.0.remove(position);
             return None;
         }
+
         let payload = partial.payload()?;
         self.0.remove(position);
         Some(header.write(Place::WHOLE, &payload))

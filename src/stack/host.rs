@@ -47,6 +47,7 @@ impl Settings {
         if destination.is_loopback() || destination.is_unspecified() {
             return Route::Outside;
         }
+
         let mut table = vec![(&self.networks, Route::Mesh)];
         if let Some(Routing { table: routes, .. }) = &self.routing {
             table.extend([(&routes.mesh, Route::Mesh), (&routes.through, Route::Mesh)]);
@@ -55,12 +56,14 @@ impl Settings {
                 (&routes.beside, Route::Outside),
             ]);
         }
+
         let matches = table.into_iter().flat_map(|(prefixes, route)| {
             let matching = prefixes
                 .iter()
                 .filter(|prefix| prefix.contains(&destination));
             matching.map(move |prefix| (prefix.prefix_len(), route))
         });
+
         let is_confined = self
             .routing
             .as_ref()
@@ -74,6 +77,7 @@ impl Settings {
         } else {
             Route::Outside
         };
+
         match matches.max().map_or(fallback, |(_, route)| route) {
             Route::Outside if is_cut_off => Route::Blocked,
             route @ (Route::Outside | Route::Blocked | Route::Mesh) => route,

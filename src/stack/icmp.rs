@@ -41,6 +41,7 @@ pub(super) fn parse(packet: &Packet, bytes: &[u8]) -> Option<Message> {
     let message = &bytes[packet.payload_offset..packet.length];
     let (&[kind, code, .., mtu_high, mtu_low], quote) =
         message.split_first_chunk::<HEADER_LENGTH>()?;
+
     let error = match (packet.protocol, kind, code) {
         (protocol::ICMP, 8, 0) | (protocol::ICMPV6, 128, 0) => return Some(Message::Echo),
         (protocol::ICMP, 3, 4) | (protocol::ICMPV6, 2, _) => {
@@ -57,6 +58,8 @@ pub(super) fn parse(packet: &Packet, bytes: &[u8]) -> Option<Message> {
         }
         _ => return None,
     };
+
+    // The error quotes a packet of ours, whose payload begins with the two ports.
     let quoted = Packet::parse_quote(quote).filter(|quoted| quoted.source == packet.destination)?;
     let &[a, b, c, d] = quote.get(quoted.payload_offset..)?.first_chunk()?;
     let ends = Ends {

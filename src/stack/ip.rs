@@ -61,6 +61,7 @@ impl Header {
         let more = usize::from(!place.is_last);
         let identification = self.identification.to_be_bytes();
         let mut bytes = Vec::with_capacity(HEADER_LENGTH_MAX + payload.len());
+
         if let (IpAddr::V4(source), IpAddr::V4(destination)) = (self.source, self.destination) {
             bytes.extend([0x45, 0]);
             bytes.extend(word(self.length() + payload.len()));
@@ -68,6 +69,7 @@ impl Header {
             bytes.extend(word((more << 13) | (place.offset / 8)));
             bytes.extend([HOP_LIMIT, self.protocol, 0, 0]);
             bytes.extend([source.octets(), destination.octets()].as_flattened());
+
             let checksum = Sum::default().with(&bytes).checksum();
             bytes[10..12].copy_from_slice(&checksum);
         } else {
@@ -87,12 +89,14 @@ impl Header {
                     .map(|ip| as_ipv6(ip).octets())
                     .as_flattened(),
             );
+
             if !is_whole {
                 bytes.extend([self.protocol, 0]);
                 bytes.extend(word(place.offset | more));
                 bytes.extend(identification);
             }
         }
+
         bytes.extend(payload);
         bytes
     }
@@ -142,6 +146,7 @@ impl Header {
         } else {
             return None;
         };
+
         let header = Self {
             source: packet.source,
             destination: packet.destination,

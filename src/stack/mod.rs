@@ -182,6 +182,7 @@ impl Stack {
         let written = self.lock().tcp.written();
         let mut least = u64::MAX;
         let mut progressed = clock::now();
+
         loop {
             let left = self.lock().tcp.unacknowledged(&written);
             if left == 0 {
@@ -197,6 +198,7 @@ impl Stack {
             }
             tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
         }
+
         let lost = self.lock().tcp.lost().saturating_sub(lost_before);
         if lost > 0 {
             let message = format!("{lost} written bytes are lost: their connection has failed");

@@ -65,12 +65,14 @@ impl Table {
         if self.unanswered.contains_key(&ends) {
             return None;
         }
-        let listener = self.listeners.0.get(&binding);
-        let Some(listener) =
-            listener.filter(|_| is_opening(packet) && self.has_room_for(ends.remote.ip()))
-        else {
+
+        let Some(listener) = self.listeners.0.get(&binding) else {
             return refuse(packet);
         };
+        if !is_opening(packet) || !self.has_room_for(ends.remote.ip()) {
+            return refuse(packet);
+        }
+
         if packet.len() <= SYN_LENGTH_MAX && listener.send(ends).is_ok() {
             self.unanswered.insert(ends, packet.to_vec());
         }
@@ -111,6 +113,7 @@ impl Table {
                 self.ready.push_back(ends);
                 return Some(segment);
             }
+
             entry.is_ready = false;
             let is_finished = entry.connection.is_finished();
             let deadline = entry
@@ -122,6 +125,7 @@ impl Table {
             } else {
                 deadline.into_iter().chain(entry.timer).min()
             };
+
             let before = std::mem::replace(&mut entry.timer, timer);
             if before != timer {
                 if let Some(before) = before {
@@ -129,6 +133,7 @@ impl Table {
                 }
                 self.timers.extend(timer.map(|timer| (timer, ends)));
             }
+
             if is_finished {
                 self.lost_by_removed += entry.connection.lost;
                 self.connections.remove(&ends);

@@ -168,10 +168,11 @@ impl UdpSocket {
     /// Only the sender may fragment IPv6.
     fn mtu(&self, to: SocketAddr) -> u16 {
         let settings = &self.stack.lock().settings;
-        settings
-            .reported_mtu
-            .filter(|_| to.is_ipv6())
-            .unwrap_or(settings.mtu)
+        if to.is_ipv6() {
+            settings.reported_mtu.unwrap_or(settings.mtu)
+        } else {
+            settings.mtu
+        }
     }
 }
 

@@ -50,6 +50,7 @@ impl StateDirectory {
                 place: Place::Memory(Memory::default()),
             });
         }
+
         durable::create_directory(path, 0o700).map_err(|error| {
             // `path` is a file.
             if error.kind() == io::ErrorKind::AlreadyExists {
@@ -58,16 +59,19 @@ impl StateDirectory {
                 StoreError::new(path, error)
             }
         })?;
+
         let metadata = fs::metadata(path).map_err(|error| StoreError::new(path, error))?;
         check_owner(path, &metadata)?;
         if is_open_to_others(path, &metadata) {
             restrict_to_owner(path, &metadata)?;
         }
+
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
         let directory = Self {
             path: path.to_owned(),
             place: Place::Disk { _lock: lock },
         };
+
         for name in directory.names()?.iter().filter(|name| is_temporary(name)) {
             let _disk_may_be_read_only = erase(&path.join(name));
         }
@@ -131,6 +135,7 @@ impl StateDirectory {
         if let Place::Memory(memory) = &self.place {
             return Ok(memory.read(file));
         }
+
         let path = self.copy_of(file).unwrap_or_else(|| self.path_of(file));
         let os = |error| StoreError::new(&path, error);
         let opened = match File::open(&path) {
@@ -138,11 +143,13 @@ impl StateDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(os(error)),
         };
+
         let metadata = opened.metadata().map_err(os)?;
         check_owner(&path, &metadata)?;
         if is_open_to_others(&path, &metadata) {
             return Err(too_open(&path, &metadata));
         }
+
         let bytes = read_frame(opened, &metadata).map_err(os)?;
         let corrupt = |damage| StoreError::Corrupt {
             path: path.clone(),
@@ -227,14 +234,17 @@ impl StateDirectory {
                 left.push(name);
             }
         }
+
         for copy in self.copies() {
             fs::remove_file(&copy).map_err(|error| StoreError::new(&copy, error))?;
         }
         self.remove_spare();
+
         let lock = self.path.join(LOCK_FILE);
         if lock.exists() {
             fs::remove_file(&lock).map_err(|error| StoreError::new(&lock, error))?;
         }
+
         if left.is_empty() {
             // A mount point, or a directory whose parent belongs to another user, cannot be removed. It is left empty.
             let _ = fs::remove_dir(&self.path);

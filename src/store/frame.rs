@@ -66,23 +66,22 @@ pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, 
 /// Like [`open`], for a file name that was read from the disk.
 pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
     let length = u8::try_from(name.len()).map_err(|_| Damage::Name)?;
-    let rest = strip(
-        frame,
-        MAGIC,
-        if is_later(frame) {
-            Damage::Later
-        } else {
-            Damage::Magic
-        },
-    )?;
+    let wrong_magic = if is_later(frame) {
+        Damage::Later
+    } else {
+        Damage::Magic
+    };
+    let rest = strip(frame, MAGIC, wrong_magic)?;
     let rest = strip(rest, &[length], Damage::Name)?;
     let rest = strip(rest, name, Damage::Name)?;
+
     let (length, rest) = rest
         .split_first_chunk::<LENGTH_SIZE>()
         .ok_or(Damage::Truncated)?;
     let (written, content) = rest
         .split_first_chunk::<DIGEST_SIZE>()
         .ok_or(Damage::Truncated)?;
+
     let length = u32::from_be_bytes(*length) as usize;
     if content.len() < length {
         return Err(Damage::Truncated);
@@ -93,6 +92,7 @@ pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>
     if digest(&front(name, length), content) != *written {
         return Err(Damage::Digest);
     }
+
     Ok(Zeroizing::new(content.to_vec()))
 }
 

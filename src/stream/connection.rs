@@ -54,6 +54,7 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
         answered = timeout(shared.timing.handshake, answer(&shared, &tls, accepted)) => answered,
         () = shared.events.closed() => return,
     };
+
     let (connection, rest, permit) = match answered {
         Ok(Ok(answered)) => answered,
         Ok(Err(UpgradeError::Refused)) => {
@@ -66,6 +67,7 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
             return tracing::debug!(%remote, "a TCP connection did not request a stream in time");
         }
     };
+
     let registered = shared.outbound.register();
     let opened = StreamEvent::Opened {
         number: registered.number,
@@ -73,6 +75,7 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
         dialled: false,
     };
     shared.emit(opened).await;
+
     let websocket = websocket(connection, rest, Role::Server).await;
     carry(&shared, permit, registered, websocket).await;
 }
@@ -90,6 +93,7 @@ async fn answer(
         mut is_proxy,
     } = accepted;
     let refused = |refusal: AdmissionError| io::Error::other(format!("over a limit: {refusal:?}"));
+
     // A reverse proxy ends TLS. Whatever passes it on cannot have written the headers.
     if is_proxy && tls::is_offered(&stream).await? {
         permit = lock(&shared.ledger)
@@ -97,11 +101,13 @@ async fn answer(
             .map_err(refused)?;
         is_proxy = false;
     }
+
     let mut connection = tls.accept(stream).await?;
     let Answered {
         rest,
         forwarded_for,
     } = upgrade::answer(&mut connection).await?;
+
     if is_proxy {
         permit = lock(&shared.ledger)
             .accept_forwarded(remote, forwarded_for, clock::now())
@@ -119,6 +125,7 @@ pub(super) async fn dial(shared: Arc<Shared>, permit: Permit, registered: Regist
         () = stop.notified() => return,
         () = shared.events.closed() => return,
     };
+
     match opened {
         Ok((connection, rest)) => {
             *lock(&shared.dial_error) = None;
@@ -208,11 +215,13 @@ async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) ->
     let timing = shared.timing;
     let mut pings = interval_at(Instant::now() + timing.ping, timing.ping);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let mut next = tokio::select! {
             bytes = registered.next() => Some(Message::Binary(bytes.into())),
             _ = pings.tick() => Some(Message::Ping(Bytes::new())),
         };
+
         // Write everything that is queued, in as few segments as possible.
         while let Some(message) = next {
             match timeout(timing.write, sink.feed(message)).await {
@@ -225,6 +234,7 @@ async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) ->
                 Err(_stuck) => return CloseReason::Stuck,
             }
         }
+
         match timeout(timing.write, sink.flush()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return reason_of(&error),

@@ -74,17 +74,20 @@ impl StreamSender {
             bytes: Arc::default(),
             stop: Arc::default(),
         };
+
         let number = loop {
             let number = self.last_number.fetch_add(1, Relaxed).wrapping_add(1);
             if number != 0 && !self.table.load().contains_key(&number) {
                 break number;
             }
         };
+
         self.table.rcu(|table| {
             let mut table = BTreeMap::clone(table);
             table.insert(number, queue.clone());
             table
         });
+
         let Queue { bytes, stop, .. } = queue;
         Registered {
             number,

@@ -111,10 +111,12 @@ impl StreamServer {
             .as_ref()
             .map_or("localhost", |url| &url.server().host);
         let tls = Arc::new(tls::Acceptor::new(host));
+
         let is_forwarded = self
             .url
             .as_ref()
             .is_some_and(|url| url.server().port != self.port);
+
         loop {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
@@ -124,6 +126,7 @@ impl StreamServer {
                         true => lock(&shared.ledger).accept_proxy(clock::now()),
                         false => lock(&shared.ledger).accept(remote.ip(), clock::now()),
                     };
+
                     match admitted {
                         Ok(permit) => {
                             let accepted = Accepted {

@@ -114,14 +114,18 @@ where
         if left == 0 {
             return Ok(None);
         }
+
         let left = u64::try_from(left).expect("the remaining length fits 64 bits");
         if (&mut *stream).take(left).read_buf(&mut head).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let begun = head.len().min(beginning.len());
         if head[..begun] != beginning[..begun] {
             return Ok(None);
         }
+
+        // The empty line may have begun in the last three bytes of the previous read.
         let again = searched.saturating_sub(3);
         if let Some(at) = head[again..]
             .windows(4)
@@ -208,11 +212,11 @@ fn is_our_answer(head: &[u8], key: &str) -> bool {
 /// The value of a header, if it occurs exactly once.
 fn only(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     let mut values = headers.get_all(name).iter();
-    values
-        .next()
-        .filter(|_| values.next().is_none())?
-        .to_str()
-        .ok()
+    let first = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+    first.to_str().ok()
 }
 
 /// Whether a header's comma-separated list, which may span several lines, contains `word`.

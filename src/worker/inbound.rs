@@ -73,6 +73,7 @@ impl<D: Device> Worker<D> {
             address: segment_batch.remote,
         };
         buffers.load.received_bytes += segment_batch.range.len();
+
         let mut forwarded: Option<Forwarded> = None;
         for datagram in segment_batch.datagrams() {
             let to = self.take_datagram(tables, datagram.clone(), remote, buffers);
@@ -82,6 +83,7 @@ impl<D: Device> Worker<D> {
                 some.range.end = datagram.end;
                 continue;
             }
+
             self.forward(forwarded.take(), buffers);
             forwarded = to.map(|to| Forwarded {
                 to,
@@ -106,16 +108,19 @@ impl<D: Device> Worker<D> {
             buffers.load.other_datagrams += 1;
             return None;
         }
+
         let mut verdict = inbound(tables, datagram, remote);
         // The session may have been created while this batch was read. The latest tables contain it, because the Node
         // publishes them before it replies.
         if let Inbound::Drop(DropReason::NoSession) = verdict {
             verdict = inbound(&self.shared.tables.load(), datagram, remote);
         }
+
         buffers.load.other_datagrams += u32::from(!matches!(
             verdict,
             Inbound::Packet(..) | Inbound::Shaped(..) | Inbound::Forward(..)
         ));
+
         let Buffers {
             received,
             coalescer,

@@ -310,6 +310,7 @@ impl<D: Device> Worker<D> {
             self.drain_udp(tables, socket, family, buffers);
         }
         self.shape(buffers);
+
         // A session may have been published during this round, before a packet for it was queued.
         let tables = &self.shared.tables.load();
         // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
@@ -322,9 +323,11 @@ impl<D: Device> Worker<D> {
                     anyhow!("the interface {} is gone: {error}", self.device.name())
                 })?;
         }
+
         if ready.vwires {
             self.drain_vwires(buffers);
         }
+
         self.shape(buffers);
         self.flush(&mut buffers.sending);
         Ok(())

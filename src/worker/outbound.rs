@@ -55,16 +55,19 @@ impl<D: Device> Worker<D> {
                 }
                 read => read?,
             };
+
             send(offload, &mut packet[OFFLOAD_LENGTH..][..length], sending);
             // A single packet must not wait for the read that finds the device empty.
             if number == 0 && !load.is_busy {
                 self.flush(sending);
             }
+
             (load.unanswered, load.read_bytes) = (load.unanswered + 1, load.read_bytes + length);
             if load.read_bytes >= READ_BYTES_MAX {
                 break;
             }
         }
+
         load.has_backlog = true;
         Ok(())
     }

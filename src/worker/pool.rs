@@ -46,6 +46,7 @@ impl WorkerPool {
         } else {
             1
         };
+
         for number in 1..count {
             match further(&device, shared) {
                 Ok((device, lane)) => workers.push((device, Lane::Further { number, lane })),
@@ -56,6 +57,7 @@ impl WorkerPool {
             }
         }
         workers.push((device, Lane::First(from_node)));
+
         let mut worker_pool = Self {
             shared: shared.clone(),
             threads: vec![],

@@ -183,6 +183,7 @@ impl<D: Device> Worker<D> {
             batches,
             guest: scratch,
         } = sending;
+
         let bytes = received.bytes();
         let mut send_batch = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
         let mut send = |remote: Remote, bytes: &[u8]| batches.carry(remote, bytes, &mut send_batch);
@@ -191,10 +192,12 @@ impl<D: Device> Worker<D> {
             .guests
             .take(&bytes[range.clone()], remote, scratch, &mut send);
         let Some((guest, length)) = taken else { return };
+
         // The packet is shorter than its datagram, and takes its place in the batch.
         let range = range.start..range.start + length;
         let packet = &mut bytes[range.clone()];
         packet.copy_from_slice(scratch.opened(length));
+
         let outcome = outbound(
             tables,
             Port::Guest(guest),
@@ -228,6 +231,7 @@ impl<D: Device> Worker<D> {
         else {
             return;
         };
+
         let is_rejected = reason == Unreachable::AdminProhibited;
         // The fast path has already limited the rejections of peers.
         if is_rejected
@@ -236,6 +240,7 @@ impl<D: Device> Worker<D> {
         {
             return;
         }
+
         let reset = is_rejected.then(|| tcp_reset(packet)).flatten();
         self.report(
             tables,

@@ -86,6 +86,7 @@ impl<D: Device> Worker<D> {
                 .shaping
                 .queued
                 .extend(buffers.sending.batches.take_queued());
+
             let now = clock::now();
             for number in 0..count {
                 let Shaping {
@@ -103,10 +104,12 @@ impl<D: Device> Worker<D> {
                     buffers.shaping.deadlines[number] = self.run_shaper(number, has_input, buffers);
                 }
             }
+
             if !buffers.sending.batches.has_queued() {
                 break;
             }
         }
+
         buffers.shaping.deadline = buffers.shaping.deadlines.iter().flatten().min().copied();
     }
 
@@ -124,12 +127,14 @@ impl<D: Device> Worker<D> {
             sending,
             ..
         } = buffers;
+
         let mut shard = lock(&self.shared.shards[number]);
         if has_input {
             shard.timekeeper = self.lane.number();
         } else if shard.timekeeper != self.lane.number() {
             return None;
         }
+
         // Both are read under the lock, so that neither goes back for a shaper.
         let (tables, now) = (self.shared.tables.load(), clock::now());
         let is_ours = |peer: usize| peer % self.shared.shards.len() == number;
@@ -139,6 +144,7 @@ impl<D: Device> Worker<D> {
         for packet in queued.extract_if(.., |packet| is_ours(packet.peer)) {
             shard.shaper.handle_packet(&tables, packet, now);
         }
+
         let mut send = |batch: &_| self.send_segment_batch(batch);
         let has_backlog = |number| {
             self.shared
@@ -155,12 +161,14 @@ impl<D: Device> Worker<D> {
             now,
         );
         self.flush(sending);
+
         for opened in deliveries.packets.drain(..) {
             self.deliver_opened(&tables, &opened, &mut deliveries.bytes, coalescer, sending);
         }
         self.write_merged(coalescer, &mut deliveries.bytes);
         deliveries.bytes.clear();
         deliveries.bytes.shrink_to(4 * READ_BYTES_MAX);
+
         deliveries
             .notices
             .drain(..)

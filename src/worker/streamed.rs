@@ -37,6 +37,7 @@ impl Shared {
                 return None;
             }
         };
+
         if let Some(message) = message {
             self.queue(message);
             self.wake_first();

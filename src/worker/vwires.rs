@@ -36,12 +36,14 @@ impl<D: Device> Worker<D> {
                 }
             }
         };
+
         if self
             .drain(buffers, |buffer| from.device.recv(buffer), send)
             .is_err()
         {
             self.report_deleted(from);
         }
+
         // Replies from this machine do not arrive as datagrams, so a request-response exchange would look like a
         // stream.
         if !matches!(from.target, Target::Remote(_)) {

@@ -32,14 +32,20 @@ impl Authority {
     /// Answers a question. The records repeat the name in the case of the query.
     pub(in crate::dns) fn answer(&self, question: &Query) -> Answer {
         let owner = &question.name;
-        let Some((apex, entry)) = self.find(owner).filter(|_| is_supported(question)) else {
+        if !is_supported(question) {
+            return Answer::empty(ResponseCode::Refused);
+        }
+        let Some((apex, entry)) = self.find(owner) else {
             return Answer::empty(ResponseCode::Refused);
         };
+
         let mut answer = match (entry, question.query_type) {
             (Entry::Nothing, _) => Answer::empty(ResponseCode::NXDomain),
             (_, RecordType::ANY) => minimal(owner),
             (entry, wanted) => self.records(&apex, &entry, owner, wanted),
         };
+
+        // The SOA record lets resolvers cache a negative answer (RFC 2308).
         if answer.answers.is_empty() {
             answer
                 .authorities
@@ -115,18 +121,21 @@ impl Authority {
     /// listens only on IPv4, unless we cannot use its IPv4 address.
     fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> impl Iterator<Item = IpAddr> {
         let is_useful = !self.refusing.contains(&v6) || self.domain.is_ceded(v4.into());
-        self.without_ceded(
-            Some(v4),
-            self.zone.usable_ipv6(node, v6).filter(|_| is_useful),
-        )
+        let v6 = if is_useful {
+            self.zone.usable_ipv6(node, v6)
+        } else {
+            None
+        };
+        self.without_ceded(Some(v4), v6)
     }
 
     /// The addresses at which programs can reach an instance.
     fn usable_for(&self, instance: &Instance) -> impl Iterator<Item = IpAddr> {
-        let v6 = self
-            .zone
-            .usable_ipv6(&instance.node, instance.v6)
-            .filter(|_| !instance.is_ipv4_only());
+        let v6 = if instance.is_ipv4_only() {
+            None
+        } else {
+            self.zone.usable_ipv6(&instance.node, instance.v6)
+        };
         self.without_ceded(Some(instance.v4), v6)
     }
 
@@ -174,12 +183,14 @@ impl Authority {
             .guest()
             .and_then(|guest| below(guest, &node))
             .unwrap_or(node);
+
         let is_known = answer.answers.iter().any(|record| {
             matches!(&record.data, RData::SRV(known) if known.port == instance.port && known.target == target)
         });
         if is_known {
             return;
         }
+
         let priority = u16::try_from(answer.answers.len()).expect("at most INSTANCES_MAX");
         let usable = self.usable(&instance.node, instance.v4, instance.v6);
         add(
@@ -198,10 +209,12 @@ impl Authority {
         let listed = &offers[..offers.len().min(BROWSED_MAX)];
         let instances = self.instances_of(listed);
         let ttl_s = ttl_s(&instances);
+
         for (offer, instance) in listed.iter().zip(instances) {
             let Some(name) = below(&offer.label, owner) else {
                 continue;
             };
+
             if listed.len() <= DESCRIBED_MAX {
                 let mut described = Answer::empty(ResponseCode::NoError);
                 self.add_service(&mut described, &name, ttl_s, instance);
@@ -211,6 +224,7 @@ impl Authority {
                     .push(Record::from_rdata(name.clone(), ttl_s, text(instance)));
                 add(&mut answer.additionals, described.additionals);
             }
+
             answer.answers.push(Record::from_rdata(
                 owner.clone(),
                 ttl_s,
@@ -332,6 +346,7 @@ fn text(instance: &Instance) -> RData {
         .iter()
         .filter(|(key, _)| instance.version.is_none() || *key != "version");
     let labels = labels.map(|(key, value)| format!("{key}={value}"));
+
     let mut length = 0;
     let strings = version
         .chain(labels)
@@ -342,6 +357,7 @@ fn text(instance: &Instance) -> RData {
             length <= TXT_LENGTH_MAX
         })
         .collect();
+
     if strings.is_empty() {
         // A TXT record has at least one string, which may be empty.
         strings.push(String::new());

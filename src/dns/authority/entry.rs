@@ -63,6 +63,7 @@ impl Authority {
         if self.zone.known == Shard::WHOLE {
             return None;
         }
+
         let own = self.relative(name)?;
         let labels: Vec<&str> = own.iter().map(String::as_str).collect();
         let is_node = |label: &str| {
@@ -70,6 +71,7 @@ impl Authority {
                 .parse()
                 .is_ok_and(|name| self.zone.nodes.contains_key(&name))
         };
+
         let service = match labels[..] {
             [] | ["_dns-sd" | "_tcp" | "_udp"] | [.., "_dns-sd", "_udp"] => return None,
             [short, SHORT_NAMES_LABEL] => short,
@@ -82,6 +84,7 @@ impl Authority {
             [service, node] if is_node(node) => service,
             [.., parent] => parent,
         };
+
         service
             .parse()
             .ok()
@@ -269,6 +272,7 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
     if !hosts.iter().all(|label| is_host(label)) {
         return Entry::Nothing;
     }
+
     // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
     let has_replicas = service
         .instances
@@ -283,26 +287,27 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
         };
         return selected(service, is_requested).unwrap_or(Entry::Nothing);
     }
-    selected(service, |instance| instance.node_name.as_str() == nearest)
-        .or_else(|| {
-            selected(service, |instance| {
-                version_label(instance).as_deref() == Some(nearest)
-            })
-        })
-        .or_else(|| selected(service, |instance| host_name(instance) == Some(nearest)))
-        .unwrap_or_else(|| {
-            // A query for a version that does not exist must not return another version.
-            let is_version = nearest
-                .strip_prefix('v')
-                .is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
-            let is_replica =
-                has_replicas && nearest.parse().is_ok_and(|name| policy::is_replica(&name));
-            if is_host(nearest) && !is_version && !is_replica {
-                Entry::Instances(serving(service))
-            } else {
-                Entry::Nothing
-            }
-        })
+
+    let is_on_node = |instance: &Instance| instance.node_name.as_str() == nearest;
+    let has_version = |instance: &Instance| version_label(instance).as_deref() == Some(nearest);
+    let has_host_name = |instance: &Instance| host_name(instance) == Some(nearest);
+    let named = selected(service, is_on_node)
+        .or_else(|| selected(service, has_version))
+        .or_else(|| selected(service, has_host_name));
+    if let Some(entry) = named {
+        return entry;
+    }
+
+    // A query for a version that does not exist must not return another version.
+    let is_version = nearest
+        .strip_prefix('v')
+        .is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
+    let is_replica = has_replicas && nearest.parse().is_ok_and(|name| policy::is_replica(&name));
+    if is_host(nearest) && !is_version && !is_replica {
+        Entry::Instances(serving(service))
+    } else {
+        Entry::Nothing
+    }
 }
 
 /// The healthy ones of the selected instances. Returns `None` if none is selected.

@@ -69,6 +69,7 @@ impl Authority {
         if below.is_empty() || is_private_replica(below) {
             return false;
         }
+
         let is_delegated = DELEGATED.contains(last);
         let is_country = is_delegated && last.len() == COUNTRY_LENGTH;
         if is_country
@@ -78,6 +79,7 @@ impl Authority {
         {
             return true;
         }
+
         let is_ordinal = matches!(below, [label] if label.parse::<u32>().is_ok());
         if search == Search::First
             && !is_ordinal
@@ -85,6 +87,7 @@ impl Authority {
         {
             return true;
         }
+
         (is_delegated || LOCAL_WORDS.contains(&last)) && self.is_wildcard(below, last)
     }
 

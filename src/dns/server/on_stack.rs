@@ -41,6 +41,7 @@ async fn serve_udp(server: &Rc<Server>, socket: Rc<UdpSocket>) {
                 });
             }
         }
+
         // A flood must not starve the other tasks.
         tokio::task::yield_now().await;
     }

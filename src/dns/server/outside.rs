@@ -52,6 +52,7 @@ impl Server {
         let forwarding = &self.forwarder.forwarding;
         let rules = forwarding.rules();
         let is_attracted = rules.attracts(&question.name);
+
         // The host's own queries always go to the servers that it used before: its site may have names of one label, or
         // below `internal`.
         let is_host =
@@ -60,20 +61,24 @@ impl Server {
         if !is_client || (is_host && self.forwarder.is_forwarding_loop(request)) {
             return Step::Fail(ResponseCode::Refused);
         }
+
         // The stub resolver and the servers below ours know where another mesh's names go.
         let is_attracted = is_attracted && !self.is_of_other_mesh(&question.name);
         let applies = is_attracted && rules.may_apply(&question.name);
         if applies && let Some(found) = rules.find(question) {
             return found.into();
         }
+
         let usual = match is_attracted {
             true => self.forwarder.upstreams_past_stub(source),
             false => self.forwarder.upstreams(source),
         };
-        let mut forward = match applies
-            .then(|| self.name_servers(source, question, &rules))
-            .flatten()
-        {
+        let name_servers = if applies {
+            self.name_servers(source, question, &rules)
+        } else {
+            None
+        };
+        let mut forward = match name_servers {
             Some((servers, has_fallback)) => Forward {
                 fallback: has_fallback.then_some(usual),
                 ..Forward::to(self.forwarder.with_timeout(servers))
@@ -84,6 +89,7 @@ impl Server {
             }
             None => return Step::Fail(ResponseCode::NXDomain),
         };
+
         if forwarding.is_served_host(source) && self.precedes_our_short_name(question) {
             forward.is_part_of_search = true;
             forward.upstreams.timeout = SHORT_NAME_TIMEOUT;

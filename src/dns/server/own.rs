@@ -69,12 +69,14 @@ impl Server {
                     self.own_turns.acquire().await.ok()
                 }
             };
+
             let mut response = Vec::new();
             self.respond_later(SOURCE, (request, step), &mut response)
                 .await;
             let Message {
                 metadata, answers, ..
             } = Message::from_vec(&response).ok()?;
+
             if !metadata.truncation {
                 let addresses = answers.iter().filter_map(|record| record.data.ip_addr());
                 let is_final = matches!(

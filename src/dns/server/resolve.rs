@@ -81,11 +81,13 @@ impl Server {
         if !is_supported(question) {
             return Step::Answer(Answer::empty(ResponseCode::Refused));
         }
+
         if let Some(names) = self.forwarder.forwarding.dns_view(source)
             && let Some(found) = names.find(question, self.domain.apex())
         {
             return found.into();
         }
+
         if let Some(service) = authority.unknown(&question.name) {
             return Step::Members(service);
         }
@@ -95,10 +97,12 @@ impl Server {
         {
             return Step::ShortName(full);
         }
+
         let mut answer = authority.answer(question);
         if answer.code == ResponseCode::Refused {
             return self.step_outside(source, request);
         }
+
         if answer.code == ResponseCode::NXDomain {
             let rules = self.forwarder.forwarding.rules();
             match rules.find(question) {
@@ -131,6 +135,7 @@ impl Server {
         let mut aliases: Vec<Record> = vec![];
         // The query for the target of the last alias.
         let mut redirected: Option<Request> = None;
+
         for _ in 0..STEPS_MAX {
             let current = redirected.as_ref().unwrap_or(&request);
             step = match step {
@@ -159,6 +164,7 @@ impl Server {
                         ALIAS_TTL_S,
                         data,
                     ));
+
                     let question = Query::query(target, request.question.query_type);
                     let Some(next) = Request::new(&question, request.transport) else {
                         break;
@@ -194,6 +200,7 @@ impl Server {
                 },
             };
         }
+
         self.count(request.respond_empty(ResponseCode::ServFail, into))
     }
 

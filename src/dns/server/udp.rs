@@ -46,6 +46,7 @@ fn drain(
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             received => received?,
         };
+
         match server.respond(source.ip(), Transport::Udp, &question[..length], answer) {
             Response::Now(true) => send(server, sockets, answer, source),
             Response::Now(false) => {}

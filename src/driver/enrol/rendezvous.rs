@@ -58,14 +58,13 @@ impl Rendezvous {
         let Remote::Udp { socket, address } = remote else {
             return;
         };
+
+        let sender = match &self.fresh {
+            Some(fresh) if socket == FRESH => fresh,
+            Some(_) | None => udp,
+        };
         // An invite has several addresses, and some may be unreachable from here.
-        if let Err(error) = self
-            .fresh
-            .as_ref()
-            .filter(|_| socket == FRESH)
-            .unwrap_or(udp)
-            .send(address, bytes)
-        {
+        if let Err(error) = sender.send(address, bytes) {
             tracing::debug!(%address, %error, "cannot reach a possible address of the issuer");
         }
     }
@@ -87,6 +86,7 @@ impl Rendezvous {
         let Some(params) = self.params.take_if(|_| now >= self.begin_at) else {
             return false;
         };
+
         self.fresh = params
             .may_move
             .then(|| params.underlay.bind(0).ok())
@@ -95,6 +95,7 @@ impl Rendezvous {
             Some(fresh) => (FRESH, fresh.port()),
             None => (SocketId::MAIN, udp.port()),
         };
+
         let public = params
             .local
             .iter()
@@ -110,6 +111,7 @@ impl Rendezvous {
             },
             clock::now(),
         );
+
         self.dht = Some(Dht::start(params.settings));
         true
     }
@@ -131,6 +133,10 @@ impl Rendezvous {
 
     /// The new sockets, if the issuer answered on them.
     pub(super) fn into_sockets(self, joiner: &Joiner) -> Option<Udp> {
-        self.fresh.filter(|_| joiner.socket() == FRESH)
+        if joiner.socket() == FRESH {
+            self.fresh
+        } else {
+            None
+        }
     }
 }

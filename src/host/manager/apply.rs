@@ -26,6 +26,7 @@ impl HostManager {
                         .await
                 }
             };
+
             if outcome.is_ok() && !change.is_announced {
                 self.exit_change = Some(ExitChange {
                     is_announced: true,
@@ -33,6 +34,7 @@ impl HostManager {
                 });
                 return Some(HostOutput::ExitChanged);
             }
+
             let is_half_done = change.is_announced && outcome.is_err();
             let _caller_may_be_gone = change.done.send(outcome);
             self.is_outdated = true;
@@ -41,12 +43,14 @@ impl HostManager {
                 return Some(HostOutput::ExitChanged);
             }
         }
+
         if std::mem::take(&mut self.has_new_dns_entries) {
             self.is_outdated |= self.desired.names.refresh_entries(node);
         }
         if self.is_outdated {
             self.reconcile(node, directory).await;
         }
+
         let addresses =
             std::mem::take(&mut self.has_new_addresses).then(|| node.naming().host_addresses());
         let addresses =

@@ -99,6 +99,7 @@ impl HostManager {
         if self.desired.names.is_userspace() {
             return Ok(());
         }
+
         let own = &self.desired.interface.addresses.own;
         let exit = &self.desired.exit;
         let is_cut = |IncomingConnection { local, remote }: &IncomingConnection| {
@@ -108,6 +109,7 @@ impl HostManager {
             let is_internal = local.ip().is_loopback() || remote.ip() == local.ip();
             !uses_mesh && !is_internal && exit.would_cut(remote.ip(), allow_lan)
         };
+
         // A system that cannot list its sockets can still use an exit.
         let incoming = listeners::incoming().unwrap_or_default();
         let Some(cut) = incoming
@@ -117,6 +119,7 @@ impl HostManager {
         else {
             return Ok(());
         };
+
         let is_on_lan = !exit.would_cut(cut.remote.ip(), true);
         Err(RequestError::CutsConnection {
             from: cut.remote.ip(),

@@ -26,6 +26,7 @@ impl Caller {
                 id: Some(node.node),
             });
         }
+
         let guest = zone
             .guests
             .values()

@@ -95,6 +95,7 @@ impl Exchange {
                 "Hopmesh does not forward CONNECT requests.",
             ));
         }
+
         Ok(match self.forward(request).await {
             Ok(reply) => {
                 self.upstream.count(|counters| counters.passed += 1);
@@ -118,6 +119,7 @@ impl Exchange {
             .title_case_headers(true)
             .handshake(TokioIo::new(stream.into_inner()))
             .await?;
+
         let entry = Arc::new(entry);
         let while_connected = entry.clone();
         let task = tokio::spawn(async move {
@@ -125,6 +127,7 @@ impl Exchange {
             drop(while_connected);
         });
         *lock(&self.application) = Some(Task(task));
+
         let client = upgrade::on(&mut request);
         let source = self.client.source.ip();
         rewrite(
@@ -133,6 +136,7 @@ impl Exchange {
             Caller::at(source, &self.upstream.common.dialer.zone()),
         );
         let may_upgrade = request.headers().contains_key(UPGRADE);
+
         let mut response = sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             anyhow::ensure!(
@@ -141,6 +145,7 @@ impl Exchange {
             );
             *lock(&self.upgrade) = Some(([client, upgrade::on(&mut response)], entry));
         }
+
         reverse_proxy::prepare_response(&mut response);
         Ok(response.map(Either::Right))
     }
@@ -153,9 +158,11 @@ fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Calle
     if length != Some(0) {
         request.headers_mut().remove(UPGRADE);
     }
+
     reverse_proxy::prepare_request(request, source, |name| {
         name.starts_with(OWN_PREFIX) || REMOVED.contains(&name)
     });
+
     let headers = request.headers_mut();
     match length {
         None => _ = headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked")),
@@ -165,6 +172,7 @@ fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Calle
     headers
         .entry(CONNECTION)
         .or_insert(HeaderValue::from_static("close"));
+
     if let Some(host) = headers.get(HOST).cloned() {
         headers.insert("x-forwarded-host", host);
     }

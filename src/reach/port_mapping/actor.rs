@@ -58,6 +58,7 @@ pub(super) async fn run(
         due: now,
         state,
     };
+
     loop {
         tokio::select! {
             biased;
@@ -66,6 +67,7 @@ pub(super) async fn run(
             () = sleep_until(actor.network.map(|_| actor.due)) => actor.request_or_renew().await,
         }
     }
+
     if let State::Mapped { lease, .. } = actor.state {
         let external = lease.mapping.external;
         match timeout(CLOSE_WAIT, lease.release()).await {
@@ -109,6 +111,7 @@ impl Actor {
     async fn request_or_renew(&mut self) {
         let Some(network) = self.network else { return };
         self.asked_at = clock::now();
+
         let before = match &self.state {
             State::Unmapped { .. } => None,
             State::Mapped { lease, .. } => Some(&**lease),
@@ -116,6 +119,7 @@ impl Actor {
         if before.is_none() && self.answers.is_empty() {
             self.report(MappingOutcome::Asking).await;
         }
+
         let (lease, answers) = {
             let mut attempt = pin!(attempt(&self.params, network, before));
             let has_changed = async {
@@ -135,6 +139,7 @@ impl Actor {
                 },
             }
         };
+
         match lease {
             Some(lease) => self.handle_lease(lease, answers).await,
             None => self.handle_failure(answers).await,

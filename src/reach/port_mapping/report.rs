@@ -64,6 +64,7 @@ impl fmt::Display for Report {
         let Some(GatewayLink { gateway, .. }) = self.network else {
             return f.write_str(NO_ROUTER);
         };
+
         match &self.outcome {
             MappingOutcome::NoGateway => f.write_str(NO_ROUTER),
             MappingOutcome::Asking => write!(f, "requesting a port from {gateway}"),

@@ -126,6 +126,7 @@ async fn by_pcp(
         InternetProtocol::Udp,
         request.port,
     );
+
     // The nonce authenticates the renewal. The address asks the router to keep the external address.
     let (nonce, address) = match before {
         Some(PortMappingType::Pcp {
@@ -133,12 +134,14 @@ async fn by_pcp(
         }) => (Some(nonce), Some(external_ip)),
         Some(PortMappingType::NatPmp) | None => (None, None),
     };
+
     let mapping = match pcp::port_mapping(base, nonce, address, options(request)).await {
         Ok(mapping) => mapping,
         Err(pcp::Failure::Socket(error)) => return Err(from_io(&error)),
         Err(pcp::Failure::Timeout) => return Err(RouterResponse::Silent),
         Err(failure) => return Err(RouterResponse::refused(failure)),
     };
+
     let PortMappingType::Pcp { external_ip, .. } = mapping.mapping_type() else {
         return Err(RouterResponse::refused(
             "the router's external address is not IPv4",

@@ -62,6 +62,7 @@ pub(super) async fn map(
                 .await
                 .map_err(RouterResponse::refused)?,
         )?;
+
         for lease_s in [request.lease_s, PERMANENT_LEASE] {
             if let Some(port) = map_port(&gateway, request, lease_s).await? {
                 return Ok(Lease::new(
@@ -76,6 +77,7 @@ pub(super) async fn map(
             "the router offers neither temporary nor permanent mappings",
         ))
     };
+
     timeout(UPNP_WAIT, mapping)
         .await
         .unwrap_or(Err(RouterResponse::Silent))
@@ -90,6 +92,7 @@ async fn map_port(
     let udp = PortMappingProtocol::UDP;
     let local = SocketAddr::from((request.network.local, request.port.get()));
     let port = request.external_port.get();
+
     match gateway
         .add_port(udp, port, local, lease_s, DESCRIPTION)
         .await
@@ -104,6 +107,7 @@ async fn map_port(
         }
         Err(error) => return Err(RouterResponse::refused(error)),
     }
+
     match gateway.add_any_port(udp, local, lease_s, DESCRIPTION).await {
         Ok(0) => Err(RouterResponse::refused("the router mapped port 0")),
         Ok(port) => Ok(Some(port)),

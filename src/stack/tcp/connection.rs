@@ -68,10 +68,12 @@ impl Connection {
             socket.set_ack_delay(None);
             socket.set_timeout(Some(CONNECT_TIMEOUT.into()));
             socket.set_keep_alive(Some(KEEPALIVE_INTERVAL.into()));
+
             let mut set = SocketSet::new(Vec::with_capacity(1));
             set.add(socket);
             set
         });
+
         Ok(Self {
             sockets,
             interface: link::interface(),
@@ -163,12 +165,14 @@ impl Connection {
         if self.is_broken {
             return None;
         }
+
         let before = self.state();
         // At the end of TIME-WAIT, smoltcp would discard the data that has not been read.
         if before != State::TimeWait {
             self.time =
                 smoltcp::time::Instant::ZERO + now.saturating_duration_since(self.created).into();
         }
+
         // smoltcp panics on sequence numbers that it does not expect. A peer must not be able to end the node.
         let step = || {
             self.sockets
@@ -176,6 +180,7 @@ impl Connection {
         };
         let result = catch_unwind(AssertUnwindSafe(step));
         self.is_broken = result.is_err();
+
         let after = self.state();
         let is_complete = before == State::LastAck;
         if self.is_broken
@@ -184,6 +189,7 @@ impl Connection {
         {
             self.fail(failure);
         }
+
         self.settle();
         result.ok().flatten()
     }

@@ -60,6 +60,7 @@ impl Segments {
         let Ok(options) = tcp.options_summary() else {
             return;
         };
+
         if tcp.syn() && !is_established {
             let room = self
                 .mtu
@@ -72,7 +73,11 @@ impl Segments {
             self.peer_window_scale = options.window_scale.unwrap_or(0).min(WINDOW_SCALE_MAX);
             self.sender = Sender::new(self.peer_mss.into());
         }
-        let Some(first) = self.first.filter(|_| tcp.ack() && !tcp.rst()) else {
+
+        if !tcp.ack() || tcp.rst() {
+            return;
+        }
+        let Some(first) = self.first else {
             return;
         };
         // The addition is for the FIN.
@@ -80,11 +85,13 @@ impl Segments {
         else {
             return;
         };
+
         let first = *self.first.insert(tcp.ack_number());
         let position = |number: u32| distance(first, TcpSeqNumber(number.cast_signed()));
         let ranges = options.sack_ranges.into_iter().flatten();
         let ranges = ranges.filter_map(|(start, end)| Some(position(start)?..position(end)?));
         self.sender.handle_acknowledgement(length, ranges, now);
+
         self.is_peer_full = tcp.window_len() == 0;
         let unit = if tcp.syn() {
             1
@@ -101,6 +108,7 @@ impl Segments {
         let parsed = Packet::parse(packet).ok()?;
         let Transport { start, headers, .. } = Transport::of(&parsed, packet)?;
         self.advertise(packet, start);
+
         let mut length = packet.len();
         let tcp = TcpPacket::new_unchecked(&packet[start..]);
         let number = tcp.seq_number();
@@ -108,8 +116,12 @@ impl Segments {
             self.first = Some(number + 1);
             clamp_mss(&parsed, packet, self.mtu, false);
         }
+
         let is_window_probe = self.is_peer_full && length == headers + 1;
-        if let Some(first) = self.first.filter(|_| length > headers && !is_window_probe) {
+        if let Some(first) = self.first
+            && length > headers
+            && !is_window_probe
+        {
             let repeated = distance(number, first + self.sender.sent())?;
             let old = repeated.min(length - headers);
             self.sender.handle_sent(&packet[headers + old..], now);
@@ -120,6 +132,7 @@ impl Segments {
                 length -= old;
             }
         }
+
         self.finish(&mut packet[..length])
     }
 
@@ -179,8 +192,10 @@ impl Segments {
         set_length(packet);
         let parsed = Packet::parse(packet).ok()?;
         let transport = Transport::of(&parsed, packet)?;
+
         let at = transport.start + transport.checksum_offset();
         packet[at..at + 2].copy_from_slice(&transport.pseudo_header(&parsed).folded());
+
         let headers = transport.headers as u16;
         let size = self.peer_mss.min(self.mtu - headers);
         // Even a single segment is described as a superpacket, so that the fast path may split it for a narrow path.
@@ -190,6 +205,7 @@ impl Segments {
             headers,
         };
         let segments = (length > transport.headers).then_some(segments);
+
         Some((
             Offload {
                 checksum: Some(transport.partial_checksum()),

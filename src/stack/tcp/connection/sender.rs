@@ -195,6 +195,7 @@ impl Sender {
         if self.timer.deadline.is_some_and(|deadline| deadline <= now) {
             self.handle_timeout(now);
         }
+
         let covering = self
             .arrived
             .iter()
@@ -205,17 +206,20 @@ impl Sender {
             .map_or(self.lost, |range| range.start)
             .min(self.lost)
             .min(start + self.mss);
+
         let in_network = self.missing(0..self.resent) + self.missing(self.lost..self.sent());
         // Everything else waits for the first gap, so that goes at once.
         if start >= end || (start > 0 && in_network >= self.congestion_window) {
             return None;
         }
+
         if start == 0 {
             self.timer.deadline = Some(now + self.timer.timeout());
         }
         self.resent = end;
         // An acknowledgement would not tell which copy it answers (Karn's algorithm).
         self.timer.timed = None;
+
         buffer
             .iter_mut()
             .zip(self.flight.range(start..end))
