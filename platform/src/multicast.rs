@@ -70,6 +70,7 @@ impl Multicast {
                 .iter()
                 .any(|interface| interface.index == *index && interface.name == joined.name)
         });
+
         let mut failed = Vec::new();
         for interface in wanted {
             let joined = self
@@ -84,6 +85,7 @@ impl Multicast {
                     *socket = open_member(interface, group);
                 }
             }
+
             if let [Err(error), Err(_)] = &joined.sockets {
                 let error = error
                     .raw_os_error()

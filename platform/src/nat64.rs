@@ -105,12 +105,16 @@ fn prefix_of(address: IpAddr) -> Option<Ipv6Net> {
         || ip.is_unique_local()
         || WELL_KNOWN.contains(&ip)
         || LOCAL_USE.contains(&ip);
+    if !is_routed {
+        return None;
+    }
+
     let mut prefixes = PREFIX_LENGTHS
         .into_iter()
         .map(|length| Ipv6Net::new_assert(ip, length).trunc());
     let fits =
         |prefix: &Ipv6Net| extract(*prefix, ip).is_some_and(|ip| DISCOVERY_ADDRESSES.contains(&ip));
-    prefixes.find(fits).filter(|_| is_routed)
+    prefixes.find(fits)
 }
 
 fn embed(prefix: Ipv6Net, ip: Ipv4Addr) -> Ipv6Addr {

@@ -32,11 +32,13 @@ pub fn prepare_request<B>(
         .cloned()
         .map(Uri::from)
         .unwrap_or_default();
+
     let headers = request.headers_mut();
     if let Some(first) = headers.remove(HOST) {
         headers.insert(HOST, first);
     }
     remove_hop_by_hop(headers);
+
     let is_removed = |name: &&HeaderName| {
         let name = name
             .as_str()
@@ -50,6 +52,7 @@ pub fn prepare_request<B>(
     for name in removed {
         headers.remove(name);
     }
+
     append(headers, "x-forwarded-for", address.to_string());
     append(headers, "x-forwarded-proto", "https");
 }

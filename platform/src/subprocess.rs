@@ -126,10 +126,12 @@ pub(crate) fn run_command(
         .stderr(Stdio::piped())
         .spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
+
     if let Some(mut stdin) = child.stdin.take() {
         // A program that does not read its input may have ended already. Only its exit status matters.
         let _ = stdin.write_all(input.as_bytes());
     }
+    // Both pipes are read while the program runs, because a full pipe would block it.
     let stdout = collect(
         child
             .stdout
@@ -142,6 +144,7 @@ pub(crate) fn run_command(
             .take()
             .expect("stderr was configured as a pipe"),
     );
+
     let deadline = clock::now() + time_max;
     let status = loop {
         match child.try_wait() {
@@ -157,6 +160,7 @@ pub(crate) fn run_command(
             }
         }
     };
+
     if !status.success() {
         return Err(failed(
             program,

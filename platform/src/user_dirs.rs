@@ -36,6 +36,7 @@ impl UserDirs {
                 .map(PathBuf::from)
                 .filter(|path| path.is_absolute())
         };
+
         if cfg!(windows) {
             let root = named("LOCALAPPDATA")?.join("hopmesh");
             return Some(Self {
@@ -43,6 +44,7 @@ impl UserDirs {
                 state_root: root,
             });
         }
+
         // After `su`, the variables may still name the directories of another user.
         let home = env::home_dir().filter(|home| home.is_absolute() && is_own(home));
         let at_home = |folder| Some(home.as_ref()?.join(folder));
@@ -53,6 +55,7 @@ impl UserDirs {
             || format!("/var/tmp/hopmesh-{uid}").into(),
             |it| it.join("hopmesh"),
         );
+
         let config = named("XDG_CONFIG_HOME").or_else(|| at_home(".config"));
         Some(Self {
             config_root: config.map_or_else(|| state_root.clone(), |it| it.join("hopmesh")),
@@ -79,14 +82,16 @@ impl UserDirs {
     /// The sorted names of the networks that the user is in, whether or not their nodes run.
     #[must_use]
     pub fn networks(&self) -> Vec<String> {
-        let entries = self
-            .state_root
-            .read_dir()
-            .into_iter()
-            .filter(|_| self.is_trusted())
+        let Ok(entries) = self.state_root.read_dir() else {
+            return vec![];
+        };
+        if !self.is_trusted() {
+            return vec![];
+        }
+
+        let members = entries
             .flatten()
-            .flatten();
-        let members = entries.filter(|entry| entry.path().join(MEMBERSHIP_NAME).exists());
+            .filter(|entry| entry.path().join(MEMBERSHIP_NAME).exists());
         let names = members.filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: Vec<String> = names
             .filter(|name| name.parse::<wire::Name>().is_ok())

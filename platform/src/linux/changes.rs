@@ -119,11 +119,13 @@ impl Changes {
     /// Waits for a message and a moment longer, and then reads all pending ones. Returns whether one of them is relevant.
     async fn next_batch(&mut self) -> io::Result<bool> {
         let mut readable = self.source.readable().await?;
+
         // Keep the deadline if the caller cancels the wait. Otherwise, a caller with frequent other events would
         // start again each time.
         let settled = *self.settled.get_or_insert_with(|| Instant::now() + SETTLE);
         tokio::time::sleep_until(settled).await;
         self.settled = None;
+
         let mut buffer = [0; NOTICE_LENGTH_MAX];
         let mut matters = false;
         for _ in 0..NOTICES_MAX {

@@ -97,12 +97,14 @@ impl DescriptorStream {
             &mut control,
             RecvFlags::CMSG_CLOEXEC,
         )?;
+
         // After a lost descriptor, all later numbers would name the wrong one.
         if message.flags.contains(ReturnFlags::CTRUNC) {
             return Err(io::Error::other(
                 "cannot receive a descriptor: raise the limit of open files",
             ));
         }
+
         for rights in control.drain() {
             let RecvAncillaryMessage::ScmRights(descriptors) = rights else {
                 continue;

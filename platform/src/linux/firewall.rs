@@ -61,6 +61,7 @@ impl Inspection<'_> {
                 .iter()
                 .flat_map(|range| self.members(*range)),
         );
+
         let mut faults = vec![];
         for (&prefix, &subnet) in &self.needs.routes {
             let family = Family::of(prefix);
@@ -75,6 +76,7 @@ impl Inspection<'_> {
             let Some(interfaces) = self.egress.subnets.get(&subnet) else {
                 continue;
             };
+
             if interfaces.is_empty() {
                 faults.push(ForwardingFault {
                     prefix,
@@ -82,6 +84,7 @@ impl Inspection<'_> {
                 });
                 continue;
             }
+
             let mut found = self.forwarding(range, prefix, subnet, interfaces);
             if prefix.prefix_len() == 0 {
                 found.extend(self.names(range));
@@ -96,6 +99,7 @@ impl Inspection<'_> {
             }
             obstacles.extend(found);
         }
+
         Findings {
             obstacles,
             faults,
@@ -115,6 +119,7 @@ impl Inspection<'_> {
         if families.is_empty() {
             families.push(Family::V4);
         }
+
         let mut found = vec![];
         for &family in &families {
             // The node works without IPv6 if it has IPv4, and without streams unless its owner has chosen their port.
@@ -125,6 +130,7 @@ impl Inspection<'_> {
                     Urgency::Never
                 }
             };
+
             let device = self.egress.underlay.get(&family).map(String::as_str);
             let first = Packet {
                 arrives: device,
@@ -142,9 +148,11 @@ impl Inspection<'_> {
                 leaves: device,
                 ..first
             };
+
             found.extend(self.obstacles(Traffic::Incoming, &first, urgency(Urgency::IfDialled)));
             found.extend(self.obstacles(Traffic::Incoming, &reply, urgency(Urgency::Always)));
             found.extend(self.obstacles(Traffic::Outgoing, &sent, urgency(Urgency::Always)));
+
             if let Some(stream_port) = stream_port {
                 let stream = Packet {
                     protocol: Protocol::Tcp,
@@ -175,6 +183,7 @@ impl Inspection<'_> {
             leaves: first.arrives,
             ..first
         };
+
         let is_closed = |server: &SocketAddr| {
             let packet = Packet {
                 port: Some(server.port()),
@@ -187,6 +196,7 @@ impl Inspection<'_> {
         } else {
             Urgency::IfExpected
         };
+
         let mut found = self.obstacles(Traffic::FromMembers, &first, urgency);
         found.extend(self.obstacles(Traffic::FromMembers, &reply, Urgency::Always));
         found.extend(self.obstacles(Traffic::ToMembers, &sent, Urgency::Always));
@@ -224,6 +234,7 @@ impl Inspection<'_> {
                 is_new: false,
                 ..there
             };
+
             let both =
                 [there, back].map(|it| self.obstacles(Traffic::Forwarded, &it, Urgency::Always));
             if both.iter().all(Vec::is_empty) {

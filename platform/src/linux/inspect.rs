@@ -67,6 +67,7 @@ pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
         return vec![];
     };
     let pids = processes.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
+
     let holds = |pid: &u32| {
         let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else {
             return false;
@@ -80,6 +81,7 @@ pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
         (pid, name.trim().to_owned())
     };
+
     let mut holders: Vec<_> = pids.take(LISTED_MAX).filter(holds).map(name).collect();
     holders.sort();
     holders

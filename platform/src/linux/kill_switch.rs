@@ -102,12 +102,14 @@ fn ruleset(plan: &KillSwitch) -> String {
         .interface
         .iter()
         .map(|interface| format!("iifname \"{interface}\" accept"));
+
     let mut output = vec![to_mesh.clone(), format!("meta mark {MARK:#x} accept")];
     output.extend(ADDRESS_CONFIGURATION.map(String::from));
     let forward = from_mesh
         .chain([to_mesh])
         .chain(nftables::accept_bridged(&plan.bridges))
         .collect();
+
     let containers = nftables::container_interfaces(&plan.bridges);
     let chains = [("output", output), ("forward", forward)].map(|(hook, mut rules)| {
         rules.extend(

@@ -60,9 +60,8 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
 /// The addresses of the TCP servers, except for those that carry a mesh.
 pub(super) fn tcp_servers() -> io::Result<Vec<SocketAddr>> {
     dump(libc::IPPROTO_TCP, STATE_LISTEN, |message| {
-        server_socket(message)
-            .filter(|_| mark(message) != Some(MARK))
-            .map(|server| server.address)
+        let server = server_socket(message)?;
+        (mark(message) != Some(MARK)).then_some(server.address)
     })
 }
 
@@ -145,11 +144,13 @@ fn tcp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> 
     }
     // Any interface, and no cookie.
     request.extend([0; 4].into_iter().chain([u8::MAX; 8]));
+
     let mut socket = open()?;
     socket.write_all(&request)?;
     let mut message = [0; 1024];
     let length = socket.read(&mut message)?;
     let message = &message[..length];
+
     // Without such a connection, the kernel returns a listener at the client's port.
     let is_found = field(message, TYPE) == Some(BY_FAMILY.to_ne_bytes())
         && address(message, REMOTE_ADDRESS, REMOTE_PORT) == Some(server);

@@ -134,6 +134,7 @@ impl<'a> Poll<'a> {
             Err(Errno::INTR) => 0,
             count => count?,
         };
+
         let mut ready = Ready::default();
         self.sockets.clear();
         for &Event { data, .. } in &self.events[..count] {
@@ -144,6 +145,7 @@ impl<'a> Poll<'a> {
                 Token::Udp(socket, family) => self.sockets.push((socket, family)),
             }
         }
+
         if ready.wake {
             self.wake.clear();
         }

@@ -71,26 +71,28 @@ impl Host for Reconciler {
     async fn apply(&mut self, desired: &HostState, journal: &dyn Journal) -> Result<(), HostError> {
         let before = std::mem::replace(&mut self.desired, desired.clone());
         let closed = self.apply_kill_switch().await;
+
         let mut is_readdressed = false;
-        if let Some(interface) = desired
-            .interface
-            .as_ref()
-            .filter(|_| desired.interface != before.interface)
+        if desired.interface != before.interface
+            && let Some(interface) = &desired.interface
         {
             is_readdressed = self
                 .apply_interface(interface)
                 .await
                 .map_err(HostError::Interface)?;
         }
+
         let is_rerouted = is_readdressed || desired.routing != before.routing;
         if is_rerouted && let Some(routing) = &desired.routing {
             self.apply_routing(routing, journal).await;
         }
+
         if desired.dns != before.dns {
             let contested = self.dns.contested_plan();
             self.dns.apply(desired.dns.clone(), journal).await;
             self.follow_resolver(contested, journal).await;
         }
+
         self.follow_problems();
         closed.map_err(HostError::KillSwitch)
     }
@@ -289,6 +291,7 @@ impl Reconciler {
             Part::Firewall => self.hold_kill_switch_rules().await,
             Part::Interface | Part::Refused | Part::Forwarding | Part::Resolver => Ok(false),
         };
+
         let Some(link) = &mut self.link else {
             return kill_switch;
         };
@@ -297,10 +300,8 @@ impl Reconciler {
             (Part::Resolver, _) => {
                 let is_restored = self.dns.hold(journal).await;
                 // A failed attempt changes files too, and must not cause the next one.
-                if let Some(changes) = self
-                    .resolver_changes
-                    .as_ref()
-                    .filter(|_| self.dns.problem.is_some())
+                if self.dns.problem.is_some()
+                    && let Some(changes) = &self.resolver_changes
                 {
                     changes.discard();
                 }
@@ -351,6 +352,7 @@ impl Reconciler {
             tracing::warn!("{problem}");
         }
         self.logged = problems;
+
         let forwarding = self.link.as_ref().map(|link| &link.forwarding);
         for part in Part::ALL {
             let is_polled = match part {
@@ -381,6 +383,7 @@ impl Reconciler {
             problems.extend(link.forwarding.problems());
             problems.extend(link.is_ipv4_only.then_some(Problem::Ipv6Off));
         }
+
         if self.lacks_marks
             && self
                 .desired

@@ -58,12 +58,14 @@ impl Tun {
         if !Path::new(DEVICE).exists() {
             return Err(Errno::NOENT.into());
         }
+
         // Otherwise, the kernel would give us an existing persistent TUN with this name, whichever program has
         // created it. Any socket will do: it only identifies the network namespace.
         match name_to_index(UnixDatagram::unbound()?, name) {
             Err(Errno::NODEV) => {}
             found => return Err(found.err().unwrap_or(Errno::EXIST).into()),
         }
+
         let builder = DeviceBuilder::new()
             .name(name)
             .packet_information(false)
@@ -76,6 +78,7 @@ impl Tun {
             .with(set_queues)
             .build_sync()
             .or_else(|_| open_plain(name))?;
+
         device.set_nonblocking(true)?;
         let index = device.if_index()?;
         Ok(Self {

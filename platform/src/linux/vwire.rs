@@ -57,6 +57,7 @@ impl VwireDevice {
         {
             return Err(io::Error::other("it is not a TUN or TAP device"));
         }
+
         let mut request = [0u8; IFREQ_LENGTH];
         // SAFETY: the descriptor belongs to the TUN driver, which writes one `struct ifreq` for this opcode.
         unsafe { ioctl(&descriptor, Updater::<TUNGETIFF, _>::new(&mut request)) }?;
@@ -64,6 +65,7 @@ impl VwireDevice {
         if flags & IFF_VNET_HDR == 0 {
             return Err(io::Error::other("it lacks IFF_VNET_HDR"));
         }
+
         rustix::io::ioctl_fionbio(&descriptor, true)?;
         let name = request[..IFNAMSIZ]
             .split(|byte| *byte == 0)

@@ -117,6 +117,7 @@ fn files(plan: &ResolverPlan) -> BTreeMap<String, String> {
     let Some(network) = plan.zones.first() else {
         return BTreeMap::new();
     };
+
     let servers: String = plan
         .servers
         .iter()
@@ -132,6 +133,7 @@ fn files(plan: &ResolverPlan) -> BTreeMap<String, String> {
         .search
         .iter()
         .map(|domain| format!("{MARK}search {domain}\n"));
+
     zones
         .chain(search)
         .enumerate()

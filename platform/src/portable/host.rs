@@ -81,9 +81,11 @@ impl Host for Portable {
                 note(&mut self.link_problem, outcome.err().map(link_problem));
             }
         }
+
         if desired.dns != before.dns {
             self.apply_dns(journal).await;
         }
+
         let Some(plan) = &desired.kill_switch else {
             return Ok(());
         };
@@ -125,6 +127,7 @@ impl Host for Portable {
         } = &self.desired;
         let served = routing.iter().flat_map(|routing| &routing.served);
         let refused_routes: Vec<IpNet> = served.map(|route| route.prefix).collect();
+
         // These two come from the saved state of another mode or system.
         let saved_exit = kill_switch
             .is_some()
@@ -139,6 +142,7 @@ impl Host for Portable {
             saved_routes,
             no_ipv6,
         ];
+
         HostStatus {
             mtu: interface.as_ref().map_or(0, |interface| interface.mtu),
             is_ipv4_only: self.is_ipv4_only,
@@ -194,10 +198,12 @@ impl Portable {
         let Some(addresses) = &interface.addresses else {
             return Ok(());
         };
+
         let name = &interface.name;
         let failure = |error| anyhow!("cannot configure the interface {name}: {error}");
         let link = Link::find(name).ok_or_else(|| failure(io::ErrorKind::NotFound.into()))?;
         link.enable(interface.mtu).map_err(failure)?;
+
         let mut snapshot = Snapshot::read().await.map_err(failure)?;
         let own = snapshot
             .addresses
@@ -211,6 +217,7 @@ impl Portable {
             self.is_ipv4_only = !link.assign(addresses, &present).await.map_err(failure)?;
             snapshot = Snapshot::read().await.map_err(failure)?;
         }
+
         let (own, others): (Vec<Route>, _) = snapshot
             .routes
             .iter()
@@ -223,6 +230,7 @@ impl Portable {
             .map_or(&empty, |routing| &routing.table);
         let diversion = Diversion::new(addresses, table, others);
         let mut wanted = diversion.routes();
+
         note(
             &mut self.leak_problem,
             leak_problem(&diversion.leaks(&wanted)),
@@ -245,6 +253,7 @@ impl Portable {
         // macOS would delete the route of another interface for the same prefix.
         self.routes
             .retain(|prefix| present.contains(prefix) || wanted.contains(prefix));
+
         for prefix in wanted.difference(present) {
             match manager.add(&route(*prefix, index)) {
                 Ok(()) => _ = self.routes.insert(*prefix),
@@ -253,6 +262,7 @@ impl Portable {
                 }
             }
         }
+
         for prefix in &self.routes - wanted {
             match manager.delete(&route(prefix, index)) {
                 Ok(()) => _ = self.routes.remove(&prefix),

@@ -204,6 +204,7 @@ impl SocketSet {
                 sources[end] = PollFd::new(socket, PollFlags::RDNORM);
                 end += 1;
             }
+
             match rustix::event::poll(&mut sources[..end], timeout.as_ref()) {
                 Ok(0) | Err(Errno::INTR) => return Ok(()),
                 outcome => outcome?,
@@ -212,6 +213,7 @@ impl SocketSet {
                 self.changed.clear();
                 continue;
             }
+
             let tokens = others
                 .map(|(_, token)| token)
                 .chain(sockets.iter().map(|(_, token)| *token));

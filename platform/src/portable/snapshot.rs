@@ -70,6 +70,7 @@ impl Snapshot {
                 .iter()
                 .filter(move |address| address.index == index)
         };
+
         let mut routes: Vec<Route> = RouteManager::new()?
             .list()?
             .iter()
@@ -81,10 +82,12 @@ impl Snapshot {
                 .gateway
                 .take_if(|_| of_interface(route.index).any(|address| address.is_tunnel));
         }
+
         // Each system ranks interfaces in its own way. The source of packets to the internet reveals the winner.
         let is_preferred =
             |index| of_interface(index).any(|address| outward.contains(&address.own.addr()));
         routes.sort_by_key(|route| Reverse((route.prefix.prefix_len(), is_preferred(route.index))));
+
         Ok(Self {
             addresses,
             routes,
@@ -99,9 +102,11 @@ fn address(found: if_addrs::Interface) -> Option<Address> {
         IfAddr::V6(address) => address.prefixlen,
     };
     let own = IpNet::new(found.ip(), length).ok()?;
-    let index = found
-        .index
-        .filter(|_| found.is_oper_up() && !found.is_loopback())?;
+    let index = found.index?;
+    if !found.is_oper_up() || found.is_loopback() {
+        return None;
+    }
+
     // Windows does not count Wintun as a tunnel, but gives it no hardware address.
     let is_tunnel =
         found.is_p2p || (cfg!(windows) && found.mac_addr.is_none_or(|address| address.is_zero()));

@@ -40,6 +40,7 @@ impl Underlay for Portable {
             ) && !address.interface.starts_with("utun")
                 && is_choosable(&address.own.addr().into())
         };
+
         let mut firsts = BTreeSet::new();
         let mut found = Vec::<LocalAddress>::new();
         for address in addresses.iter().filter(is_wanted) {
@@ -50,6 +51,7 @@ impl Underlay for Portable {
                 found.push(LocalAddress::new(ip, is_first_of_lan, &outward));
             }
         }
+
         found.sort_by_key(|address| !outward.contains(&address.ip));
         Ok(found)
     }

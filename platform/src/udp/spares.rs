@@ -46,6 +46,7 @@ impl Spares {
         if id < SPARE_FIRST {
             return Err(io::ErrorKind::InvalidInput.into());
         }
+
         let _replacing = self
             .replacing
             .lock()
@@ -57,6 +58,7 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
+
         let half = open(
             id,
             (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -65,6 +67,7 @@ impl Spares {
             None,
             set,
         )?;
+
         let mut table = Table::clone(&now);
         table.insert(id, half);
         self.table.store(Arc::new(table));
@@ -77,6 +80,7 @@ impl Spares {
             .replacing
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let mut table = Table::clone(&self.table.load());
         let mut is_changed = false;
         table.retain(|id, half| {
@@ -87,18 +91,19 @@ impl Spares {
             }
             stays
         });
+
         for ip in addresses.iter().take(ADDRESSES_MAX) {
-            let is_free = |id: &SocketId| !table.contains_key(id);
             let is_there = table
                 .range(ADDRESS_FIRST..)
                 .any(|(_, half)| half.local.ip() == *ip);
-            let Some(id) = (ADDRESS_FIRST.0..=u16::MAX)
-                .map(SocketId)
-                .find(is_free)
-                .filter(|_| !is_there)
-            else {
+            if is_there {
+                continue;
+            }
+            let is_free = |id: &SocketId| !table.contains_key(id);
+            let Some(id) = (ADDRESS_FIRST.0..=u16::MAX).map(SocketId).find(is_free) else {
                 continue;
             };
+
             match open(
                 id,
                 (*ip, port).into(),
@@ -116,6 +121,7 @@ impl Spares {
                 }
             }
         }
+
         if is_changed {
             self.table.store(Arc::new(table));
         }
@@ -127,6 +133,7 @@ impl Spares {
             .replacing
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let mut wanted = BTreeMap::new();
         for (number, index) in (0..)
             .zip(indices)
@@ -141,6 +148,7 @@ impl Spares {
                 (IpAddr::V6(Ipv6Addr::UNSPECIFIED), index),
             );
         }
+
         let mut table = Table::clone(&self.table.load());
         // An interface that was created again has another index.
         let is_outdated = |id: &SocketId, half: &mut Arc<FamilySocket>| {
@@ -149,6 +157,7 @@ impl Spares {
         table
             .extract_if(.., is_outdated)
             .for_each(|(_, half)| set.remove(&half.socket));
+
         wanted.retain(|id, _| !table.contains_key(id));
         for (id, (any, index)) in wanted {
             match open(
@@ -165,6 +174,7 @@ impl Spares {
                 }
             }
         }
+
         let open = table.keys().copied().filter(|id| id.is_uplink()).collect();
         self.table.store(Arc::new(table));
         open

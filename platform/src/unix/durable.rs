@@ -63,12 +63,15 @@ impl Replacement {
             let mut name = temporary_prefix(path);
             name.push(format!("{:x}", u64::from_be_bytes(number)));
             let name = path.with_file_name(name);
+
             let file = File::options()
                 .write(true)
                 .create_new(true)
                 .mode(PRIVATE)
                 .open(&name)?;
             let temporary = Temporary(name);
+
+            // Another writer may have removed the file as a leftover before we locked it.
             file.lock()?;
             if file.metadata()?.nlink() > 0 {
                 file.set_permissions(Permissions::from_mode(mode))?;

@@ -41,6 +41,7 @@ impl StateLock {
             path: path.clone(),
             source,
         };
+
         let deadline = clock::now() + ORPHAN_WAIT;
         loop {
             let whole = File::open(directory).map_err(os)?;
@@ -48,6 +49,7 @@ impl StateLock {
                 Some(file) => (file, false),
                 None => (whole.try_clone().map_err(os)?, true),
             };
+
             let is_taken = match file.try_lock() {
                 // Other errors do not count: some network file systems cannot lock directories.
                 Ok(()) => {
@@ -60,6 +62,7 @@ impl StateLock {
                 }
                 Err(TryLockError::Error(error)) => return Err(os(error)),
             };
+
             if is_taken {
                 let pid = read_pid(&mut file);
                 if pid.is_some_and(is_running) || clock::now() >= deadline {
@@ -68,11 +71,13 @@ impl StateLock {
                 std::thread::sleep(RETRY_INTERVAL);
                 continue;
             }
+
             // A node that leaves its network removes the lock file while it holds the lock. A lock on a file that is
             // no longer in the directory protects nothing, so try again.
             if !is_directory && !is_same_file(&file, &path) {
                 continue;
             }
+
             let _only_for_error_messages = write_pid(&mut file);
             return Ok(Self {
                 file,

@@ -41,12 +41,14 @@ pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
     if !arguments.iter().any(is_secret) && std::env::var_os(variable).is_none() {
         return Ok(());
     }
+
     let mut command = Command::new(std::env::current_exe()?);
     if let Some(secret) = secret {
         let (input, mut secret_goes_in) = io::pipe()?;
         secret_goes_in.write_all(secret.as_bytes())?;
         command.stdin(input);
     }
+
     let mut visible = arguments.into_iter().map(|argument| {
         if is_secret(&argument) {
             "-".into()

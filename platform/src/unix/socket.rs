@@ -51,6 +51,7 @@ impl Socket {
                 format!("cannot create the control socket {shown}: {error}"),
             )
         };
+
         if fs::symlink_metadata(path).is_ok_and(|file| !file.file_type().is_socket()) {
             return Err(io::Error::new(
                 AlreadyExists,

@@ -68,6 +68,7 @@ impl Replacement {
         {
             let _still_open = fs::remove_file(entry.path());
         }
+
         let mut number = [0; 8];
         entropy::fill(&mut number);
         let name = path.with_file_name(format!("{prefix}{:x}", u64::from_be_bytes(number)));
@@ -79,6 +80,7 @@ impl Replacement {
                 .share_mode(FILE_SHARE_READ)
                 .open(&name)?,
         };
+
         Ok(Self {
             file,
             temporary: Temporary(name),

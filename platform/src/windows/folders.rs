@@ -33,9 +33,9 @@ pub(crate) fn state_root() -> PathBuf {
 /// Contains one configuration file per network. Only an administrator's daemon can make the machine's folder safe, so
 /// other users have their own.
 pub(crate) fn config_root() -> PathBuf {
-    match env::var_os("LOCALAPPDATA").filter(|_| !OWN.is_administrator) {
-        Some(own) => Path::new(&own).join("hopmesh"),
-        None => machine_config_root(),
+    match env::var_os("LOCALAPPDATA") {
+        Some(own) if !OWN.is_administrator => Path::new(&own).join("hopmesh"),
+        Some(_) | None => machine_config_root(),
     }
 }
 

@@ -96,6 +96,7 @@ fn table(protocol: Protocol, family: u16) -> io::Result<Vec<Row>> {
         } else {
             words.as_mut_ptr().cast()
         };
+
         // SAFETY: the calls write at most `size` bytes.
         let code = unsafe {
             match protocol {
@@ -112,6 +113,7 @@ fn table(protocol: Protocol, family: u16) -> io::Result<Vec<Row>> {
                 }
             }
         };
+
         if code != ERROR_INSUFFICIENT_BUFFER {
             return check_code(code).map(|()| rows(protocol, family, &words));
         }
@@ -127,6 +129,7 @@ fn rows(protocol: Protocol, family: u16, table: &[u32]) -> Vec<Row> {
         (Protocol::Udp, AF_INET) => (3, 0, None),
         (Protocol::Udp, _) => (7, 0, None),
     };
+
     let end = |words: &[u32]| {
         let (ip, port) = match family {
             AF_INET => (IpAddr::from(words[0].to_ne_bytes()), words[1]),
@@ -145,6 +148,7 @@ fn rows(protocol: Protocol, family: u16, table: &[u32]) -> Vec<Row> {
         remote: remote.map(|at| end(&row[at..])),
         pid: row[length - 1],
     };
+
     let Some((count, rows)) = table.split_first() else {
         return vec![];
     };

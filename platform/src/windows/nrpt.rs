@@ -70,10 +70,12 @@ impl Resolver for Nrpt {
             rules: rules.iter().map(Rule::key).collect(),
             interface: search.as_ref().map(|(key, _)| key.clone()),
         };
+
         stale.rules.retain(|key| !changes.rules.contains(key));
         if stale.interface != changes.interface {
             remove_search(stale.interface.as_deref());
         }
+
         // Old rules go last, so that no name of the mesh is without one in between.
         let both = [changes.rules.as_slice(), &stale.rules].concat();
         JOURNAL.write(
@@ -83,6 +85,7 @@ impl Resolver for Nrpt {
                 interface: changes.interface.clone(),
             },
         )?;
+
         let written =
             rules
                 .iter()
@@ -98,6 +101,7 @@ impl Resolver for Nrpt {
         let replaced = written.and_then(|()| remove_rules(&stale.rules));
         notify();
         replaced?;
+
         JOURNAL.write(journal, &changes)?;
         Ok(())
     }
@@ -138,11 +142,13 @@ fn rules(plan: &ResolverPlan) -> Vec<Rule> {
         .map(|zone| format!(".{zone}"))
         .chain(everything)
         .collect();
+
     let policies = LOCAL_MACHINE.open(POLICY_RULES);
     let has_policy = policies.is_ok_and(|key| {
         key.keys()
             .is_ok_and(|mut names| names.any(|name| !name.starts_with(PREFIX)))
     });
+
     let mut rules = vec![];
     for table in [LOCAL_RULES]
         .into_iter()

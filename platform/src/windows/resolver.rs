@@ -41,6 +41,7 @@ pub fn settings() -> Settings {
             servers.push(*server);
         }
     }
+
     let list = LOCAL_MACHINE
         .open(TCPIP)
         .and_then(|key| key.get_string("SearchList"))
@@ -49,6 +50,7 @@ pub fn settings() -> Settings {
         .split(',')
         .chain(adapters.iter().map(|adapter| adapter.domain.as_str()));
     let domains = domains.map(|domain| domain.trim().trim_end_matches('.').to_ascii_lowercase());
+
     Settings {
         servers,
         behind_stub: None,
@@ -83,6 +85,7 @@ pub(super) fn adapters() -> io::Result<Vec<Adapter>> {
             ERROR_BUFFER_OVERFLOW => continue,
             code => check_code(code)?,
         }
+
         // SAFETY: all pointers of the result point into the buffer, except for the null at the end of a list.
         unsafe {
             let all = iter::successors(first.as_ref(), |adapter| adapter.Next.as_ref());

@@ -128,6 +128,7 @@ impl Security {
         let mut owner = null_mut();
         let mut list = null_mut();
         let mut whole = Local(null_mut());
+
         // SAFETY: `owner` and `list` are null or point into `whole`, which lives until the function returns.
         unsafe {
             check_code(GetSecurityInfo(

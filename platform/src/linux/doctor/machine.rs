@@ -93,6 +93,7 @@ pub fn describe_system(network: &str) -> Vec<(&'static str, String)> {
         "--output=short-iso",
         "--no-hostname",
     ];
+
     vec![
         ("system", system()),
         ("unit", output_of("systemctl", &["show", properties, &unit])),

@@ -50,6 +50,7 @@ pub fn check_routes(ours: &[IpNet], interface: &str) -> Outcome {
             Err(why) => return Outcome::skipped(format!("cannot read the routes: {why}")),
         }
     }
+
     let tables = judge(&routes, &rules, ours, interface);
     if matches!(tables, Outcome::Failed { .. }) {
         return tables;
@@ -132,6 +133,7 @@ fn judge(routes: &[Route], rules: &[Rule], ours: &[IpNet], interface: &str) -> O
                 .iter()
                 .any(|rule| rule.is_ipv6 == is_ipv6 && rule.table.as_ref() == Some(table))
         };
+
         let restart = "restart the daemon, which sets it, and stop other programs from removing it";
         match routes.iter().find(leads).map(|route| &route.table) {
             None => found.push(Outcome::failed(
@@ -144,12 +146,14 @@ fn judge(routes: &[Route], rules: &[Rule], ours: &[IpNet], interface: &str) -> O
             )),
             Some(_) => {}
         }
+
         found.extend(
             routes
                 .iter()
                 .filter_map(|route| clash(route, *prefix, interface)),
         );
     }
+
     Outcome::worst(found, || {
         let ours = ours
             .iter()
@@ -177,6 +181,7 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
     {
         return None;
     }
+
     if prefix.contains(&to) {
         // Our own table takes precedence, so no mesh packet leaves unencrypted. Another program may still need that
         // route.
@@ -187,6 +192,7 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
             ),
         ));
     }
+
     to.contains(&prefix).then(|| {
         Outcome::warning(
             format!("the network's range {prefix} is part of {to}, which is routed to {dev}, so machines there with mesh addresses are not reachable"),

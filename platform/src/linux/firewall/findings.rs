@@ -58,6 +58,7 @@ impl Findings {
             expects_clients: true,
             ..audience
         });
+
         let is_server_only = |it: &&Obstacle| {
             matches!(
                 it.urgency,
@@ -69,6 +70,7 @@ impl Findings {
         } else {
             Outcome::Failed
         };
+
         let outcomes = urgent
             .iter()
             .map(|group| severity(Blockade::new(group).trouble()));

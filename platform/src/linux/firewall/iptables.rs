@@ -75,6 +75,7 @@ pub(super) fn parse(text: &str, program: &str, family: Family) -> Vec<Chain> {
             _ => {}
         }
     }
+
     chains.into_values().collect()
 }
 
@@ -120,6 +121,7 @@ fn statements(words: &[&str], family: Family, is_chain: impl Fn(&str) -> bool) -
                 continue;
             }
         };
+
         statements.push(verdict);
         break;
     }
@@ -132,6 +134,7 @@ fn operands(option: &[&str], family: Family) -> Option<(Value, Value)> {
     let header = |protocol, field| json!({ "payload": { "protocol": protocol, "field": field } });
     let names = |list: &str| list.split(',').map(str::to_lowercase).collect::<Value>();
     let ports = |list: &str| list.split(',').map(port).collect::<Value>();
+
     Some(match *option {
         ["-p", protocol] => (meta("l4proto"), number(protocol)),
         ["-i", name] => (meta("iifname"), name.replace('+', "*").into()),

@@ -239,9 +239,8 @@ fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Option<Fit> {
         }
         "saddr" => address(value, packet.source),
         "daddr" => address(value, packet.destination),
-        field @ ("sport" | "dport") => {
-            port(value, packet.port.filter(|_| field == packet.port_field()))
-        }
+        field @ ("sport" | "dport") if field == packet.port_field() => port(value, packet.port),
+        "sport" | "dport" => port(value, None),
         "type" | "pkttype" if matches!(value.as_str()?, "broadcast" | "multicast" | "anycast") => {
             Some(Fit::No)
         }

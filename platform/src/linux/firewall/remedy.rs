@@ -34,6 +34,7 @@ fn ufw(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     if !denial.trail.iter().any(|chain| is_of_user(chain)) {
         return None;
     }
+
     let route = if packet.direction == Direction::Forward {
         "route "
     } else {
@@ -45,6 +46,7 @@ fn ufw(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     } else {
         ""
     };
+
     let mesh = packet.mesh;
     let protocol = packet.protocol_name();
     let traffic = match (mesh_side(packet), packet.port) {
@@ -53,6 +55,7 @@ fn ufw(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
         (None, port) if packet.direction == Direction::Input => format!("{}/{protocol}", port?),
         (None, port) => format!("out from any port {} proto {protocol}", port?),
     };
+
     let command = format!("ufw {route}{place}allow {traffic}");
     Some(Remedy {
         culprit: "ufw".to_owned(),
@@ -73,9 +76,10 @@ fn firewalld(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     if !is_firewalld || packet.direction == Direction::Output {
         return None;
     }
+
     // A port in a zone is open on all of its interfaces, which is too much for traffic of the mesh.
-    let change = match packet.port.filter(|_| packet.range.is_none()) {
-        Some(port) => {
+    let change = match packet.port {
+        Some(port) if packet.range.is_none() => {
             let chains = denial
                 .trail
                 .iter()
@@ -86,8 +90,9 @@ fn firewalld(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
             })?;
             format!("--zone={zone} --add-port={port}/{}", packet.protocol_name())
         }
-        None => format!("--zone=trusted --change-interface={}", packet.mesh),
+        Some(_) | None => format!("--zone=trusted --change-interface={}", packet.mesh),
     };
+
     Some(Remedy {
         culprit: "firewalld".to_owned(),
         command: format!("firewall-cmd --permanent {change}"),
@@ -105,6 +110,7 @@ fn plain(denial: &Denial<'_>, packet: &Packet<'_>) -> Remedy {
     let mesh = packet.mesh;
     let protocol = packet.protocol_name();
     let field = packet.port_field();
+
     let (place, command) = match &base.table {
         Table::Nftables(table) => {
             let interface = side
@@ -142,6 +148,7 @@ fn plain(denial: &Denial<'_>, packet: &Packet<'_>) -> Remedy {
             )
         }
     };
+
     let rule = rule.map_or("the policy".to_owned(), |number| format!("rule {number}"));
     Remedy {
         culprit: format!("{rule} of chain {} in {place}", chain.name),

@@ -58,6 +58,7 @@ impl Ruleset {
             Ok(items) => ruleset.add_nftables(items, &named_sets(items)),
             Err(why) => ruleset.unread.push(why.clone()),
         }
+
         for family in Family::ALL {
             // nft shows only the names of the extensions in the rules of iptables-nft.
             let shown = Table::Nftables(format!("{} filter", family.table()));
@@ -69,6 +70,7 @@ impl Ruleset {
                 }
                 ruleset.add(chains);
             }
+
             if iptables::has_legacy_table(family) {
                 match iptables::read(family, Backend::Legacy) {
                     Ok(chains) => ruleset.add(chains),
@@ -108,11 +110,13 @@ impl Ruleset {
                     rules: vec![],
                 }),
         );
+
         for rule in items.iter().filter_map(|item| item.get("rule")) {
             let key = (table(rule), text_of(rule, "chain").to_owned());
             let Some(chain) = self.chains.get_mut(&key) else {
                 continue;
             };
+
             let mut statements = rule["expr"].as_array().cloned().unwrap_or_default();
             for right in statements
                 .iter_mut()
@@ -128,6 +132,7 @@ impl Ruleset {
                     *right = set.get("elem").cloned().unwrap_or_else(|| json!([]));
                 }
             }
+
             let number = rule["handle"].as_u64().unwrap_or(0);
             chain.rules.extend(
                 expand_map(statements)

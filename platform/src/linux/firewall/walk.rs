@@ -80,6 +80,7 @@ pub(super) fn denials<'a>(ruleset: &'a Ruleset, packet: &Packet<'_>) -> Vec<Deni
             Some(Verdict::Return) | None if base.drops_by_policy => (base, None, false),
             Some(Verdict::Accept | Verdict::Return) | None => continue,
         };
+
         found.push(Denial {
             base,
             chain,
@@ -139,6 +140,7 @@ impl<'a> Walk<'a, '_> {
             } else {
                 Verdict::Accept
             };
+
             if is_certain && !conditions.are_rare {
                 return Some(verdict);
             }

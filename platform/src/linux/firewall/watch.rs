@@ -100,6 +100,7 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
     let Ok((mut ruleset, mut next_read)) = read().await else {
         return;
     };
+
     loop {
         let current = needs.borrow_and_update().clone();
         let is_router = !current.routes.is_empty();
@@ -108,6 +109,7 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
             Ok(found) => drop(findings.send_replace(found)),
             Err(error) => tracing::debug!(%error, "cannot inspect the firewall"),
         }
+
         sleep(PAUSE).await;
         let are_rules_outdated = loop {
             tokio::select! {
@@ -119,6 +121,7 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
                 }
             }
         };
+
         if are_rules_outdated || has_legacy_rules() {
             sleep_until(next_read).await;
             let Ok(again) = read().await else { return };
@@ -166,6 +169,7 @@ async fn egress(needs: &Needs) -> io::Result<Egress> {
     let netlink = Netlink::open()?;
     let links = netlink.working_links(&needs.interface).await?;
     let mut egress = Egress::default();
+
     for family in Family::ALL {
         let mut interfaces = netlink
             .interfaces_to(family.internet_host(), MARK, &links)
@@ -174,6 +178,7 @@ async fn egress(needs: &Needs) -> io::Result<Egress> {
             .underlay
             .extend(interfaces.pop_first().map(|name| (family, name)));
     }
+
     for &subnet in needs.routes.values() {
         let target = if subnet.prefix_len() == 0 {
             Family::of(subnet).internet_host()

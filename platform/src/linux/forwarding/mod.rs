@@ -315,6 +315,7 @@ impl Forwarding {
         if expects_success && self.change(wanted, state).await.is_ok() {
             return Ok(());
         }
+
         let mut refusals = refusal::find(wanted).await.map_err(rules_error)?;
         // The node withdraws refused redirects. If that ended the refusal, it would request them again.
         if refusals
@@ -328,6 +329,7 @@ impl Forwarding {
             refusals.extend(earlier.cloned());
         }
         self.refused_rules = refusals;
+
         let accepted = refusal::without(
             wanted,
             self.refused_rules.iter().map(|refusal| refusal.feature),
@@ -345,6 +347,7 @@ impl Forwarding {
         {
             return Ok(());
         }
+
         // Restore a switch as soon as it is no longer needed, even if other subnets remain.
         if Switch::ALL
             .iter()
@@ -353,6 +356,7 @@ impl Forwarding {
             self.undo.restore_switches()?;
             self.applied = None;
         }
+
         self.share_switches(&plan.bridges);
         let before = self.undo.clone();
         for switch in plan.switches() {
@@ -361,6 +365,7 @@ impl Forwarding {
                 self.undo.switches.extend(switch.changes()?);
             }
         }
+
         self.undo.rules = Some(plan.table());
         self.undo.save(state)?;
         if let Err(error) = nftables::apply(&self.rules(plan)).await {
@@ -369,6 +374,7 @@ impl Forwarding {
             self.undo.save(state)?;
             return Err(rules_error(error));
         }
+
         self.applied = Some(plan.clone());
         self.baseline = Baseline::default();
         self.refused_switches.clear();
@@ -423,6 +429,7 @@ impl Forwarding {
 pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<bool> {
     let mut undo = Undo::load(state)?;
     let has_rules = undo.rules.is_some() || !undo.switches.is_empty();
+
     if has_rules && let Err(error) = undo.revert_forwarding(state).await {
         // A killed node leaves its routing table. If that is gone, the other changes have also ended with the network
         // namespace, as in a new container, which may have no right to try. The journal stays, in case they have not.
@@ -434,9 +441,14 @@ pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<boo
             Some(_) | None => Err(error),
         };
     }
-    let Some(table) = undo.table.filter(|_| !is_restart) else {
+
+    if is_restart {
+        return Ok(has_rules);
+    }
+    let Some(table) = undo.table else {
         return Ok(has_rules);
     };
+
     Netlink::open()?.undivert(table).await?;
     Undo {
         table: None,

@@ -44,12 +44,14 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
             [remember_mark],
         ));
     }
+
     if !plan.confined.is_empty() {
         chains.push(confine(plan));
     }
     if !plan.nearby.is_empty() {
         chains.push(reply_directly(plan));
     }
+
     if !plan.port_redirects.is_empty() {
         chains.push(redirect_dns(plan));
     }
@@ -65,6 +67,7 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
         ]);
     }
     chains.extend(container_dns::chains(plan));
+
     if !plan.served.is_empty() {
         chains.extend([
             forward(plan),
@@ -76,6 +79,7 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
         // Another program may have turned on forwarding.
         chains.push(enter_mesh(plan));
     }
+
     nftables::table(&plan.table(), &chains)
 }
 
@@ -156,6 +160,7 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
             family(subnet.addr())
         )
     };
+
     let restore = format!("ct mark {MARK:#x} meta mark set {MARK:#x}");
     let arriving = plan
         .nearby
@@ -163,6 +168,7 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
         .filter(has_own)
         .map(remember)
         .chain([restore.clone()]);
+
     chain(
         "visitors",
         "filter hook prerouting priority mangle + 1",
@@ -183,17 +189,23 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
         "sport",
         redirects.iter().map(|it| it.port),
     )];
+
     for PortRedirect { asked, port } in redirects {
         let own = asked.ip();
         let ip = family(own);
         let asked = asked.port();
+
         let clients = plan
             .dns_clients
             .iter()
             .filter(|it| family(it.addr()) == ip && !own.is_loopback());
         let from_mesh =
             clients.map(|client| format!("iifname \"{}\" {ip} saddr {client}", plan.interface));
-        let containers = container_interfaces(&plan.bridges).filter(|_| !own.is_loopback());
+        let containers = if own.is_loopback() {
+            None
+        } else {
+            container_interfaces(&plan.bridges)
+        };
         let from_containers = containers.map(|containers| format!("iifname {containers}"));
         for from in from_mesh
             .chain(from_containers)
@@ -203,9 +215,11 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
                 |l4| format!("{from} {ip} daddr {own} {l4} dport {asked} {l4} dport set {port}");
             queries.extend(["udp", "tcp"].map(query));
         }
+
         let reply = |l4| format!("{ip} saddr {own} {l4} sport {port} {l4} sport set {asked}");
         replies.extend(["udp", "tcp"].map(reply));
     }
+
     chain("asked", "filter hook input priority security + 10", queries)
         + &chain("answered", "filter hook output priority raw", replies)
 }
@@ -221,6 +235,7 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
         "sport",
         redirects.iter().map(|it| it.port),
     )];
+
     for ServiceRedirect {
         protocol,
         published,
@@ -234,6 +249,7 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
             Protocol::Tcp => "tcp",
             Protocol::Udp => "udp",
         };
+
         requests.push(format!(
             "{ip} daddr {own} {l4} dport {published} {l4} dport set {port} accept"
         ));
@@ -242,6 +258,7 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
             "{ip} saddr {own} {l4} sport {port} {l4} sport set {published} accept"
         ));
     }
+
     chain(
         "requests",
         "filter hook input priority security + 11",
@@ -345,6 +362,7 @@ fn forward(plan: &ForwardingPlan) -> String {
             "iifname != \"{mesh}\" oifname \"{mesh}\" {ip} saddr {subnet} {state}{accept}"
         ));
     }
+
     // ICMP errors from routers on the path to a subnet.
     rules.push(format!(
         "iifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}"
@@ -352,6 +370,7 @@ fn forward(plan: &ForwardingPlan) -> String {
     // Requests to a published port of a container, and replies to a container.
     rules.extend(["ct status dnat accept", "ct direction reply accept"].map(String::from));
     rules.push(format!("iifname \"{mesh}\" drop"));
+
     // A masqueraded subnet opens no connections, even if a rule that was meant for the internet gives it our address.
     rules.extend(
         container_interfaces(&plan.bridges)
@@ -366,6 +385,7 @@ fn forward(plan: &ForwardingPlan) -> String {
             family(subnet.addr())
         )
     }));
+
     chain("forward", "filter hook forward priority filter", rules)
 }
 
@@ -398,6 +418,7 @@ fn enter_mesh(plan: &ForwardingPlan) -> String {
     if !plan.served.is_empty() {
         rules.push("ct state established,related accept".to_owned());
     }
+
     let routed = plan
         .served
         .iter()
@@ -406,6 +427,7 @@ fn enter_mesh(plan: &ForwardingPlan) -> String {
     let sources = plan.own.iter().copied().map(IpNet::from).chain(routed);
     rules.extend(sources.map(|source| format!("{} saddr {source} accept", family(source.addr()))));
     rules.push("drop".to_owned());
+
     chain(
         "entering",
         "filter hook postrouting priority srcnat + 10",
@@ -417,6 +439,7 @@ fn translate(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let mut dnat = vec![];
     let mut snat = vec![];
+
     // The replies of containers return through this machine anyway, so they can see the member's address.
     let containers = container_interfaces(&plan.bridges);
     let not_to_containers = containers
@@ -440,6 +463,7 @@ fn translate(plan: &ForwardingPlan) -> String {
             "iifname \"{mesh}\" oifname != \"{mesh}\" {exception}{ip} daddr {subnet} {verdict}"
         ));
     }
+
     for (prefix, behind) in plan
         .served
         .iter()
@@ -453,6 +477,7 @@ fn translate(plan: &ForwardingPlan) -> String {
             "oifname \"{mesh}\" snat {ip} prefix to {ip} saddr map {{ {behind} : {prefix} }}"
         ));
     }
+
     // A kernel without NAT rejects even empty chains.
     if dnat.is_empty() && snat.is_empty() {
         return String::new();

@@ -32,6 +32,7 @@ pub(super) fn bridges(
         if !has_kind(link, InfoKind::Bridge) && !is_engine_name(name) {
             continue;
         }
+
         let index = link.header.index;
         let is_port =
             |port: &&LinkMessage| attribute!(port, LinkAttribute::Controller) == Some(&index);
@@ -41,6 +42,7 @@ pub(super) fn bridges(
             .iter()
             .any(|route| is_default(route) && output_of(route) == Some(index));
         let is_for_containers = !is_uplink && has_only_containers(name, &ports);
+
         let containers = if is_for_containers {
             prefixes(index, addresses)
         } else {

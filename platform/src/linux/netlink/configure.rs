@@ -57,6 +57,7 @@ impl Netlink {
             self.set_link(up, &format!("bringing {interface} up"))
                 .await?;
         }
+
         let mut missing = addresses.to_vec();
         for present in self
             .dump_addresses()
@@ -66,6 +67,7 @@ impl Netlink {
         {
             missing.retain(|address| Some(*address) != address_of(present));
         }
+
         let ipv6 = self.add_addresses(link.index, &missing).await?;
         let is_restored = !is_up
             || missing
@@ -100,6 +102,7 @@ impl Netlink {
         // Add the new addresses first. When the last address of a family is removed, the kernel drops the interface's
         // routes, and packets for the mesh would leave through the default route.
         self.add_addresses(index, addresses).await?;
+
         for message in self.dump_addresses().await? {
             let Some(old) = address_of(&message).filter(|it| !addresses.contains(it)) else {
                 continue;
@@ -107,6 +110,7 @@ impl Netlink {
             if message.header.index != index || !is_choosable(&old.addr().into()) {
                 continue;
             }
+
             // The kernel may have removed this secondary address together with its primary one.
             if let Err(error) = self.handle.address().del(message).execute().await
                 && errno(&error) != Some(Errno::ADDRNOTAVAIL)
@@ -117,6 +121,7 @@ impl Netlink {
                 ));
             }
         }
+
         // Removing an address also removes its secondary addresses, which may include the new ones, so add them
         // again.
         self.add_addresses(index, addresses).await
@@ -148,6 +153,7 @@ impl Netlink {
                 .message_mut()
                 .attributes
                 .push(AddressAttribute::Flags(flags));
+
             match request.execute().await {
                 Ok(()) => {}
                 Err(_) if prefix.addr().is_ipv6() => ipv6 = false,

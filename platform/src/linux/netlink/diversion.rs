@@ -55,22 +55,23 @@ impl Table {
             .chain(&self.blocked);
         let is_bridged = |prefix: &IpNet| self.containers.iter().any(|(_, other)| other == prefix);
         let beside = self.beside.iter().filter(|prefix| !is_bridged(prefix));
-        let own = backed
-            .map(|prefix| (RouteAction::Reject, prefix))
+
+        let rejected = backed.map(|prefix| (RouteAction::Reject, prefix));
+        let bridged = self
+            .containers
+            .iter()
+            .map(|(index, prefix)| (RouteAction::Bridge(*index), prefix));
+        let own = rejected
             .chain(beside.map(|prefix| (RouteAction::Beside, prefix)))
-            .chain(
-                self.containers
-                    .iter()
-                    .map(|(index, prefix)| (RouteAction::Bridge(*index), prefix)),
-            )
-            .chain(through().map(|prefix| (RouteAction::Through, prefix)))
-            .map(|(action, prefix)| (action, number, prefix.trunc()));
-        own.chain(
-            self.mesh
-                .iter()
-                .map(|prefix| (RouteAction::Reject, MAIN, prefix.trunc())),
-        )
-        .collect()
+            .chain(bridged)
+            .chain(through().map(|prefix| (RouteAction::Through, prefix)));
+
+        let in_own = own.map(|(action, prefix)| (action, number, prefix.trunc()));
+        let in_main = self
+            .mesh
+            .iter()
+            .map(|prefix| (RouteAction::Reject, MAIN, prefix.trunc()));
+        in_own.chain(in_main).collect()
     }
 
     /// Whether we added this route to the main table for the mesh. If another network has since taken its prefix, only
@@ -173,6 +174,7 @@ impl Netlink {
             .filter(is_fallback)
             .filter_map(prefix_of)
             .collect();
+
         for route in routes {
             let table = table_of(&route);
             if table != number && !content.is_own_route(&route, &backed) {
@@ -183,6 +185,7 @@ impl Netlink {
                 stale.push(route);
             }
         }
+
         let mut outcomes = vec![];
         // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
         // unencrypted.
@@ -208,6 +211,7 @@ impl Netlink {
             .destination_prefix(prefix.network(), prefix.prefix_len())
             .map_err(io::Error::other)?
             .table_id(table);
+
         let scope = if prefix.addr().is_ipv4() {
             RouteScope::Link
         } else {
@@ -222,6 +226,7 @@ impl Netlink {
             RouteAction::Bridge(index) => builder.output_interface(index).scope(scope),
             RouteAction::Through => builder.output_interface(interface).scope(scope),
         };
+
         // Engines remove their bridges at any time.
         let is_bridge_gone = |errno: Option<Errno>| {
             matches!(

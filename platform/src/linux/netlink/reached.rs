@@ -49,6 +49,7 @@ impl Netlink {
             let link = links.iter().find(|link| Some(link.header.index) == index);
             link.map_or(InterfaceRole::Lan, |link| interface_role(link, own))
         };
+
         let mut reached = Reached::default();
         let routes = self.dump_routes()?;
         for route in routes
@@ -59,6 +60,7 @@ impl Netlink {
                 reached.add_route(prefix, role_of(output_of(route)));
             }
         }
+
         let addresses = self.dump_addresses().await?;
         reached.bridges = bridges(&links, &addresses, &routes);
         for message in &addresses {
@@ -66,6 +68,7 @@ impl Netlink {
                 reached.add_address(own.addr(), own.trunc(), role_of(Some(message.header.index)));
             }
         }
+
         let is_ignored = |route: &&RouteMessage| {
             matches!(
                 role_of(output_of(route)),
@@ -74,6 +77,7 @@ impl Netlink {
         };
         let ignored = routes.iter().filter(is_ignored).map(table_of).collect();
         reached.held = held(&routes, &ignored);
+
         let gateway = self
             .default_gateway()
             .await?

@@ -49,6 +49,7 @@ impl GatewayRoute {
         {
             return None;
         }
+
         // The destination comes before the gateway.
         let mut destination = None;
         while let [a, b, c, d, ref value @ ..] = *attributes {
@@ -122,12 +123,14 @@ pub(super) fn exchange(
     let mut request = NetlinkMessage::from(request);
     request.header.flags = NLM_F_REQUEST | flags;
     request.finalize();
+
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     let mut replies = vec![];
     // An earlier dump may have failed halfway.
     while recv(socket, &mut buffer[..], RecvFlags::DONTWAIT).is_ok() {}
     request.serialize(&mut buffer[..request.buffer_len()]);
     send(socket, &buffer[..request.buffer_len()], SendFlags::empty())?;
+
     loop {
         let (length, _) = recv(socket, &mut buffer[..], RecvFlags::DONTWAIT)?;
         let mut rest = &buffer[..length];
@@ -140,6 +143,7 @@ pub(super) fn exchange(
             {
                 continue;
             }
+
             match NetlinkMessage::deserialize(message).map(|message| message.payload) {
                 Ok(NetlinkPayload::InnerMessage(reply)) if is_dump => replies.push(reply),
                 Ok(NetlinkPayload::InnerMessage(reply)) => return Ok(vec![reply]),

@@ -74,12 +74,14 @@ impl Netlink {
         let all = self.dump_rules(family).await?;
         let wanted = wanted(&all);
         let were_missing = all.iter().all(|rule| table_of(rule) != Some(table));
+
         // Add before removing, so that a rule that moves is never absent. A refused rule does not keep out the others.
         let mut outcomes = vec![];
         for rule in &wanted {
             outcomes.push(self.add_rule(family, table, rule.clone()).await);
         }
         let is_added = any_change(outcomes)?;
+
         let is_stale = |rule: &RuleMessage| {
             table_of(rule) == Some(table)
                 && wanted
@@ -158,6 +160,7 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
         RuleAttribute::Goto(MAIN),
     ];
     let mut rules = vec![rule(KILL_SWITCH, RuleAction::Goto, &dhcp)];
+
     for port in DNS_PORTS {
         let dns = [
             RuleAttribute::FwMark(0),
@@ -167,6 +170,7 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
         rules.push(rule(KILL_SWITCH, RuleAction::Unreachable, &dns));
     }
     rules.push(unmarked(KILL_SWITCH, mark));
+
     // The datagrams of another VPN now go through the mesh, so those of the mesh must not go through that VPN.
     let carriers = [RuleAttribute::FwMark(mark), RuleAttribute::Goto(MAIN)];
     rules.extend(

@@ -52,6 +52,7 @@ impl Underlay for Netlink {
             .filter(is_wanted)
             .map(|link| (link.header.index, has_neighbours(link)))
             .collect();
+
         let outward = addresses_to_internet();
         let mut addresses = Vec::<LocalAddress>::new();
         let mut firsts = BTreeSet::new();
@@ -68,6 +69,7 @@ impl Underlay for Netlink {
             let is_first = firsts.insert((message.header.index, ip.is_ipv4()));
             addresses.push(LocalAddress::new(ip, is_first && *has_neighbours, &outward));
         }
+
         addresses.sort_by_key(|address| !outward.contains(&address.ip));
         Ok(addresses)
     }
@@ -130,6 +132,7 @@ impl Underlay for Netlink {
         let Some(gateway) = attribute!(route, RouteAttribute::Gateway).and_then(ip_of) else {
             return Ok(None);
         };
+
         let local = match attribute!(route, RouteAttribute::PrefSource) {
             Some(preferred) => ip_of(preferred),
             None => source(&self.dump_addresses().await?, output_of(&route), gateway),

@@ -93,10 +93,8 @@ impl HostDns {
 
     /// The plan, if programs may send their queries for our zone to other servers too.
     pub(super) fn contested_plan(&self) -> Option<ResolverPlan> {
-        self.managed
-            .as_ref()
-            .filter(|_| self.sends_all_queries())
-            .map(|(_, plan)| plan.clone())
+        let (_, plan) = self.managed.as_ref()?;
+        self.sends_all_queries().then(|| plan.clone())
     }
 
     pub(super) fn refresh_description(&mut self) {

@@ -47,6 +47,7 @@ impl Link {
         let Some(addresses) = &interface.addresses else {
             return Ok(false);
         };
+
         let is_readdressed = self.addresses != interface.addresses;
         if self.addresses.replace(addresses.clone()).is_none() {
             self.mtu = interface.mtu;
@@ -56,6 +57,7 @@ impl Link {
                 .await?;
             return Ok(true);
         }
+
         if interface.mtu != self.mtu {
             self.set_mtu(interface.mtu).await;
         }
@@ -103,6 +105,11 @@ impl Link {
         resolver: Option<ResolverPlan>,
         journal: &dyn Journal,
     ) {
+        let marked_port = match routing.underlay_port {
+            Some(port) if forwarding::is_strict() => Some(port),
+            Some(_) | None => None,
+        };
+
         let plan = ForwardingPlan {
             network: routing.network.clone(),
             interface: self.name.clone(),
@@ -113,7 +120,7 @@ impl Link {
             resolver,
             bridges: routing.bridges.clone(),
             container_dns: routing.container_dns.clone(),
-            marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
+            marked_port,
             served: routing.served.clone(),
             has_refused_routes: false,
             confined: routing.confined.clone(),

@@ -163,11 +163,13 @@ impl Schedule {
             .into_iter()
             .chain(self.poll.map(|poll| poll.at))
             .min()?;
-        let pause = self
-            .repairs
-            .last()
-            .filter(|_| self.repairs.len() > REPAIRS_MAX);
-        Some(pause.map_or(wanted, |last| wanted.max(*last + REPAIR_PAUSE)))
+
+        if self.repairs.len() > REPAIRS_MAX
+            && let Some(last) = self.repairs.last()
+        {
+            return Some(wanted.max(*last + REPAIR_PAUSE));
+        }
+        Some(wanted)
     }
 }
 

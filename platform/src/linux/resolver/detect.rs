@@ -100,12 +100,14 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
             false => return ResolverKind::Nothing(Obstacle::ResolvedSilent),
         }
     }
+
     if let Some(bus) = &bus
         && servers.iter().any(IpAddr::is_loopback)
         && network_manager::has_dnsmasq(bus).await
     {
         return ResolverKind::NetworkManager;
     }
+
     let Some(text) = host.resolv_conf_text() else {
         return ResolverKind::Nothing(link.map_or(Obstacle::Missing, Obstacle::Link));
     };
@@ -113,13 +115,13 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
     if host.resolvconf().is_some() && (leads_to(RESOLVCONF) || writer == Some(RESOLVCONF)) {
         return ResolverKind::Resolvconf;
     }
-    match (
-        writer,
-        link.filter(|_| host.plain_file() == host.resolv_conf()),
-    ) {
+
+    match (writer, link) {
         (Some(by), _) => ResolverKind::Nothing(Obstacle::Managed(by)),
-        (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link(target)),
-        (None, None) => ResolverKind::File,
+        (None, Some(target)) if host.plain_file() == host.resolv_conf() => {
+            ResolverKind::Nothing(Obstacle::Link(target))
+        }
+        (None, _) => ResolverKind::File,
     }
 }
 

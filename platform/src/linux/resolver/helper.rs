@@ -67,6 +67,7 @@ pub(super) async fn ask(host: &System, request: Request, state: &dyn Journal) ->
         ))
         .await;
     }
+
     let request = serde_json::to_vec(&request).expect("writing to memory does not fail");
     let answer = timeout(HELPER_WAIT, exchange(&host.root.join(SOCKET), &request)).await;
     match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -130,10 +131,12 @@ async fn carry_out(
             "{interface:?} is not a valid interface name"
         )));
     }
+
     let os = |error| file_error(states, &error);
     // Held until the end. If two networks edited a file at the same time, one could restore lines that the other has
     // just removed.
     let _turn = lock_exclusively(states).map_err(os)?;
+
     let path = states.join(interface);
     let outcome = match plan {
         Some(plan) => {
@@ -148,6 +151,7 @@ async fn carry_out(
         None if path.exists() => restore(&host, &*open(&path)?).await.map(drop),
         None => remove_all(&host, interface).await,
     };
+
     // Journals exist only for interfaces with changes.
     if path.exists() {
         let state = open(&path)?;

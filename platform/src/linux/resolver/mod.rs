@@ -220,6 +220,7 @@ impl Resolver {
             ResolverKind::Resolvconf => "resolvconf, which sends all queries to hopmesh first",
             ResolverKind::File => "/etc/resolv.conf, which sends all queries to hopmesh first",
         };
+
         match &self.applied {
             Some(_) if !self.is_in_effect() => {
                 format!(
@@ -277,6 +278,7 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
     let Some(undo) = JOURNAL.read::<Undo>(state)? else {
         return Ok(false);
     };
+
     match undo {
         // The journal may be from a run as root, whose changes only the helper can undo.
         undo if helper::is_used(host) => {
@@ -296,6 +298,7 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
         }
         Undo::Record { name } => resolvconf::undo(host, &name).await?,
     }
+
     JOURNAL.clear(state)?;
     Ok(true)
 }

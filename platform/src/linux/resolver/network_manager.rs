@@ -116,6 +116,7 @@ fn settings(plan: &ResolverPlan) -> String {
     let interface = &plan.interface;
     let mut text =
         format!("# Names of the mesh on {interface}, written by hopmesh; removed when it stops.\n");
+
     for zone in &plan.zones {
         text.extend(
             plan.servers
@@ -126,14 +127,16 @@ fn settings(plan: &ResolverPlan) -> String {
         // zones.
         text += &format!("rebind-domain-ok=/{zone}/\n");
     }
+
     // Added to the servers of other links, which are unreachable while an exit is in use. dnsmasq prefers servers that
     // respond.
-    text.extend(
-        plan.servers
-            .iter()
-            .filter(|_| plan.is_everything)
-            .map(|server| format!("server={server}\n")),
-    );
+    if plan.is_everything {
+        text.extend(
+            plan.servers
+                .iter()
+                .map(|server| format!("server={server}\n")),
+        );
+    }
     text
 }
 

@@ -33,6 +33,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     let Some(program) = host.resolvconf() else {
         return Ok(());
     };
+
     let name = record(&plan.interface);
     JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
     run(
@@ -40,6 +41,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
         &format!("nameserver {server}\n"),
     )
     .await?;
+
     let servers = host.socket_addresses();
     let path = host.resolv_conf().display().to_string();
     ensure!(
@@ -47,6 +49,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
         "{path} does not list our server first, perhaps because of a resolver on this machine or another VPN: configure that one to forward names of the mesh to our server"
     );
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
+
     if let Some(domain) = &plan.search {
         let mut add = Command::new(&program);
         add.args(["-a", &search_record(&plan.interface)])

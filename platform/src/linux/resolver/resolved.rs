@@ -85,6 +85,7 @@ pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool>
     let servers: Vec<(i32, Vec<u8>)> = link.remove("DNS").context("no servers")?.try_into()?;
     let listed: Vec<(String, bool)> = link.remove("Domains").context("no domains")?.try_into()?;
     let is_listed = |(domain, _): &(&str, bool)| listed.iter().any(|(other, _)| other == domain);
+
     // Old versions lack these properties.
     let is_default: Option<bool> = link
         .remove("DefaultRoute")
@@ -93,10 +94,12 @@ pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool>
         .iter()
         .filter_map(|method| link.remove(method.trim_start_matches("SetLink")));
     let modes: Vec<String> = modes.filter_map(|mode| mode.try_into().ok()).collect();
-    Ok(plan
+
+    let has_servers = plan
         .servers
         .iter()
-        .all(|server| servers.contains(&bytes(server)))
+        .all(|server| servers.contains(&bytes(server)));
+    Ok(has_servers
         && domains(plan).iter().all(is_listed)
         && is_default.is_none_or(|is_default| is_default == plan.is_everything)
         && modes.iter().all(|mode| mode == "no"))

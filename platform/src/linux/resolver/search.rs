@@ -118,6 +118,7 @@ fn join(rest: &[u8], additions: &[Addition], implied: Option<&str>) -> Vec<u8> {
     if additions.is_empty() {
         return rest.to_vec();
     }
+
     let mut list =
         domains(rest).unwrap_or_else(|| implied.map(str::to_owned).into_iter().collect());
     let mut ours = String::new();
@@ -127,6 +128,7 @@ fn join(rest: &[u8], additions: &[Addition], implied: Option<&str>) -> Vec<u8> {
         list.push(domain.clone());
     }
     ours += &format!("search {}", list.join(" "));
+
     let lines: Vec<&[u8]> = lines(rest).collect();
     let position = lines
         .iter()

@@ -47,6 +47,7 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
         }
         after_mark = line.starts_with(MARK.as_bytes());
     }
+
     if others == 0 {
         return Err(InsertError::NoOtherServer);
     }
@@ -57,6 +58,7 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
     if ours + 2 > SERVERS_MAX {
         return Err(InsertError::TooManyNetworks);
     }
+
     let mut edited = format!("{}\nnameserver {server}\n", mark(interface)).into_bytes();
     edited.extend_from_slice(text);
     Ok(edited)

@@ -89,6 +89,7 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
         durable::install(&path, &format!("{comment} {MARK}\n{text}"))
             .map_err(|error| unusable(&path, &error))?;
     }
+
     let systemd = Systemd::at(root);
     // Pass the path, so that the settings of other packages are not applied.
     systemd.run(
@@ -99,6 +100,7 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
         "systemd-tmpfiles",
         &["--create", &root.join(TMPFILES).to_string_lossy()],
     )?;
+
     if systemd.has_booted() {
         systemd.run("systemctl", &["daemon-reload"])?;
     }
@@ -144,6 +146,7 @@ pub(crate) fn check_binary(binary: &Path) -> Result<()> {
             daemon_beside(binary).display()
         )
     };
+
     if let Some(place) = HIDDEN.iter().find(|place| binary.starts_with(place)) {
         return refused(Path::new(place), "is hidden from services");
     }

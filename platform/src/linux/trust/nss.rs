@@ -53,6 +53,7 @@ pub(super) fn install(network: &str, pem: &str, browsers_read_system: bool) -> V
             vec![]
         };
     }
+
     let created = [
         user.create_chromium_database(),
         user.create_firefox_profile(),
@@ -62,6 +63,7 @@ pub(super) fn install(network: &str, pem: &str, browsers_read_system: bool) -> V
         .filter_map(Result::err)
         .map(failure)
         .collect();
+
     for database in user.databases() {
         changes.push(Change::new(&database, user.add(&database, network, pem)));
     }
@@ -124,9 +126,11 @@ struct User {
 impl User {
     fn invoking() -> Result<Self, &'static str> {
         let number = |name| env::var(name).ok()?.parse::<u32>().ok();
-        let ids = number("SUDO_UID")
-            .zip(number("SUDO_GID"))
-            .filter(|_| process::effective_uid() == 0);
+        let ids = match number("SUDO_UID").zip(number("SUDO_GID")) {
+            Some(ids) if process::effective_uid() == 0 => Some(ids),
+            Some(_) | None => None,
+        };
+
         let home = match ids {
             // getent also knows the users of directory servers.
             Some((uid, _)) => subprocess::run("getent", &["passwd", &uid.to_string()])
@@ -215,6 +219,7 @@ impl User {
         if !database.join(MARKER).exists() {
             return;
         }
+
         // The list has a heading of two lines. Listing keys fails if there are none.
         let is_empty =
             |list: String| list.lines().filter(|line| !line.trim().is_empty()).count() <= 2;

@@ -34,6 +34,7 @@ impl Reader {
         let wake = Arc::new(Wake::new()?);
         let (to_thread, returned) = sync_channel(1);
         let (to_worker, from_thread) = sync_channel(1);
+
         let thread = std::thread::Builder::new()
             .name("wintun".to_owned())
             .spawn({
@@ -48,6 +49,7 @@ impl Reader {
                     }
                 }
             })?;
+
         Ok(Self {
             link,
             wake,
@@ -78,6 +80,7 @@ impl Reader {
             }
             return outcome;
         }
+
         // The thread's wake may arrive after the end of its burst.
         self.wake.clear();
         let (first, outcome) = turn
@@ -85,6 +88,7 @@ impl Reader {
             .try_recv()
             .map_err(|_| ErrorKind::WouldBlock)?;
         self.wake.wake();
+
         let first = turn.held.insert(first);
         let length = outcome?;
         buffer

@@ -92,6 +92,7 @@ pub fn start(network: &str) -> Result<()> {
     let was_enabled = is_enabled(network);
     let service = register(network)?;
     let socket = Paths::new(Some(network), None).socket;
+
     let run = || {
         if is_stopped(&service) {
             service.start::<&OsStr>(&[]).map_err(refused)?;
@@ -105,6 +106,7 @@ pub fn start(network: &str) -> Result<()> {
         );
         Ok(())
     };
+
     let outcome = run();
     // Otherwise Windows would restart the failing service again and again.
     if outcome.is_err()
@@ -192,6 +194,7 @@ fn register(network: &str) -> Result<Service> {
                     .create_service(&description, ServiceAccess::ALL_ACCESS)?
             }
         };
+
         // Windows repeats the last action for all further failures.
         service.update_failure_actions(ServiceFailureActions {
             reset_period: ServiceFailureResetPeriod::Never,
