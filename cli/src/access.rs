@@ -45,6 +45,7 @@ impl Command {
                 let request = api::TagRequest { machine, tags };
                 let reply =
                     client::call(context, async |client| client.policy().tag(request).await)?;
+
                 let line = match &reply.tags[..] {
                     [] => format!("{} now has no tags", reply.machine),
                     tags => format!("{} is now tagged {}", reply.machine, tags.join(", ")),
@@ -54,6 +55,7 @@ impl Command {
             Self::Can { from, to } => {
                 let (destination, port) = split_port(&to);
                 let reply = allowed(&Daemon::reach(context)?, &from, destination, port)?;
+
                 context.print(&reply, decision_lines(&reply))?;
                 if reply.is_allowed {
                     Ok(())

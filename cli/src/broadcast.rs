@@ -26,12 +26,14 @@ impl Broadcast {
         let reply = client::call(context, async |client| {
             client.membership().broadcast(request).await
         })?;
+
         let state = if reply.is_on {
             describe(reply.takes_part)
         } else {
             "off"
         };
         let mut lines: Vec<Line> = vec![format!("broadcast and multicast are {state}").into()];
+
         if !reply.older_machines.is_empty() {
             let machines = reply.older_machines.join(", ");
             let problem = format!(
@@ -43,6 +45,7 @@ impl Broadcast {
             let problem = "This network is so large that they reach only the machines that `hopmesh peers` shows as connected.";
             lines.extend(text::problem(problem, context.screen));
         }
+
         context.print(&reply, lines)
     }
 }

@@ -41,17 +41,20 @@ impl BugReport {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let usual = || format!("hopmesh-{}-report.txt", context.network()).into();
         let path = self.output.clone().unwrap_or_else(usual);
+
         // Read the configuration only once, so that the masks are based on the printed text.
         let configuration = ConfigFile::of(context).read();
         let settings = configuration
             .as_ref()
             .map(|read| read.settings.clone())
             .map_err(Clone::clone);
+
         let mut inputs = doctor::inputs(context, settings)?;
         let findings = doctor::examine(context, &mut inputs);
         let sections = sections(&inputs, findings, &configuration);
         let redactor = redactor(&inputs, &sections);
         let text = report(sections, &redactor);
+
         // Create the file last, so that an interrupted command leaves nothing behind.
         let written = create_private(&path).and_then(|mut file| {
             file.write_all(text.as_bytes())
@@ -69,6 +72,7 @@ impl BugReport {
                 path.display()
             )));
         }
+
         let path = path.display().to_string();
         context.print(
             &json!({ "path": path, "bytes": text.len() }),
@@ -108,6 +112,7 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
         .servers
         .iter()
         .filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
+
     let network = inputs
         .answers()
         .ok()
@@ -115,6 +120,7 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
     let mesh = network
         .into_iter()
         .flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
+
     let own_url = settings
         .stream
         .url
@@ -126,6 +132,7 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
         .iter()
         .map(|proxy| proxy.server.host.clone());
     let urls = sections.iter().flat_map(|(_, body)| hosts_of_urls(body));
+
     let hosts = hosts.chain(stun).chain(own_url).chain(proxy).chain(urls);
     Redactor::new(hosts, mesh.filter_map(|prefix| prefix.parse().ok()))
 }

@@ -49,6 +49,7 @@ impl Cert {
         let reply = client::call(context, async |client| {
             client.certificates().get_certificate(request).await
         })?;
+
         let api::GetCertificateReply {
             dns_name,
             chain,
@@ -56,6 +57,7 @@ impl Cert {
             expires_s,
         } = reply;
         let key = Zeroizing::new(key);
+
         let certificate_file = self.dir.join(format!("{dns_name}.crt"));
         let key_file = self.dir.join(format!("{dns_name}.key"));
         let is_changed = !has_content(&certificate_file, &chain) || !has_content(&key_file, &key);
@@ -67,6 +69,7 @@ impl Cert {
                 ))
             })?;
         }
+
         let days = expires_s.saturating_sub(clock::unix_s()) / DAY_S;
         let written = Written {
             dns_name,
@@ -75,6 +78,7 @@ impl Cert {
             expires_s,
             is_changed,
         };
+
         let state = if is_changed { "Wrote" } else { "Kept" };
         let lines = [
             format!(

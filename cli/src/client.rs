@@ -61,6 +61,7 @@ impl Daemon {
             let sudo = if needs_sudo { SUDO } else { "" };
             let [up, join] =
                 ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
+
             // On a machine that should join a network, `up` would create another one.
             let mut advice = if context.lacks_membership() {
                 format!("enter an existing network with `{join}`, or start your own with `{up}`")
@@ -73,12 +74,14 @@ impl Daemon {
             if needs_sudo && context.lacks_membership() && context.other_networks().is_empty() {
                 advice += &format!("; without {ROOT}, use --userspace");
             }
+
             let hidden = context.hidden_networks();
             let mut others = context.other_networks();
             others.extend(hidden.iter().map(String::as_str));
             if !others.is_empty() {
                 advice += &format!(", or choose another with --network ({})", others.join(", "));
             }
+
             Failure::Failed(format!(
                 "no daemon is running for network {}: {advice}",
                 context.network()

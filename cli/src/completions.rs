@@ -106,6 +106,7 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
     let Some((current, before)) = words.split_last() else {
         return Ok(());
     };
+
     let mut program = help::ordered();
     program.build();
     let position = Position::after(&program, before);
@@ -115,6 +116,7 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
             names(kind, &position.globals).unwrap_or_default()
         }),
     };
+
     if let Completion::Words(words) = &mut completion
         && position.expects_top_level_command()
     {
@@ -125,6 +127,7 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
                 .filter(|name| name.starts_with(current)),
         );
     }
+
     match completion {
         Completion::Files => Err(Failure::AlreadyReported),
         // The descriptions follow a tab, which `print_line` would remove.
@@ -157,10 +160,12 @@ fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
         .into_iter()
         .chain(globals.iter().map(String::as_str));
     let global = Cli::try_parse_from(arguments).ok()?.global;
+
     let mut out = std::io::sink();
     let mut context = Context::new(global, &mut out);
     context.find_networks();
     let daemon = Daemon::find(&context).ok()??;
+
     let mut names: Vec<String> = match kind {
         Kind::Node | Kind::Guest => {
             let request = api::ListMachinesRequest::default();
@@ -169,27 +174,19 @@ fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
             });
             let is_wanted =
                 |machine: &api::Machine| machine.host.is_empty() == (kind == Kind::Node);
-            reply
-                .ok()?
-                .machines
-                .into_iter()
-                .filter(is_wanted)
-                .map(|machine| machine.name)
-                .collect()
+            let wanted = reply.ok()?.machines.into_iter().filter(is_wanted);
+            wanted.map(|machine| machine.name).collect()
         }
         Kind::Service => {
             let request = api::ListServicesRequest {};
             let reply = daemon.call_within(NAMES_TIMEOUT, async |client| {
                 client.services().list(request).await
             });
-            reply
-                .ok()?
-                .services
-                .into_iter()
-                .map(|service| service.name)
-                .collect()
+            let services = reply.ok()?.services;
+            services.into_iter().map(|service| service.name).collect()
         }
     };
+
     // The shell inserts a name into a command line, so it must contain nothing that a shell interprets.
     names.retain(|name| value::label(name).is_ok());
     Some(names)

@@ -54,6 +54,7 @@ impl Command {
                 let daemon = Daemon::reach(context)?;
                 let reply = daemon.call(async |client| client.diagnosis().why(request).await)?;
                 let decisions = access::both_directions(&daemon, &node);
+
                 let mut lines = why_lines(&reply, context.screen);
                 if !decisions.is_empty() {
                     lines.extend(["", "Access policy:"].map(Line::from));
@@ -64,6 +65,7 @@ impl Command {
                         .flat_map(access::decision_lines)
                         .map(Line::from),
                 );
+
                 context.print(
                     &WhyWithAccess {
                         why: &reply,
@@ -95,18 +97,21 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
         lines.push(screen.line(Tone::Good, "No problems found."));
     }
     lines.push(Line::default());
+
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     row("NAT", nat(reply.nat.as_ref()));
     if let Some(detail) = reply.nat.as_ref().and_then(nat_detail) {
         row("", detail);
     }
+
     row("UDP", reply.udp().name().to_owned());
     row("TCP", reply.tcp().name().to_owned());
     row("IPv6", ipv6(reply));
     if let Some(prefix) = &reply.nat64_prefix {
         row("IPv4", format!("through NAT64 ({prefix})"));
     }
+
     row("seen as", or(seen(reply), "not known yet"));
     row(
         "candidates",
@@ -117,6 +122,7 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
         .as_ref()
         .map(|mapping| mapping.summary.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
+
     row("anchors", anchors(reply));
     if let Some(access) = &reply.web_access {
         row("web access", web_access(access));
@@ -128,6 +134,7 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
         "keepalive",
         keepalive.map_or("not known yet".to_owned(), |s| format!("every {s}")),
     );
+
     lines.extend(table.render(screen));
     lines
 }
@@ -246,6 +253,7 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     let mut lines = vec![headline(reply).into(), Line::default()];
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
+
     let is_chosen = reply
         .shaping
         .is_some_and(|shaping| shaping.choice() != PathChoice::Usual);
@@ -260,6 +268,7 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     for (at, advice) in reply.advice.iter().enumerate() {
         row(if at == 0 { "to do" } else { "or" }, advice.clone());
     }
+
     if let Some(shaping) = &reply.shaping {
         row("shaping", describe_shaping(shaping, &reply.node));
     }
@@ -269,6 +278,7 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
         row("next try", format!("in {wait}"));
     }
     lines.extend(table.render(screen));
+
     if !reply.attempts.is_empty() {
         lines.push(Line::default());
         lines.extend(attempts(reply, screen));
@@ -286,6 +296,7 @@ fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
         ShapingState::Narrow => "not possible, because the path's MTU is below 1280".to_owned(),
         ShapingState::Unspecified => "not known".to_owned(),
     };
+
     let figures = [
         shaping
             .rate_bytes_per_s
@@ -302,6 +313,7 @@ fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
         (shaping.repairs > 0).then(|| format!("{} repairs so far", shaping.repairs)),
     ];
     let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
+
     let is_on = shaping.state() == ShapingState::On;
     if figures.is_empty() || !is_on {
         state

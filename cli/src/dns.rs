@@ -80,6 +80,7 @@ impl Dns {
                 )
             }
         };
+
         let reply = client::call(context, async |client| match command {
             Command::List => client.dns().list(api::ListDnsRequest {}).await,
             Command::Add { name, kind, value } => {
@@ -110,9 +111,11 @@ impl Dns {
                     .await
             }
         })?;
+
         if reply.entries.is_empty() {
             return context.print(&reply, [if_empty]);
         }
+
         let mut lines = table(&reply.entries).render(context.screen);
         lines.extend(
             problems(&reply)
@@ -151,6 +154,7 @@ fn problems(reply: &api::DnsEntries) -> Vec<String> {
             .or_default()
             .insert(&entry.name);
     }
+
     let sentence = |(obstacle, names): (&str, BTreeSet<&str>)| {
         format!(
             "Not applied here, because {obstacle}: {}.",
@@ -158,6 +162,7 @@ fn problems(reply: &api::DnsEntries) -> Vec<String> {
         )
     };
     let mut problems: Vec<String> = names.into_iter().map(sentence).collect();
+
     if !reply.ignored_by.is_empty() {
         let machines = reply.ignored_by.join(", ");
         problems.push(format!(

@@ -166,6 +166,7 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
             (true, false) => "used",
             (true, true) => "used, LAN allowed",
         };
+
         table.row([exit.node.as_str(), describe_state(exit), here, families].map(str::to_owned));
         let tone = match (exit.state(), exit.problem.is_empty()) {
             (api::ExitState::Reachable, true) => Tone::Good,

@@ -98,6 +98,7 @@ pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
         .filter_map(|folder| folder.read_dir().ok())
         .flatten()
         .flatten();
+
     let name = |path: &Path| {
         path.file_name()?
             .to_str()?
@@ -105,8 +106,12 @@ pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
             .strip_suffix(EXE_SUFFIX)
             .map(str::to_owned)
     };
+
     let paths = entries.map(|entry| entry.path());
-    let names = paths.filter_map(|path| name(&path).filter(|_| is_executable(&path)));
+    let names = paths.filter_map(|path| {
+        let name = name(&path)?;
+        is_executable(&path).then_some(name)
+    });
     names
         .filter(|name| !HELPERS.contains(&name.as_str()))
         .collect()

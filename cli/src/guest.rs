@@ -88,6 +88,7 @@ impl Add {
                 (Some(secret), public_key)
             }
         };
+
         let request = api::AddGuestRequest {
             name: self.name,
             public_key: public_key.to_vec(),
@@ -97,6 +98,7 @@ impl Add {
         let mut reply = Daemon::reach(context)?.call_within(ADD_TIMEOUT, async |client| {
             client.guests().add(request).await
         })?;
+
         if let Some(endpoint) = self.endpoint {
             // The warning is about the addresses that the daemon has detected.
             reply = api::AddGuestReply {
@@ -105,6 +107,7 @@ impl Add {
                 ..reply
             };
         }
+
         let configuration = Configuration {
             reply: &reply,
             secret: secret.as_deref(),
@@ -117,6 +120,7 @@ impl Add {
                 "warning": reply.warning,
             }));
         }
+
         let text = configuration.text();
         for remark in configuration.remarks() {
             let lines = text::wrap(
@@ -126,6 +130,7 @@ impl Add {
             context.print_lines(lines.iter().map(|line| format!("# {line}")))?;
         }
         context.print_lines(text.lines())?;
+
         if configuration.is_complete() {
             // The QR code is commented out, so that the complete output is a valid file for wg-quick.
             let code = qr::exact_lines(&text)
@@ -176,6 +181,7 @@ pub(super) fn table(guests: &[api::Guest], screen: Screen) -> Vec<Line> {
     ];
     let mut table =
         Table::with_headings(headings).wide_only(&["FROM", "RECEIVED", "SENT", "OTHER ADDRESSES"]);
+
     for guest in guests {
         let figure = |count| {
             if guest.is_local {
@@ -195,5 +201,6 @@ pub(super) fn table(guests: &[api::Guest], screen: Screen) -> Vec<Line> {
             guest.addresses.get(1..).unwrap_or_default().join(" "),
         ]);
     }
+
     table.render(screen)
 }

@@ -84,6 +84,7 @@ pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
     } else {
         parts.push(format!("More:\n{}", named(screen)));
     }
+
     let is_unknown = |name: &&String| external::package_of(name).is_none();
     let unknown: Vec<&str> = installed
         .iter()
@@ -96,6 +97,7 @@ pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
             unknown.join(", ")
         ));
     }
+
     parts.push(if screen.is_wide {
         "Options:\n{options}".to_owned()
     } else {

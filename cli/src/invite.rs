@@ -116,6 +116,7 @@ impl Invite {
             Role::Member => api::Role::Member,
             Role::Admin => api::Role::Admin,
         };
+
         let request = api::InviteRequest {
             node_name: self.node_name,
             address: self.address.map(|address| address.to_string()),
@@ -131,6 +132,7 @@ impl Invite {
         let reply = client::call(context, async |client| {
             client.membership().invite(request).await
         })?;
+
         if !reply.older_machines.is_empty() {
             let names = sdk::clean(&reply.older_machines.join(", "));
             let _closed = writeln!(
@@ -138,9 +140,11 @@ impl Invite {
                 "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run one, or have not reported their version: {names}."
             );
         }
+
         if !context.screen.is_terminal {
             return context.print(&reply, [&reply.invite]);
         }
+
         let uses = match self.uses {
             _ if self.reusable => "any number of machines".to_owned(),
             None | Some(1) => "one machine".to_owned(),
@@ -155,6 +159,7 @@ impl Invite {
             "On the new machine, run {} and paste it.",
             privileged("hopmesh join")
         );
+
         context.print(
             &reply,
             [
@@ -174,11 +179,13 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = client::call(context, async |client| {
         client.membership().list_invites(request).await
     })?;
+
     if reply.invites.is_empty() {
         let kind = if all { "invites" } else { "open invites" };
         let command = context.command_line("invite");
         return context.print(&reply, [format!("no {kind}: `{command}` prints one")]);
     }
+
     let headings = [
         "ID",
         "STATE",
@@ -191,6 +198,7 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let mut table = Table::with_headings(headings)
         .abbreviating(&["TERMS"])
         .wide_only(&["MACHINES"]);
+
     for invite in &reply.invites {
         let is_open = invite.state() == InviteState::Open;
         let used = invite.used;
@@ -207,6 +215,7 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
         ]);
         table.colour("STATE", if is_open { Tone::Good } else { Tone::Faint });
     }
+
     context.print(&reply, table.render(context.screen))
 }
 
@@ -244,6 +253,7 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = client::call(context, async |client| {
         client.membership().cancel_invite(request).await
     })?;
+
     let invite = reply.invite.clone().unwrap_or_default();
     let id = short_id(&invite.id);
     let mut lines = vec![match invite.state() {
@@ -252,6 +262,7 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
         InviteState::Cancelled => format!("invite {id} was already cancelled"),
         InviteState::Expired => format!("invite {id} had already expired"),
     }];
+
     if !invite.machines.is_empty() {
         let machines = text::abridged(invite.machines.into_iter(), MACHINES_SHOWN_MAX);
         lines.push(format!(
@@ -265,6 +276,7 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
                 .to_owned(),
         );
     }
+
     context.print_ok(&reply, &lines)
 }
 

@@ -233,6 +233,7 @@ fn dispatch(
 ) -> Result<(), Failure> {
     context.find_networks();
     let command_line = arguments.get(1..).unwrap_or_default();
+
     match command {
         Command::Lifecycle(command) => command.run(context, command_line, err),
         Command::Observe(command) => command.run(context),

@@ -96,6 +96,7 @@ fn start(
     if options.foreground || options.userspace || !has_service(context) {
         return Err(hopmeshd::replace_process(command_line));
     }
+
     service::check_start()?;
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
     let Prepared { network, first_invite_s, is_new } = serde_json::from_slice(&output).map_err(|error| {
@@ -103,6 +104,7 @@ fn start(
             "cannot parse the output of hopmeshd ({error}): install the same version of both programs"
         ))
     })?;
+
     context.select_network(&network);
     let change = match service::is_enabled(&network) && service::is_active(&network) {
         _ if is_new => Change::NewMember,
@@ -110,10 +112,12 @@ fn start(
         false => Change::Started,
     };
     service::start(&network)?;
+
     let daemon = Daemon::reach(context)?;
     let mut status = daemon.status()?;
     doctor::add_legacy_problems(&mut status);
     require_membership(context, &status)?;
+
     let name = status.node.as_ref().map(|node| &node.name);
     if let Some(wanted) = options
         .node_name
@@ -126,30 +130,28 @@ fn start(
             "Warning: a member keeps its name. `{rename}` changes it."
         );
     }
-    if let Some(warning) = service::firewall_warning().filter(|_| change != Change::Nothing) {
+    if change != Change::Nothing
+        && let Some(warning) = service::firewall_warning()
+    {
         let _closed = writeln!(err, "Warning: {warning}");
     }
+
     let invite = if goal == Goal::Open {
         let request = api::AdmissionRequest::default();
-        Some(
-            daemon
-                .call(async |client| client.membership().admission(request).await)?
-                .link,
-        )
+        let reply = daemon.call(async |client| client.membership().admission(request).await)?;
+        Some(reply.link)
     } else if let Some(expires_s) = first_invite_s {
         let request = api::InviteRequest {
             role: api::Role::Member.into(),
             expires_s,
             ..<_>::default()
         };
-        Some(
-            daemon
-                .call(async |client| client.membership().invite(request).await)?
-                .invite,
-        )
+        let reply = daemon.call(async |client| client.membership().invite(request).await)?;
+        Some(reply.invite)
     } else {
         None
     };
+
     announce(context, status, invite, change)?;
     if context.json() {
         return Ok(());
@@ -168,15 +170,18 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
     } else {
         Some(Daemon::reach(context)?)
     };
+
     let was_up = daemon.is_some();
     if let Some(daemon) = daemon {
         daemon.call(async |client| client.daemon().down(api::DownRequest {}).await)?;
     }
+
     let stays = is_enabled.then(|| disable(context)).transpose()?;
     if !was_up && process::effective_uid() == 0 {
         // The daemon may have been killed before it could undo its changes.
         hopmeshd::run(context, &["restore-host"])?;
     }
+
     let down = stays.as_deref().unwrap_or("the node is down");
     let open = shares::open(context);
     if open.is_empty() {
@@ -201,6 +206,7 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
         None if force => hopmeshd::run(context, &["leave", "--force"])?,
         None => hopmeshd::run(context, &["leave"])?,
     }
+
     shares::stop_all(context);
     if starts_at_boot(context) {
         // Ignore the result: without a membership the service does nothing, even if it remains enabled.
@@ -208,6 +214,7 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     }
     // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
     let _not_empty = fs::remove_dir(&context.paths.state_dir);
+
     let network = context.network();
     let mut outcome = "this machine is no longer a member".to_owned();
     if platform::trust::installed()

@@ -35,6 +35,7 @@ pub(super) fn watch_status(
         let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut shown = None;
         loop {
             let next = async {
@@ -45,6 +46,7 @@ pub(super) fn watch_status(
                 () = interruption.wait() => return Ok(()),
                 answer = next => answer,
             };
+
             let block = Block::of(context, answer);
             if shown.as_ref() != Some(&block) {
                 block.show(context, output, shown.is_none())?;

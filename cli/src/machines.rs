@@ -110,6 +110,7 @@ fn table(machines: &[api::Machine]) -> Table<9> {
     let mut table = Table::with_headings(headings)
         .abbreviating(&["TAGS", "SYSTEM"])
         .wide_only(&["HOST", "OTHER ADDRESSES"]);
+
     let cell = |text: &str| text::cell(Some(text).filter(|text| !text.is_empty()));
     for machine in machines {
         table.row([
@@ -132,6 +133,7 @@ fn table(machines: &[api::Machine]) -> Table<9> {
             },
         );
     }
+
     table
 }
 
@@ -160,6 +162,7 @@ fn details(machine: &api::Machine) -> Table<2> {
             table.row([label.to_owned(), value.to_owned()]);
         }
     };
+
     row(
         "name",
         &format!(
@@ -181,6 +184,7 @@ fn details(machine: &api::Machine) -> Table<2> {
         "root key",
         if machine.has_root_key { "holds it" } else { "" },
     );
+
     row("tags", &machine.tags.join(" "));
     row("system", &machine.system);
     row("version", version(machine));

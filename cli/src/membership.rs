@@ -72,6 +72,7 @@ impl Command {
                     .call_within(RENAME_TIMEOUT, async |client| {
                         client.membership().rename(request).await
                     })?;
+
                 let api::RenameReply {
                     node,
                     id,
@@ -99,6 +100,7 @@ impl Command {
                 let reply = client::call(context, async |client| {
                     client.membership().assign(request).await
                 })?;
+
                 let line = format!("{} now has the address {}", reply.node, reply.address);
                 context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
@@ -107,6 +109,7 @@ impl Command {
                 let reply = client::call(context, async |client| {
                     client.membership().delegate(request).await
                 })?;
+
                 let line = match &reply.services[..] {
                     [] => format!("{} no longer has reserved service names", reply.node),
                     names => format!("{} owns {}", reply.node, names.join(", ")),

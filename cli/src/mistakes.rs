@@ -28,11 +28,13 @@ pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure
         // The parser's message would repeat the secret.
         return Failure::Usage("this is an invite: run `hopmesh join`, and paste it".to_owned());
     }
+
     let program = Cli::command();
     let command = arguments.iter().skip(1).fold(&program, |outer, word| {
         outer.find_subcommand(word).unwrap_or(outer)
     });
     let is_top_level = std::ptr::eq(command, &program);
+
     let similar = error.remove(ContextKind::SuggestedSubcommand);
     let synonym = SYNONYMS
         .iter()
@@ -43,12 +45,15 @@ pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure
     if let Some(name) = suggestion {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(name));
     }
-    if let Some(usage) = error.get(ContextKind::Usage).filter(|_| !is_top_level)
+
+    if !is_top_level
+        && let Some(usage) = error.get(ContextKind::Usage)
         && let Some(examples) = examples(command)
     {
         let usage = format!("{usage}\n\n{examples}");
         error.insert(ContextKind::Usage, ContextValue::StyledStr(usage.into()));
     }
+
     error.into()
 }
 

@@ -120,11 +120,13 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
     let StatusReply { peers, guests, .. } = client::call(context, async |client| {
         client.diagnosis().status(request).await
     })?;
+
     let mut lines = if peers.is_empty() {
         vec![]
     } else {
         peer_table(&peers, context.screen)
     };
+
     let provisional: Vec<String> = peers
         .iter()
         .filter(|peer| peer.is_provisional)
@@ -134,6 +136,7 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         let names = text::abridged(provisional.into_iter(), PROVISIONAL_SHOWN_MAX);
         lines.push(format!("provisional until an admin is online: {names}").into());
     }
+
     if !guests.is_empty() {
         lines.push(Line::default());
         lines.extend(super::guest::table(&guests, context.screen));
@@ -142,12 +145,14 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         lines
             .push(format!("no peers yet: `{invite}` prints an invite for the next machine").into());
     }
+
     context.print(&json!({ "peers": peers, "guests": guests }), lines)
 }
 
 fn whois_table(reply: &api::WhoIsReply) -> Table<2> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
+
     if let Some(guest) = &reply.guest {
         row("guest", guest.clone());
         row("host", reply.host.clone());
@@ -164,6 +169,7 @@ fn whois_table(reply: &api::WhoIsReply) -> Table<2> {
         row("id", reply.id.clone());
         row("roles", reply.roles.join(" "));
     }
+
     if !reply.tags.is_empty() {
         row("tags", reply.tags.join(" "));
     }
@@ -200,6 +206,7 @@ pub(super) fn peer_table<'a>(
     let mut table = Table::with_headings(headings)
         .abbreviating(&["PATH"])
         .wide_only(&Vec::from_iter(details));
+
     for peer in peers {
         let route = peer.path.as_ref();
         let last_seen = text::last_seen(Some(peer.is_online), peer.last_seen_s);
@@ -233,6 +240,7 @@ pub(super) fn peer_table<'a>(
         ]);
         table.colour("STATE", tone(peer.state()));
     }
+
     table.render(screen)
 }
 

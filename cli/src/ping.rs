@@ -58,6 +58,7 @@ impl Ping {
             }
             replies.extend(reply.map(|reply| Numbered { sequence, reply }));
         }
+
         let node = replies
             .first()
             .map_or(&self.node, |first| &first.reply.node);
@@ -69,6 +70,7 @@ impl Ping {
         };
         let why = sudo.to_owned() + &context.command_line(&format!("why {node}"));
         context.print(&json, [summary(self.count, &replies, &why)])?;
+
         if replies.is_empty() {
             Err(Failure::AlreadyReported)
         } else {

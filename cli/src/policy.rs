@@ -118,6 +118,7 @@ fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<()
     if context.json() {
         return context.print_json(&reply);
     }
+
     let documents = reply.documents;
     let names = documents.keys().cloned().collect::<Vec<_>>().join(", ");
     let missing = || {
@@ -125,13 +126,9 @@ fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<()
             "the policy has no document {document}, only {names}"
         ))
     };
-    context.print_lines(
-        documents
-            .get(document)
-            .ok_or_else(missing)?
-            .replace('\t', "    ")
-            .lines(),
-    )?;
+    let text = documents.get(document).ok_or_else(missing)?;
+    context.print_lines(text.replace('\t', "    ").lines())?;
+
     if documents.len() > 1 && std::io::stdout().is_terminal() {
         context.print_line(format!("# All documents: {names}"))?;
     }
@@ -144,10 +141,12 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
             "documents are called {RULES} or NAME.rego"
         )));
     }
+
     let own = Daemon::reach(context)?.status()?.node;
     if own.is_some_and(|own| !own.roles.iter().any(|role| role == "admin")) {
         return Err(Failure::Failed(NOT_ADMIN.to_owned()));
     }
+
     let base = get(String::new(), context)?
         .documents
         .remove(document)
@@ -156,15 +155,13 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
     loop {
         let change = draft.edit().and_then(|()| read(&draft.path));
         let outcome = change.and_then(|change| {
-            set(
-                api::PolicyChange {
-                    base: Some(base.clone()),
-                    ..change
-                },
-                yes,
-                context,
-            )
+            let change = api::PolicyChange {
+                base: Some(base.clone()),
+                ..change
+            };
+            set(change, yes, context)
         });
+
         let reason = match outcome {
             Ok(()) => return draft.remove(),
             Err(Failure::Usage(reason) | Failure::Failed(reason)) => reason,
@@ -255,6 +252,7 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
             .map(|failure| format!("Failed expectation: {failure}")),
     );
     lines.extend(text::warnings(&effect.warnings));
+
     if effect.is_unchanged {
         lines.push("The policy is unchanged, so there is nothing to sign.".to_owned());
     } else if effect.changes.is_empty() {
@@ -267,6 +265,7 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
             effect.changes_omitted
         ));
     }
+
     if !effect.failures.is_empty() {
         lines.push("The policy cannot be signed until all expectations hold.".to_owned());
     } else if effect.expectations > 0 {
@@ -322,6 +321,7 @@ fn status(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = client::call(context, async |client| {
         client.policy().machines(request).await
     })?;
+
     let short = |versions| short_ids(versions, "+").unwrap_or("none".to_owned());
     let mut table = Table::with_headings(["MACHINE", "VERSION", "STATE"]);
     for machine in &reply.machines {
@@ -334,6 +334,7 @@ fn status(context: &mut Context<'_>) -> Result<(), Failure> {
         } else {
             "?".to_owned()
         };
+
         table.row([
             machine.name.clone(),
             version,
@@ -348,6 +349,7 @@ fn status(context: &mut Context<'_>) -> Result<(), Failure> {
             },
         );
     }
+
     let latest = format!("Latest version: {}", short(&reply.versions));
     context.print(
         &reply,

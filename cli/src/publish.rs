@@ -100,6 +100,7 @@ impl Publish {
         let reply = client::call(context, async |client| {
             client.services().publish(request).await
         })?;
+
         let lacks_https = is_https && reply.url.is_none();
         if lacks_https || (needs_header && !reply.proxy_protocol) {
             let feature = if lacks_https {
@@ -112,6 +113,7 @@ impl Publish {
                  restart it, and publish again"
             )));
         }
+
         let trust = context.command_line("trust");
         let here = context
             .is_users_own()
@@ -123,6 +125,7 @@ impl Publish {
                 privileged(&trust)
             )
         });
+
         let warning = reply
             .warning
             .as_ref()
@@ -173,6 +176,7 @@ impl Unpublish {
         let reply = client::call(context, async |client| {
             client.services().unpublish(request).await
         })?;
+
         let api::UnpublishReply {
             name,
             withdrawn,
@@ -190,6 +194,7 @@ impl Unpublish {
                     .to_owned(),
             );
         }
+
         context.print(&reply, lines)
     }
 }

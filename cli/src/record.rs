@@ -125,6 +125,7 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
         name: name.to_owned(),
     };
     let reply = client::call(context, async |client| client.records().get(request).await)?;
+
     let owners: Vec<&str> = reply
         .records
         .iter()
@@ -138,6 +139,7 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
             "{owner} has no record {name}: there are records of {owners}"
         )));
     }
+
     if context.json() {
         return context.print_json(&json!({ "name": name, "records": wanted }));
     }
@@ -145,6 +147,7 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
         let message = format!("{owners} each have a record {name}: choose one with --owner NODE");
         return Err(Failure::Failed(message));
     };
+
     if !io::stdout().is_terminal() {
         return context.write_raw(&record.value);
     }
@@ -160,12 +163,14 @@ fn list(namespace: Option<String>, context: &mut Context<'_>) -> Result<(), Fail
     };
     let daemon = Daemon::reach(context)?;
     let mut parts = daemon.call(async |client| client.records().list(request).await)?;
+
     let mut records = vec![];
     let mut is_complete = true;
     while let Some(part) = daemon.next(&mut parts)? {
         records.extend(part.records);
         is_complete &= part.is_complete;
     }
+
     let mut lines = if records.is_empty() {
         vec![]
     } else {
@@ -180,6 +185,7 @@ fn list(namespace: Option<String>, context: &mut Context<'_>) -> Result<(), Fail
         let put = context.command_line("record put NAMESPACE/NAME VALUE");
         lines.push(format!("no records yet: `{put}` makes one").into());
     }
+
     context.print(
         &api::ListRecordsReply {
             records,

@@ -90,6 +90,7 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     let second = key
         .holder()
         .map(|holder| ask_line(&format!("This is the share of {holder}. Second share"), err));
+
     let lines = [Some(first), second.transpose()?].into_iter().flatten();
     let lines = lines
         .filter(|line| !line.trim().is_empty())
@@ -97,6 +98,7 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
         .collect();
     let request = api::UseRecoveryKeyRequest { lines };
     let reply = daemon.call(async |client| client.membership().use_recovery_key(request).await)?;
+
     let revoke = context.command_line("revoke NODE");
     let lines = [
         format!(

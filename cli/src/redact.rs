@@ -73,6 +73,7 @@ impl Redactor {
                 at += character.len_utf8();
                 continue;
             };
+
             let written = &text[at..at + length];
             let lower = written.to_ascii_lowercase();
             masked += &match piece {
@@ -96,6 +97,7 @@ impl Redactor {
         if self.mesh.iter().any(|prefix| prefix.contains(&address)) {
             return None;
         }
+
         match address {
             IpAddr::V4(ip) => {
                 let [first, second, ..] = ip.octets();

@@ -97,6 +97,7 @@ impl Route {
                 let reply = client::call(context, async |client| {
                     client.routes().approve(request).await
                 })?;
+
                 let line = format!("{} is approved as a router for {prefix}", reply.node);
                 let json = json!({
                     "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
@@ -111,6 +112,7 @@ impl Route {
                 let reply = client::call(context, async |client| {
                     client.routes().reject(request).await
                 })?;
+
                 let line = format!("{} is no longer a router for {prefix}", reply.node);
                 let json = json!({
                     "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
@@ -177,6 +179,7 @@ fn table(routes: &[api::Route]) -> Table<6> {
             let snat = if router.no_snat { "no snat" } else { "snat" };
             let mode = format!("{snat}{}", text::optional(", maps to ", &router.behind));
             let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
+
             table.row([
                 route.prefix.clone(),
                 router.node.clone(),

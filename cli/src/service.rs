@@ -181,6 +181,7 @@ fn service_table(services: &[Service]) -> Table<7> {
     let mut table = Table::with_headings(headings)
         .abbreviating(&["OWNER"])
         .wide_only(&["RTT"]);
+
     for service in services {
         let owner = match service.owner.as_str() {
             "" => "former member".to_owned(),
@@ -190,6 +191,7 @@ fn service_table(services: &[Service]) -> Table<7> {
             }
             owner => owner.to_owned(),
         };
+
         let mut versions: Vec<_> = service
             .instances
             .iter()
@@ -201,6 +203,7 @@ fn service_table(services: &[Service]) -> Table<7> {
             let cells = [service.name.as_str(), "-", "0/0", "-", "-", &owner, "-"];
             table.row(cells.map(str::to_owned));
         }
+
         for version in versions {
             let all: Vec<_> = service
                 .instances
@@ -218,6 +221,7 @@ fn service_table(services: &[Service]) -> Table<7> {
                 .iter()
                 .copied()
                 .min_by(|a, b| far(a).total_cmp(&far(b)));
+
             table.row([
                 service.name.clone(),
                 text::cell(version.as_ref()),

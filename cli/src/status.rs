@@ -117,6 +117,7 @@ fn problem_lines(
 fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &str) -> Table<2> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
+
     if let Some(network) = &reply.network {
         row(
             "network",
@@ -133,6 +134,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
             );
         }
     }
+
     if let Some(node) = &reply.node {
         let roles = if reply.is_revoked {
             "revoked".to_owned()
@@ -142,6 +144,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
         row("node", format!("{}  {roles}", node.name));
         row("addresses", node.addresses.join("  "));
     }
+
     cmdline::ready::proxy_rows(reply)
         .into_iter()
         .for_each(|(what, value)| row(what, value));
@@ -151,6 +154,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
     if let Some(prefix) = &reply.nat64_prefix {
         row("IPv4", format!("through NAT64 ({prefix})"));
     }
+
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
         let state = super::exit::describe_state(exit);
@@ -166,6 +170,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());
     }
+
     if let Some(api::NewerVersion { version, machines }) = &reply.newer_version {
         let machines = text::abridged(machines.iter().cloned(), NAMES_MAX);
         row(
@@ -179,6 +184,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
             format!("only on this machine: `{program} recovery create` prints a copy"),
         );
     }
+
     if !reply.proxied_services.is_empty() {
         row(
             "proxied",
@@ -191,6 +197,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
             format!("{}: open to anyone with a link", shares::names(shares)),
         );
     }
+
     row("peers", peer_counts(&reply.peers));
     if !reply.guests.is_empty() {
         row("guests", guest_counts(&reply.guests));
@@ -198,6 +205,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
     if !reply.wires.is_empty() {
         row("wires", vwire_counts(&reply.wires));
     }
+
     add_ons
         .iter()
         .for_each(|add_on| row(add_on.name, add_on.summary.clone()));
@@ -215,6 +223,7 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
             reply.version
         ),
     );
+
     if let Some((network, node)) = reply.network.as_ref().zip(reply.node.as_ref()) {
         row(
             "ids",
@@ -227,6 +236,7 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
         );
         row("prefix", network.ipv6_prefix.clone());
     }
+
     if let Some(interface) = &reply.interface {
         row(
             "interface",
@@ -237,6 +247,7 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
     if let Some(held) = &reply.registry {
         row("records", records(held));
     }
+
     for service in &reply.proxied_services {
         let counts = counts(&[
             (service.connections.into(), "connections"),
@@ -248,6 +259,7 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
             format!("{}{}", proxied(service), text::optional("; ", &counts)),
         );
     }
+
     let mut drops: Vec<_> = reply
         .drops
         .iter()

@@ -124,6 +124,7 @@ impl Members {
         let Some(instance) = &mut change.instance else {
             return (kind == ChangeKind::Present).then_some(change);
         };
+
         let rtt_ms = if instance.id == self.own_id {
             Some(0.0)
         } else {
@@ -134,6 +135,7 @@ impl Members {
             ..Member::default()
         });
         instance.rtt_ms = member.rtt_ms;
+
         if kind == ChangeKind::Removed {
             member.by_version.remove(&instance.version);
         } else {
@@ -145,6 +147,7 @@ impl Members {
             self.nodes.remove(&instance.id);
             self.due.remove(&instance.id);
         }
+
         self.choose_measured();
         Some(change)
     }

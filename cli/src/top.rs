@@ -57,11 +57,13 @@ async fn watch(daemon: Reconnecting, every: Duration) -> Result<(), Failure> {
     let mut keys = EventStream::new();
     let (sender, mut answers) = mpsc::channel(1);
     tokio::spawn(poll(daemon, every, sender));
+
     let mut model = Model::default();
     let mut terminal = ratatui::try_init()
         .inspect_err(|_| ratatui::restore())
         .map_err(unusable)?;
     let _guard = TerminalGuard;
+
     loop {
         terminal
             .draw(|frame| picture::draw(frame, &model))

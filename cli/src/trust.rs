@@ -46,10 +46,12 @@ impl Trust {
         if self.remove {
             return remove(context);
         }
+
         let request = api::GetAuthorityRequest {};
         let authority = client::call(context, async |client| {
             client.certificates().get_authority(request).await
         })?;
+
         let zone = &authority.zone;
         if !self.public_zone && !is_private(zone) {
             return Err(Failure::Failed(format!(
@@ -57,9 +59,11 @@ impl Trust {
                  --public-zone if that domain is theirs, or else use the default `dns.suffix`"
             )));
         }
+
         if let Some(file) = &self.export {
             return export(&authority, file, context);
         }
+
         let changes = trust::install(context.network(), &authority.certificate);
         let undo = context.command_line("trust --remove");
         let summary = format!(
@@ -92,6 +96,7 @@ fn export(
             "{shown} is not a regular file: choose a name such as home.crt"
         )));
     }
+
     durable::write(file, authority.certificate.as_bytes(), durable::PUBLIC)
         .map_err(|error| Failure::Failed(format!("cannot write {shown}: {error}")))?;
     let lines = [
@@ -132,6 +137,7 @@ fn report(
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
     let is_complete = changes.iter().all(|change| change.error.is_none());
+
     let line = |Change { store, error }: &Change| match error {
         None => format!("{verb} {store}"),
         Some(error) => format!("Cannot change {store}: {error}"),
@@ -140,6 +146,7 @@ fn report(
         .iter()
         .map(|it| json!({ "store": it.store, "error": it.error }))
         .collect();
+
     let as_root = context.is_users_own().then(|| {
         format!(
             "Under sudo, name your node: `{}`. Without root, use `{}`.",
@@ -152,6 +159,7 @@ fn report(
         .map(line)
         .chain(if is_complete { Some(summary) } else { as_root });
     context.print(&json!({ "ok": is_complete, "stores": stores }), lines)?;
+
     if is_complete {
         Ok(())
     } else {

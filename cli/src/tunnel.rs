@@ -66,12 +66,11 @@ impl Command {
                     api::Protocol::Udp
                 } else {
                     api::Protocol::Tcp
-                }
-                .into();
+                };
                 let request = api::ForwardRequest {
                     listen: local.to_string(),
                     to: to.to_string(),
-                    protocol,
+                    protocol: protocol.into(),
                     allow,
                 };
                 forward(request, context, err)
@@ -109,10 +108,12 @@ fn forward(
             .status()
             .map(|status| status.network.map(|network| network.id))
     };
+
     let mut daemon = Daemon::reach(context)?;
     let network = network_of(&daemon)?;
     let mut replies =
         daemon.call(async |client| client.tunnels().forward(request.clone()).await)?;
+
     loop {
         while let Ok(Some(reply)) = daemon.next(&mut replies) {
             // The node may have chosen the port.
@@ -127,6 +128,7 @@ fn forward(
                 let _closed = writeln!(err, "Warning: {}", sdk::clean(&reply.problem));
             }
         }
+
         let _closed = writeln!(err, "Warning: the node has stopped: waiting for it");
         (daemon, replies) = loop {
             daemon.pause(RECONNECT_INTERVAL);
@@ -136,6 +138,7 @@ fn forward(
             let Ok(now) = network_of(&daemon) else {
                 continue;
             };
+
             if now != network {
                 return Err(Failure::Failed(
                     "this machine is now in another network".to_owned(),
@@ -172,11 +175,13 @@ fn copy(mut stream: TcpStream, context: &mut Context<'_>) -> Result<(), Failure>
     let lost = |error: io::Error| Failure::Failed(format!("the connection is lost: {error}"));
     stream.set_nodelay(true).map_err(lost)?;
     let mut outbound = stream.try_clone().map_err(lost)?;
+
     let sender = std::thread::spawn(move || {
         let copied = io::copy(&mut io::stdin().lock(), &mut outbound);
         let _already_closed = outbound.shutdown(Shutdown::Write);
         copied.map(drop)
     });
+
     let mut buffer = vec![0; CHUNK_LENGTH];
     loop {
         match stream.read(&mut buffer).map_err(lost)? {
@@ -184,6 +189,7 @@ fn copy(mut stream: TcpStream, context: &mut Context<'_>) -> Result<(), Failure>
             length => context.write_raw(&buffer[..length])?,
         }
     }
+
     if io::stdin().is_terminal() {
         return Ok(());
     }

@@ -66,6 +66,7 @@ impl Web {
         let daemon = Daemon::reach(context)?;
         // Only operators may make this call. For other users, the console would offer forms that all fail.
         daemon.call(async |client| client.diagnosis().mesh(api::MeshRequest {}).await)?;
+
         let (runtime, daemon) = daemon.into_reconnecting(context);
         runtime.block_on(async {
             let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
@@ -76,9 +77,11 @@ impl Web {
                 ))
             };
             let listener = TcpListener::bind(asked).await.map_err(cannot)?;
+
             let (auth, url) = Auth::new(listener.local_addr().map_err(cannot)?);
             let hint = "This URL works once, in a browser on this machine. Press Ctrl-C to stop.";
             context.print(&json!({ "url": url }), [&url, hint])?;
+
             serve(
                 listener,
                 Shared::new(auth, daemon, Selection::new(context)),

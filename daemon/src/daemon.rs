@@ -353,13 +353,22 @@ fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
         is_ephemeral: false,
         uses: Some(1),
     };
+
     let admits = driver
         .node
         .admission()
         .is_ok_and(|admission| admission.is_open && admission.places > 0);
-    let link = driver.node.link(clock::now()).ok().filter(|_| admits);
-    link.or_else(|| is_new.then(|| driver.invite(&request).ok()).flatten())
-        .map(|invite| invite.to_string())
+    if let Ok(link) = driver.node.link(clock::now())
+        && admits
+    {
+        return Some(link.to_string());
+    }
+
+    if !is_new {
+        return None;
+    }
+    let invite = driver.invite(&request).ok()?;
+    Some(invite.to_string())
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

@@ -46,18 +46,18 @@ struct Sample {
 
 /// Reads the counters of all peers, and of this node's guests.
 pub(crate) fn read(driver: &Driver, now: Instant) -> Readings {
+    let view = driver.node.status().view(now);
     // A machine with new keys has the address of its former self.
-    let peers = driver
-        .node
-        .status()
-        .view(now)
+    let peers = view
         .peers
         .into_iter()
         .filter(|peer| peer.state != PeerState::Revoked);
     let peers = peers.filter_map(|peer| {
-        let round_trip = peer
-            .round_trip
-            .filter(|_| peer.state == PeerState::Connected);
+        let round_trip = if peer.state == PeerState::Connected {
+            peer.round_trip
+        } else {
+            None
+        };
         let reading = Reading {
             rx_bytes: peer.rx_bytes,
             tx_bytes: peer.tx_bytes,
@@ -65,6 +65,7 @@ pub(crate) fn read(driver: &Driver, now: Instant) -> Readings {
         };
         Some((*peer.addresses.last()?, reading))
     });
+
     let guests = grpc::guests(driver).into_iter().filter_map(|guest| {
         let reading = Reading {
             rx_bytes: guest.rx_bytes,
@@ -73,6 +74,7 @@ pub(crate) fn read(driver: &Driver, now: Instant) -> Readings {
         };
         Some((guest.addresses.last()?.parse().ok()?, reading))
     });
+
     peers
         .chain(guests)
         .filter(|(_, reading)| *reading != Reading::default())

@@ -88,6 +88,7 @@ pub(crate) fn run(
                 stopped = container_stops() => return stopped.map(|()| Shutdown::Down),
                 started = start(&params, on_progress) => started?,
             };
+
             let inherited = std::mem::take(&mut inherited);
             let add_ons = AddOns {
                 network: params.network.clone().unwrap_or_default(),
@@ -102,6 +103,7 @@ pub(crate) fn run(
             )
             .await
         })?;
+
         if shutdown != Shutdown::NewKeys {
             return Ok(());
         }

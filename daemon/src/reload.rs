@@ -45,6 +45,7 @@ impl Reload {
         let Some(callers) = self.callers.take() else {
             return;
         };
+
         let outcome = match self.file.read() {
             Ok(read) => Ok(self.apply(read.settings, driver, telemetry).await),
             Err(error) => {
@@ -53,15 +54,23 @@ impl Reload {
                 Err(Status::failed_precondition(message))
             }
         };
+
         proxy.configure(driver);
         let outcome = outcome.and_then(|reply| {
             let has_changed = |section| reply.applied.iter().any(|key| key.starts_with(section));
-            let of_proxy = proxy.problem().filter(|_| has_changed("proxy."));
-            match of_proxy.or_else(|| driver.uplink_problem().filter(|_| has_changed("shaping."))) {
-                Some(problem) => Err(Status::failed_precondition(problem.to_string())),
-                None => Ok(reply),
+            if has_changed("proxy.")
+                && let Some(problem) = proxy.problem()
+            {
+                return Err(Status::failed_precondition(problem.to_string()));
             }
+            if has_changed("shaping.")
+                && let Some(problem) = driver.uplink_problem()
+            {
+                return Err(Status::failed_precondition(problem.to_string()));
+            }
+            Ok(reply)
         });
+
         for reply in callers {
             // The caller may have disconnected, so a failed send is ignored.
             let _gone = reply.send(outcome.clone());

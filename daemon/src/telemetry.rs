@@ -63,11 +63,13 @@ impl Telemetry {
         if matches!(self.endpoint, Endpoint::Listening { address, .. } if Some(address) == wanted) {
             return;
         }
+
         self.endpoint = Endpoint::Off;
         let Some(address) = wanted else { return };
         self.endpoint = match Listener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(address = %listener.address, "metrics are available");
+
                 let (stop, stopped) = oneshot::channel::<()>();
                 let thread = self.thread.clone();
                 let text = move || {
@@ -77,6 +79,7 @@ impl Telemetry {
                 tokio::spawn(metrics::serve(listener, text, async {
                     drop(stopped.await)
                 }));
+
                 Endpoint::Listening {
                     address,
                     _stop: stop,
@@ -118,6 +121,7 @@ fn render(daemon: &Daemon, driver: &Driver) -> String {
     let report = driver.report();
     let proxy = driver.services.proxy();
     let (connections, clients) = proxy.taken();
+
     metrics::render(&Observed {
         view: &view,
         drops: &driver.node.drops(),

@@ -82,19 +82,22 @@ impl<'w> Context<'w> {
     pub fn prepare_start(&mut self, is_userspace: bool) -> Result<(), Failure> {
         // The user of a service or a container may own the machine's directory.
         let needs_own = self.state_dir().is_none() && !is_own(&self.paths.state_dir);
-        let Some(dirs) = UserDirs::find().filter(|_| needs_own) else {
+        if !needs_own {
+            return Ok(());
+        }
+        let Some(dirs) = UserDirs::find() else {
             return Ok(());
         };
+
         let network = self
             .global
             .network
             .as_deref()
             .unwrap_or(paths::DEFAULT_NETWORK);
         let file = self.global.config.clone().or_else(|| dirs.config(network));
-        let mode = ConfigFile::optional(file.unwrap_or_default())
-            .read()
-            .ok()
-            .and_then(|read| read.settings.interface.mode);
+        let read = ConfigFile::optional(file.unwrap_or_default()).read();
+        let mode = read.ok().and_then(|read| read.settings.interface.mode);
+
         if is_userspace || mode.is_some_and(|mode| mode != Mode::Tun) {
             dirs.create().map_err(anyhow::Error::from)?;
             self.use_directories(Some(dirs));

@@ -37,6 +37,7 @@ impl JoinArguments {
         err: &mut dyn Write,
     ) -> Result<Option<Invite>, Failure> {
         self.hide_invite()?;
+
         let text = match (&self.invite, self.file()) {
             (Some(invite), _) if invite != "-" => Zeroizing::new(invite.clone()),
             (None, Some(path)) => {
@@ -53,12 +54,14 @@ impl JoinArguments {
                     )?;
                     return Ok(None);
                 }
+
                 text.map_err(|error| unreadable(&path.display().to_string(), &error))?
             }
             _ if io::stdin().is_terminal() => ask_line("Invite", err)?,
             _ => read_all(io::stdin().lock())
                 .map_err(|error| unreadable("standard input", &error))?,
         };
+
         match (text.trim(), &self.invite, self.file()) {
             ("", None, None) => Ok(None),
             ("", None, Some(path)) => Err(empty(&path.display().to_string())),
@@ -80,6 +83,7 @@ impl JoinArguments {
                 .to_string_lossy()
                 .into_owned(),
         );
+
         match &self.invite {
             // Any other text is not a secret, and is rejected soon anyway.
             Some(text) => hide(

@@ -66,10 +66,12 @@ pub fn announce(
     } = status.network.unwrap_or_default();
     let node = status.node.unwrap_or_default();
     let interface = status.interface.unwrap_or_default();
+
     let mut warnings = status.firewall.unwrap_or_default().problems;
     if platform::is_experimental(!status.is_userspace) {
         warnings.push(EXPERIMENTAL.to_owned());
     }
+
     if context.json() {
         return context.print_json(&json!({
             "network": { "name": name, "id": id, "ipv4_range": ipv4_range, "ipv6_prefix": ipv6_prefix },
@@ -84,12 +86,14 @@ pub fn announce(
             "warnings": warnings,
         }));
     }
+
     let state = if change == Change::Nothing {
         "is already up"
     } else {
         "is up"
     };
     context.print_line(format!("{} {state} in the network {name}.", node.name))?;
+
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     row("addresses", node.addresses.join("  "));
@@ -103,6 +107,7 @@ pub fn announce(
         row("state", context.paths.state_dir.display().to_string());
     }
     context.print_lines(table.render(context.screen))?;
+
     if node.roles.iter().any(|role| role == "provisional") {
         context
             .print_line("It is a provisional member until an admin is online and confirms it.")?;
@@ -112,6 +117,7 @@ pub fn announce(
             "This machine is in several networks: select this one with --network {name}."
         ))?;
     }
+
     for warning in warnings {
         context.print_line("")?;
         context.print_lines(sdk::wrap(
@@ -119,6 +125,7 @@ pub fn announce(
             context.screen.columns,
         ))?;
     }
+
     let Some(invite) = invite else { return Ok(()) };
     let is_link = invite
         .parse()

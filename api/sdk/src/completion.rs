@@ -56,6 +56,7 @@ impl<'a> Position<'a> {
             option: None,
             globals: vec![],
         };
+
         for (index, word) in words.iter().enumerate() {
             match word.split_once('=') {
                 // bash splits `--network=lab` into three words.
@@ -66,6 +67,7 @@ impl<'a> Position<'a> {
                 }
                 Some(_) | None => position.advance(word),
             }
+
             if position.is_top_level
                 && position.positionals > 0
                 && program.is_allow_external_subcommands_set()
@@ -97,6 +99,7 @@ impl<'a> Position<'a> {
                 None => Completion::Words(self.commands()),
             },
         };
+
         if let Completion::Words(words) = &mut completion {
             words.retain(|word| word.starts_with(current));
         }
@@ -111,17 +114,17 @@ impl<'a> Position<'a> {
 
     fn advance(&mut self, word: &str) {
         if let Some(option) = self.option.take() {
-            if let Some(name) = option.get_long().filter(|_| option.is_global_set()) {
+            if option.is_global_set()
+                && let Some(name) = option.get_long()
+            {
                 self.globals.push(format!("--{name}={word}"));
             }
         } else if word.starts_with('-') {
             self.option = self
                 .find_option(word)
                 .filter(|option| option.get_action().takes_values());
-        } else if let Some(command) = self
-            .command
-            .find_subcommand(word)
-            .filter(|_| self.positionals == 0)
+        } else if self.positionals == 0
+            && let Some(command) = self.command.find_subcommand(word)
         {
             self.command = command;
             self.is_top_level = false;
@@ -163,6 +166,10 @@ impl<'a> Position<'a> {
     }
 
     fn commands(&self) -> Vec<String> {
+        if self.positionals > 0 {
+            return vec![];
+        }
+
         let visible = self
             .command
             .get_subcommands()
@@ -174,10 +181,7 @@ impl<'a> Position<'a> {
                 command.get_about().unwrap_or_default()
             )
         };
-        visible
-            .filter(|_| self.positionals == 0)
-            .map(candidate)
-            .collect()
+        visible.map(candidate).collect()
     }
 }
 
@@ -188,6 +192,7 @@ fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> 
         .into_iter()
         .filter(|choice| !choice.is_hide_set());
     let mut words: Vec<String> = choices.map(|choice| choice.get_name().to_owned()).collect();
+
     let placeholders = argument.get_value_names().unwrap_or_default().iter();
     for placeholder in placeholders.flat_map(|placeholder| placeholder.split('|')) {
         let kinds: &[Kind] = match placeholder {
@@ -200,6 +205,7 @@ fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> 
             _ => &[],
         };
         words.extend(kinds.iter().copied().flat_map(&names));
+
         // As in `NODE|none`.
         if placeholder
             .bytes()
@@ -208,6 +214,7 @@ fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> 
             words.push(placeholder.to_owned());
         }
     }
+
     words.sort();
     words.dedup();
     Completion::Words(words.iter().map(|word| format!("{prefix}{word}")).collect())

@@ -77,19 +77,17 @@ pub async fn serve<T: DeserializeOwned>(
 ) -> ! {
     let answer = Rc::new(answer);
     let quota = Quota::new(CONTROL_CONNECTIONS_MAX);
+
     loop {
-        let Ok(mut caller) = socket
-            .listener
-            .accept()
-            .await
-            .and_then(|(stream, _)| Caller::new(stream))
-        else {
+        let accepted = socket.listener.accept().await;
+        let Ok(mut caller) = accepted.and_then(|(stream, _)| Caller::new(stream)) else {
             sleep(RETRY).await;
             continue;
         };
         let Some(permit) = quota.acquire(caller.uid) else {
             continue;
         };
+
         let answer = answer.clone();
         tokio::task::spawn_local(async move {
             let maximum = if caller.is_operator {

@@ -70,10 +70,13 @@ impl Replies {
         if let Some(reply) = self.since(machine, version) {
             return Ok(reply);
         }
+
+        // Another caller may fetch the reply while we wait for the lock.
         let _fetching = self.fetching.lock().await;
         if let Some(reply) = self.since(machine, version) {
             return Ok(reply);
         }
+
         let fetched = fetch.await;
         let mut machines = self.machines.borrow_mut();
         if fetched
@@ -83,6 +86,7 @@ impl Replies {
             machines.remove(machine);
         }
         let reply = Rc::new(fetched?);
+
         if machines.len() >= CACHED_MACHINES_MAX && !machines.contains_key(machine) {
             let oldest = machines
                 .iter()

@@ -51,6 +51,7 @@ pub async fn listen_on_mesh(
     // Dropping a set ends its task.
     let mut listeners = BTreeMap::<IpAddr, JoinSet<()>>::new();
     let mut changes = node.changes();
+
     loop {
         if let Ok(own) = node.grants("").await {
             let listen = |address: IpAddr| {
@@ -67,6 +68,7 @@ pub async fn listen_on_mesh(
                 .map(listen)
                 .collect();
         }
+
         if changes.changed().await.is_err() {
             return;
         }

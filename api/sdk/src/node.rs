@@ -38,6 +38,7 @@ impl Node {
             client => client?,
         };
         let id = identify(&client).await?;
+
         let clients = watch::Sender::new(Some(client.clone()));
         let changes = watch::Sender::new(0);
         let node = Self {
@@ -45,17 +46,21 @@ impl Node {
             client: clients.subscribe(),
             changes: changes.subscribe(),
         };
+
         spawn_local(async move {
             let mut client = client;
             loop {
                 let _ended = count_changes(&client, &changes).await;
                 clients.send_replace(None);
+
                 let new = loop {
                     client = reconnect(&path).await;
                     if let Ok(new) = identify(&client).await {
                         break new;
                     }
                 };
+
+                // The handle is only valid for one node ID.
                 if new != id {
                     return;
                 }

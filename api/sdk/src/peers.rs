@@ -132,8 +132,10 @@ impl Peers {
             .first()
             .context("the node has no address")?
             .parse()?;
+
         let mut stream = TcpStream::connect((address, port)).await?;
         stream.set_nodelay(true)?;
+
         let [ours, theirs] = self.proofs(peer, &self.node.id, &peer.id);
         stream.write_u128(ours).await?;
         let received = stream
@@ -173,20 +175,15 @@ impl Peers {
     async fn authenticate(&self, address: IpAddr, stream: &mut TcpStream) -> Option<Peer> {
         let received = stream.read_u128().await.ok()?;
         let mut changes = self.changes();
+
         let request = api::WhoIsRequest {
             address: address.to_string(),
             ..Default::default()
         };
-        let id = self
-            .node
-            .client()
-            .ok()?
-            .identity()
-            .who_is(request)
-            .await
-            .ok()?
-            .into_inner()
-            .id;
+        let client = self.node.client().ok()?;
+        let reply = client.identity().who_is(request).await.ok()?;
+        let id = reply.into_inner().id;
+
         loop {
             if let Some(peer) = self.find(&id) {
                 let [theirs, ours] = self.proofs(&peer, &peer.id, &self.node.id);

@@ -49,12 +49,14 @@ pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
         .with_target(false)
         .with_writer(io::stderr)
         .init();
+
     // A panic would otherwise end only its task, and leave the service only partly working.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
         std::process::abort();
     }));
+
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(
         Resource::Nofile,
@@ -65,6 +67,7 @@ pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
     ) {
         tracing::warn!(%error, "cannot raise the limit of open files; set LimitNOFILE for many clients");
     }
+
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::select! {

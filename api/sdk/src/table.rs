@@ -246,6 +246,7 @@ fn render_row(row: &[Cell], columns: &[Column], room: usize, screen: Screen) -> 
     let mut line = Line::default();
     let mut used = 0;
     let mut column_start = 0;
+
     for column in columns {
         let cell = &row[column.index];
         let texts = match column.kind {
@@ -253,6 +254,7 @@ fn render_row(row: &[Cell], columns: &[Column], room: usize, screen: Screen) -> 
             Kind::Wrapped if width(&cell.text) > column.width => wrap(&cell.text, column.width),
             Kind::Wrapped | Kind::Whole | Kind::WideOnly => vec![cell.text.clone()],
         };
+
         for text in texts.iter().filter(|text| !text.is_empty()) {
             let start = column_start.min(room.saturating_sub(width(text)));
             if used > 0 && used + GAP > start {
@@ -263,6 +265,7 @@ fn render_row(row: &[Cell], columns: &[Column], room: usize, screen: Screen) -> 
             line.push(screen, cell.tone, text);
             used = start + width(text);
         }
+
         column_start += column.width + GAP;
     }
     lines.push(line);

@@ -76,6 +76,7 @@ fn judge(facts: &ClockFacts) -> Outcome {
         is_synchronised,
         peers,
     } = facts;
+
     if now_s.saturating_add(CLOCK_SKEW_S) < *written_s {
         return Outcome::failed(
             format!(
@@ -85,6 +86,7 @@ fn judge(facts: &ClockFacts) -> Outcome {
             advice::SET_CLOCK,
         );
     }
+
     let by_peers = judge_peers(peers);
     let by_kernel = match is_synchronised {
         Some(true) => Outcome::ok(format!(
@@ -100,6 +102,7 @@ fn judge(facts: &ClockFacts) -> Outcome {
             agreement(peers)
         )),
     };
+
     let found = by_peers.into_iter().chain([by_kernel]).collect();
     Outcome::worst(found, || Outcome::ok(agreement(peers)))
 }
@@ -110,6 +113,7 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     let is_apart = |(_, ahead_s): &&(String, i64)| ahead_s.unsigned_abs() > CLOCK_SKEW_S;
     let apart: Vec<&(String, i64)> = peers.iter().filter(is_apart).collect();
     let (_, ahead_s) = apart.first()?;
+
     let agree = apart
         .iter()
         .filter(|(_, other)| other.abs_diff(*ahead_s) <= CLOCK_SKEW_S)
@@ -123,6 +127,7 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
         );
         return Some(Outcome::failed(reason, advice::SET_CLOCK));
     }
+
     let each = apart.iter().take(NAMED_MAX).map(|(name, ahead_s)| {
         let side = if *ahead_s > 0 { "ahead of" } else { "behind" };
         format!(

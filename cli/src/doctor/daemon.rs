@@ -36,6 +36,7 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
                 .filter(|it| !firewall.contains(it))
                 .cloned()
                 .collect();
+
             if problems.is_empty() {
                 return Outcome::ok(format!("running, version {}", answers.status.version));
             }

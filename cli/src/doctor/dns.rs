@@ -43,6 +43,7 @@ pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
     let Some(dns) = &status.dns else {
         return Outcome::ok("the DNS server is disabled in the configuration");
     };
+
     let node = status.node.clone().unwrap_or_default();
     let name = format!("{}.{}", node.name, dns.domain);
     judge(&DnsFacts {
@@ -84,6 +85,7 @@ fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<Ip
     })?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(QUERY_TIME_MAX))?;
+
     // The server is on this machine, and only it can reply to a connected socket, so the id need not be random.
     let mut message = Message::new(1, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(
@@ -91,6 +93,7 @@ fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<Ip
         kind,
     ));
     socket.send(&message.to_vec().map_err(io::Error::other)?)?;
+
     let mut answer = [0; ANSWER_LENGTH_MAX];
     let length = socket.recv(&mut answer).map_err(|error| {
         let is_late = matches!(
@@ -103,6 +106,7 @@ fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<Ip
             error
         }
     })?;
+
     let answer = Message::from_vec(&answer[..length]).map_err(io::Error::other)?;
     Ok(answer
         .answers
@@ -138,6 +142,7 @@ fn judge(facts: &DnsFacts) -> Outcome {
         host,
         described,
     } = facts;
+
     match server {
         Err(why) => {
             return Outcome::failed(
@@ -158,6 +163,7 @@ fn judge(facts: &DnsFacts) -> Outcome {
         }
         Ok(_) => {}
     }
+
     match host {
         // The C library omits an address family if this machine has no other address of that family.
         Ok(found) if !found.is_empty() && found.is_subset(own) => {

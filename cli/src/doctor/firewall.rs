@@ -54,6 +54,7 @@ fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
     let (Some(reported), Some(port)) = (&status.firewall, port::listening_port(status)) else {
         return Err("the daemon does not report its ports".to_owned());
     };
+
     let prefix = |text: &String| text.parse::<IpNet>().ok();
     let needs = Needs {
         interface: status.interface.clone().unwrap_or_default().name,
@@ -67,6 +68,7 @@ fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
             .filter_map(|(known, real)| prefix(known).zip(prefix(real)))
             .collect(),
     };
+
     let findings = firewall::inspect(&needs).map_err(|error| error.to_string())?;
     Ok((
         findings,

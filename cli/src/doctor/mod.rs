@@ -198,6 +198,7 @@ fn run_checks(inputs: &Inputs) -> Vec<Finding> {
             check()
         }
     };
+
     let outcomes = [
         (
             "daemon",
@@ -230,6 +231,7 @@ fn run_checks(inputs: &Inputs) -> Vec<Finding> {
         ),
         ("version", version::check(inputs)),
     ];
+
     let findings = outcomes.map(|(check, outcome)| Finding { check, outcome });
     findings
         .into_iter()
@@ -326,6 +328,7 @@ fn rows(findings: &[Finding]) -> Vec<[String; 3]> {
             }
         }
     }
+
     let skipped = skipped.into_iter().map(|(why, checks)| match &checks[..] {
         [check] => ["skipped", check, why].map(str::to_owned),
         checks => [

@@ -58,6 +58,7 @@ fn judge(facts: &MtuFacts) -> Outcome {
         widest,
         underlay,
     } = facts;
+
     let mut found = Vec::new();
     match actual {
         None => found.push(Outcome::failed(
@@ -73,6 +74,7 @@ fn judge(facts: &MtuFacts) -> Outcome {
         )),
         Some(_) => {}
     }
+
     if !is_automatic
         && let Some(widest) = widest.filter(|widest| *widest >= MESH_MTU_MIN && widest < wanted)
     {
@@ -81,12 +83,14 @@ fn judge(facts: &MtuFacts) -> Outcome {
             "if this lasts for more than ten minutes, remove `[interface] mtu` from the configuration",
         ));
     }
+
     if let Some((name, mtu)) = underlay.as_ref().filter(|(_, mtu)| *mtu < UNDERLAY_MTU_MIN) {
         found.push(Outcome::warning(
             format!("{name} has an MTU of {mtu}, so datagrams are fragmented, which is slow"),
             format!("increase it to at least {UNDERLAY_MTU_MIN}, if that network supports this"),
         ));
     }
+
     Outcome::worst(found, || match widest {
         Some(widest) => Outcome::ok(format!(
             "{interface} has {wanted}, the widest path supports {widest}"

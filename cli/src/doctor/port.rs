@@ -42,6 +42,7 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
             );
         }
     };
+
     match inspect::udp_sockets(port) {
         Ok(sockets) => judge(&PortFacts {
             port,
@@ -74,6 +75,7 @@ fn judge(facts: &PortFacts) -> Outcome {
         .filter(|(pid, _)| Some(*pid) != *daemon)
         .map(|(pid, name)| format!("{name} (process {pid})"))
         .collect();
+
     match (daemon, *sockets, others.is_empty()) {
         (Some(_), 0, _) => Outcome::failed(
             format!(

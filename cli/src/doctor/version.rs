@@ -29,6 +29,12 @@ struct VersionFacts {
 pub(super) fn check(inputs: &Inputs) -> Outcome {
     let status = inputs.answers().ok().map(|answers| &answers.status);
     let revision_of = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
+    let unit = if inputs.is_userspace() {
+        None
+    } else {
+        doctor::service_program(&inputs.network)
+    };
+
     judge(&VersionFacts {
         ours: env!("CARGO_PKG_VERSION"),
         daemon: status.map(|status| status.version.clone()),
@@ -39,7 +45,7 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
         is_replaced: inputs
             .daemon
             .is_some_and(|(pid, _)| doctor::is_replaced(pid)),
-        unit: doctor::service_program(&inputs.network).filter(|_| !inputs.is_userspace()),
+        unit,
         called: std::env::current_exe().ok(),
     })
 }
@@ -53,6 +59,7 @@ fn judge(facts: &VersionFacts) -> Outcome {
         called,
         peers,
     } = facts;
+
     let mut found = Vec::new();
     if let Some(daemon) = daemon.as_ref().filter(|daemon| daemon != ours) {
         found.push(Outcome::warning(
@@ -66,6 +73,7 @@ fn judge(facts: &VersionFacts) -> Outcome {
             "restart the daemon, so that it runs the new one",
         ));
     }
+
     // Units of earlier versions start the command, which becomes the daemon beside it.
     if let (Some(unit), Some(called)) = (unit, called)
         && unit != called
@@ -80,6 +88,7 @@ fn judge(facts: &VersionFacts) -> Outcome {
             "remove one of the two, or run `hopmesh install` so that the unit starts this one",
         ));
     }
+
     found.extend(judge_peers(peers));
     Outcome::worst(found, || match daemon {
         Some(_) if peers.is_empty() => Outcome::ok(format!(

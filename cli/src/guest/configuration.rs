@@ -29,6 +29,7 @@ impl Configuration<'_> {
             .guest
             .as_ref()
             .map_or("", |guest| guest.name.as_str());
+
         let mut remarks = vec![];
         if self.secret.is_some() {
             remarks.push(format!(
@@ -41,6 +42,7 @@ impl Configuration<'_> {
                 .iter()
                 .map(|warning| format!("# ! {warning}")),
         );
+
         if let [_, others @ ..] = &self.reply.endpoints[..]
             && !others.is_empty()
         {
@@ -71,12 +73,15 @@ impl Configuration<'_> {
         let secret = self
             .secret
             .map(|secret| Zeroizing::new(BASE64.encode(secret)));
+
+        // Room is reserved up front: growing would leave a copy of the key in freed memory.
         let mut text = Zeroizing::new(String::with_capacity(1024));
         let mut line = |key: &str, value: &str| {
             [key, " = ", value, "\n"]
                 .iter()
                 .for_each(|part| text.push_str(part));
         };
+
         match &secret {
             Some(secret) => line("[Interface]\nPrivateKey", secret),
             None => line("[Interface]\n# PrivateKey", "the private key of this guest"),
@@ -91,6 +96,7 @@ impl Configuration<'_> {
             line("DNS", &all.join(", "));
         }
         line("MTU", &mtu.to_string());
+
         line("\n[Peer]\nPublicKey", &BASE64.encode(host_public_key));
         match endpoints.first() {
             Some(endpoint) => line("Endpoint", endpoint),

@@ -122,6 +122,7 @@ impl Model {
                 return;
             }
         };
+
         self.error = None;
         self.headline = Some(headline(&status));
         self.problems = status
@@ -129,6 +130,7 @@ impl Model {
             .iter()
             .map(|problem| clean(problem))
             .collect();
+
         let before = self.sample.take();
         self.rows = status
             .peers
@@ -141,6 +143,7 @@ impl Model {
             .map(|peer| (peer.id.clone(), peer))
             .collect();
         self.sample = Some(Sample { at: now, peers });
+
         self.arrange();
     }
 
@@ -168,6 +171,7 @@ impl Model {
             KeyCode::End => self.offset = self.rows.len(),
             _ => {}
         }
+
         self.arrange();
         KeyAction::Stay
     }
@@ -253,6 +257,7 @@ fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
     } else {
         peer.state().name().to_owned()
     };
+
     let shaping = peer.shaping.unwrap_or_default();
     let way = match shaping.choice() {
         PathChoice::Loss => format!("{way} (less loss)"),
@@ -261,6 +266,7 @@ fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
         PathChoice::Combined => format!("{} uplinks combined", shaping.paths),
         PathChoice::Usual | PathChoice::Unspecified => way,
     };
+
     // The shaper counts every datagram, and probes are only a sample.
     let shaped_loss = shaping.loss_ppm.map(|ppm| ppm.saturating_add(500) / 1000);
     Row {

@@ -102,6 +102,7 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
         cell(column, format!("{heading}{arrow}")).style(style)
     };
     let header = TableRow::new(columns.iter().map(heading));
+
     let rows = model
         .rows
         .iter()
@@ -118,6 +119,7 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
             };
             TableRow::new(columns.iter().map(fitted)).style(style)
         });
+
     let widths = columns.iter().map(|&(.., width)| Constraint::Length(width));
     frame.render_widget(
         Table::new(rows, widths).header(header).column_spacing(1),
@@ -132,6 +134,7 @@ fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
     let mut by_priority = COLUMNS;
     // The column by which the list is sorted must not be the one that is left out.
     by_priority.sort_by_key(|&(column, ..)| column.is_figure() && column != model.sort);
+
     for (column, heading, width_min) in by_priority {
         let available = left.saturating_sub(u16::from(!columns.is_empty()));
         // The first column is always shown, even if names are abbreviated.
@@ -142,6 +145,7 @@ fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
         left = available - width;
         columns.push((column, heading, width));
     }
+
     if let Some((.., width)) = columns
         .iter_mut()
         .find(|(column, ..)| *column == Column::Path)

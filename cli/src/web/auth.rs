@@ -142,6 +142,7 @@ impl Auth {
         if request.method != allowed_method(request) {
             return Err(AuthError::Method);
         }
+
         let query = request.uri.query().unwrap_or_default();
         if let ("/", Some(token)) = (request.uri.path(), query.strip_prefix("token=")) {
             return self.consume_token(token);
@@ -149,6 +150,7 @@ impl Auth {
         if !self.has_cookie(request) {
             return Err(AuthError::Cookie);
         }
+
         match request.uri.path() {
             "/view/program" => Ok(Resource::Program),
             ACTION_PATH if self.has_key(request) => Ok(Resource::Action),

@@ -33,16 +33,19 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
         Ok(metadata) => metadata,
         Err(error) => return absent(&path_text, &error),
     };
+
     let owner = file::owner(path, &metadata);
     let mode = file::mode(path, &metadata);
     // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
     let user = user.unwrap_or(owner);
+
     if !metadata.is_dir() {
         return Outcome::failed(
             format!("{path_text} is not a directory"),
             "move it away, and hopmesh creates a directory",
         );
     }
+
     let facts = |free, files| DirectoryFacts {
         path: path_text.clone(),
         mode,
@@ -87,6 +90,7 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
         free,
         files,
     } = facts;
+
     let mut found = Vec::new();
     if mode & 0o077 != 0 {
         found.push(Outcome::failed(
@@ -97,12 +101,14 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
             ),
         ));
     }
+
     if owner != user {
         found.push(Outcome::failed(
             format!("{path} belongs to user {owner}, but the daemon runs as user {user}"),
             format!("stop the daemon, run `chown -R {user} {path}`, and start it again"),
         ));
     }
+
     if let Some(free) = free.filter(|free| *free < FREE_SPACE_MIN) {
         found.push(Outcome::warning(
             format!(
@@ -112,11 +118,13 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
             "free some space; otherwise, a restart loses new changes",
         ));
     }
+
     found.extend(
         files
             .iter()
             .filter_map(|(name, file)| judge_file(path, name, file)),
     );
+
     Outcome::worst(found, || {
         Outcome::ok(format!(
             "{path} is private, and its {} files are intact",

@@ -39,6 +39,7 @@ impl Start {
         context.prepare_start(start.userspace)?;
         let invite = self.select_network(context, err)?;
         let is_member = offline::is_member(&context.paths.state_dir);
+
         if is_member
             && matches!(&self, Self::Join(join) if !join.start.foreground)
             && let Some(status) = running_status(context)?
@@ -51,6 +52,7 @@ impl Start {
             ready::require_membership(context, &status)?;
             return ready::announce(context, status, None, Change::Nothing);
         }
+
         let params = self.params(invite, context)?;
         let level = params.settings.log.level;
         // Without a terminal, the output of `up` is the log of a supervisor.
@@ -60,6 +62,7 @@ impl Start {
         } else {
             level
         })?;
+
         let change = if is_member {
             Change::Started
         } else {
@@ -78,6 +81,7 @@ impl Start {
                 if outcome.is_err() {
                     return ControlFlow::Break(());
                 }
+
                 // The node keeps running even if its output is closed.
                 let _lost = ready::announce(context, status, invite, change);
                 log::set_level(level);
@@ -98,17 +102,20 @@ impl Start {
                 "only {ROOT} can start services: run it {WITH_PRIVILEGES}, or add --userspace"
             )));
         }
+
         let invite = self.select_network(context, err)?;
         let network = context.network().to_owned();
         let state_dir = &context.paths.state_dir;
         let is_new = !offline::is_member(state_dir);
         let is_private = matches!(&self, Self::Up(up) if !up.open);
         let first_invite_s = (is_new && is_private).then_some(FIRST_INVITE_LIFETIME.as_secs());
+
         if is_new {
             // If this machine was a member before, the directory still belongs to the service's user.
             offline::take_over(state_dir).map_err(failed)?;
             let params = self.params(invite, context)?;
             log::start(log::only_problems(params.settings.log.level))?;
+
             let mut line = ProgressLine::new(self.title(context, false), err);
             launch::prepare(params, &mut |step| line.show(step))?;
             drop(line);
@@ -124,6 +131,7 @@ impl Start {
                 save_proxy(state_dir, err);
             }
         }
+
         context.print_json(&Prepared {
             network,
             first_invite_s,
@@ -143,6 +151,7 @@ impl Start {
                 join.read_invite(offline::is_member(&context.paths.state_dir), err)?
             }
         };
+
         match &invite {
             Some(invite) if context.global.network.is_none() => {
                 context.select_network(invite.network_name.as_str());
@@ -155,6 +164,7 @@ impl Start {
             }
             Some(_) | None => context.require_network()?,
         }
+
         if let Some(network) = unfinished_network(context) {
             return Err(Failure::Failed(format!(
                 "this machine has not finished joining {network}: run `hopmesh join` with an invite, or create a \
@@ -181,6 +191,7 @@ impl Start {
         context: &Context<'_>,
     ) -> Result<LaunchParams, Failure> {
         let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
+
         let mut file = ConfigFile::of(context);
         let settings = file
             .read()
@@ -188,6 +199,7 @@ impl Start {
             .settings;
         // The node may run in another working directory.
         file.path = std::path::absolute(&file.path).unwrap_or(file.path);
+
         let launch = match invite {
             Some(invite) => Launch::Join(Box::new(invite)),
             None if matches!(self, Self::Up(up) if up.open) => Launch::Open,
@@ -198,6 +210,7 @@ impl Start {
             Some(_) => context.global.network.clone(),
             None => Some(context.network().to_owned()),
         };
+
         Ok(LaunchParams {
             network,
             state_dir: context.state_dir().map(Path::to_owned),

@@ -121,6 +121,7 @@ impl Caller {
                 format!("{} may not control this daemon: {advice}", self.name())
             }
         };
+
         Err(Status::permission_denied(refusal))
     }
 

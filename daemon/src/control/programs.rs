@@ -50,13 +50,12 @@ pub(crate) fn problems(folders: &[impl AsRef<Path>]) -> Vec<Problem> {
 /// All files by name, each with its content or the reason why that is invalid.
 fn read(folders: &[impl AsRef<Path>]) -> BTreeMap<OsString, (PathBuf, Result<Program, String>)> {
     let mut files = BTreeMap::new();
+
     // A folder that does not exist is empty.
-    for entry in folders
+    let listings = folders
         .iter()
-        .filter_map(|folder| folder.as_ref().read_dir().ok())
-        .flatten()
-        .flatten()
-    {
+        .filter_map(|folder| folder.as_ref().read_dir().ok());
+    for entry in listings.flatten().flatten() {
         let path = entry.path();
         if path
             .extension()

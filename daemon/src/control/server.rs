@@ -71,12 +71,16 @@ pub(crate) async fn serve(
     shutdown: impl Future<Output = ()>,
 ) {
     let daemon_uid = platform::process::effective_uid();
+
+    // Each class of callers has its own limit, so that one class cannot lock out another.
     let mut of_root = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
     let mut of_users = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
     let mut of_viewers = Connections::new(CONNECTIONS_PER_VIEWER_MAX, VIEWER_CONNECTIONS_MAX);
+
     let (closing, closed) = watch::channel(());
     let mut tasks = JoinSet::new();
     let mut shutdown = pin!(shutdown);
+
     loop {
         tokio::select! {
             () = &mut shutdown => break,
@@ -89,6 +93,7 @@ pub(crate) async fn serve(
                 } else {
                     &mut of_users
                 };
+
                 let user = caller.uid;
                 let calls = Calls::default();
                 let task = serve_connection(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
@@ -97,6 +102,7 @@ pub(crate) async fn serve(
             Some(_) = tasks.join_next() => {}
         }
     }
+
     drop(socket);
     drop(closing);
     let drained = async { while tasks.join_next().await.is_some() {} };
@@ -134,9 +140,11 @@ pub(super) async fn serve_connection(
     } else {
         CALLS_MAX
     };
+
     let counted = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(descriptors.clone());
         let call = calls.begin();
+
         let access = access(request.uri().path());
         let length_max = match access {
             Access::Operator => OPERATOR_REQUEST_MAX,
@@ -147,6 +155,7 @@ pub(super) async fn serve_connection(
             Ok(()) => answer(&caller, request.map(|body| limited(body, length_max))),
             Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
         };
+
         async move {
             // A streaming response counts as one call until the stream ends.
             let hold_call = move |frame| {
@@ -158,6 +167,7 @@ pub(super) async fn serve_connection(
                 .map(|answer| answer.map(|body| body.map_frame(hold_call)))
         }
     });
+
     let mut connection = pin!(
         http2::Builder::new(TokioExecutor::new())
             .max_concurrent_streams(calls_max)
@@ -170,6 +180,7 @@ pub(super) async fn serve_connection(
             connection.await
         }
     };
+
     if let Err(error) = result {
         tracing::debug!(%error, "a control connection failed");
     }

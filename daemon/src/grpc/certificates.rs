@@ -38,10 +38,12 @@ impl api::certificates_server::Certificates for ControlThread {
             Ok(name)
         });
         let name = requested.await?;
+
         let certificate = self
             .await_certificate(move |node, now| node.certificates().certificate(&name, now))
             .await?;
         let certificate = certificate.map_err(unavailable)?;
+
         Ok(Response::new(api::GetCertificateReply {
             chain: certificate
                 .chain
@@ -96,6 +98,7 @@ impl ControlThread {
                 ))
             });
             let (result, mut certificates) = checked.await?;
+
             let is_in_progress = matches!(
                 result,
                 Err(CertificateError::Unconfirmed | CertificateError::Unanswered)
@@ -106,10 +109,12 @@ impl ControlThread {
             } else {
                 stalled.or(Some(clock::now()))
             };
+
             let has_given_up = stalled.is_some_and(|since| clock::now() >= since + CONNECT_TIMEOUT);
             if result.is_ok() || has_given_up || clock::now() >= start + ANSWER_TIMEOUT {
                 return Ok(result);
             }
+
             let _changed_or_late =
                 tokio::time::timeout(REFUSAL_INTERVAL, certificates.changed()).await;
         }

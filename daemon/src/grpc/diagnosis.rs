@@ -94,6 +94,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
                     .await?
             }
         };
+
         let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
         Ok(Response::new(api::PingReply {
             node: pong.peer.name.to_string(),

@@ -77,6 +77,7 @@ impl ControlThread {
                 .dns
                 .zone(driver.node.naming().zone().network.as_str());
             let change = parse(&zone).map_err(invalid)?;
+
             let (name, is_record) = match &change {
                 Change::Add(name, _)
                     if !name.in_zone().is_none_or(hopmesh::engine::is_answerable) =>
@@ -92,12 +93,14 @@ impl ControlThread {
                 }
                 Change::Forward(domain, _) => (domain.full(&zone), false),
             };
+
             driver
                 .node
                 .access_mut()
                 .change_dns(change, clock::now())
                 .map_err(status)?;
             driver.save().map_err(status)?;
+
             Ok(entries(driver, |view| {
                 view.name == name && view.kind.is_some() == is_record
             }))

@@ -29,12 +29,13 @@ impl api::exits_server::Exits for ControlThread {
             force,
         } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
+
         let (done, outcome) = oneshot::channel();
         let selected = self
             .run(move |driver| {
                 driver
                     .with_host(|host, own, _| {
-                        if let Some(node) = node.as_deref().filter(|_| !force) {
+                        if !force && let Some(node) = node.as_deref() {
                             own.naming().select_exit(node)?;
                             host.check_incoming(allow_lan)?;
                         }
@@ -47,10 +48,12 @@ impl api::exits_server::Exits for ControlThread {
             .await
             .map_err(|_| shutting_down())?
             .map_err(status)?;
+
         let problem = self
             .run(|driver| Ok(driver.node.naming().exit().and_then(|exit| exit.problem)))
             .await?;
         let is_userspace = self.run(|driver| Ok(driver.is_userspace())).await?;
+
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
             id: exit.node.to_string(),

@@ -112,13 +112,8 @@ impl NewGuests {
     pub(crate) fn review(&mut self, driver: &mut Driver) {
         for new in std::mem::take(&mut self.0) {
             let now = clock::now();
-            match driver
-                .node
-                .naming()
-                .hosted_guests()
-                .values()
-                .find(|guest| guest.name == new.name)
-            {
+            let hosted = driver.node.naming().hosted_guests();
+            match hosted.values().find(|guest| guest.name == new.name) {
                 Some(guest) if guest.v4.is_some() => {
                     drop(new.reply.send(Ok(added(driver, guest, new.full_tunnel))))
                 }
@@ -161,6 +156,7 @@ pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
         let state = at
             .map(|(position, _)| driver.guest_state(*position))
             .unwrap_or_default();
+
         api::Guest {
             name: guest.name.to_string(),
             host: guest.host_name.to_string(),
@@ -176,13 +172,9 @@ pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
             tx_bytes: state.tx_bytes,
         }
     };
-    driver
-        .node
-        .naming()
-        .guests()
-        .into_iter()
-        .map(view)
-        .collect()
+
+    let guests = driver.node.naming().guests();
+    guests.into_iter().map(view).collect()
 }
 
 /// Everything that a guest's configuration needs.
@@ -194,6 +186,7 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
         .into_iter()
         .chain([IpAddr::V6(guest.v6)]);
     let (endpoints, warning) = endpoints(driver, &report);
+
     let GuestNetwork {
         routes,
         dns,
@@ -204,6 +197,7 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
     } else {
         routes
     };
+
     api::AddGuestReply {
         guest: Some(api::Guest {
             name: guest.name.to_string(),
@@ -227,6 +221,7 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     let own = driver.node.claims();
     let names = driver.report().dns;
     let answered = names.as_ref().map_or(&[][..], |names| &names.listen);
+
     let mesh = [own.ipv4.addr().to_string(), own.ipv6().to_string()];
     let is_answered = |address: &&String| {
         answered
@@ -234,20 +229,21 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
             .any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address)
     };
     let dns: Vec<String> = mesh.iter().filter(is_answered).cloned().collect();
+
     let mesh_prefixes = own.network_prefixes().map(|prefix| prefix.to_string());
     // The guest reaches the same subnets as this machine, through this machine.
     let reached =
         |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
-    let subnets = driver
-        .node
-        .naming()
-        .routes()
+    let routes = driver.node.naming().routes();
+    let subnets = routes
         .into_iter()
         .filter(reached)
         .map(|view| view.prefix.to_string());
-    let domain = names
-        .filter(|_| !dns.is_empty())
-        .map_or_else(String::new, |names| names.domain);
+
+    let domain = match names {
+        Some(names) if !dns.is_empty() => names.domain,
+        Some(_) | None => String::new(),
+    };
     GuestNetwork {
         routes: mesh_prefixes.into_iter().chain(subnets).collect(),
         dns,
@@ -265,6 +261,7 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
         | PortMappingView::Asking
         | PortMappingView::Failed { .. } => None,
     };
+
     let advertised = &report.advertised;
     let candidates = netcheck
         .candidates
@@ -276,12 +273,14 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
         .chain(mapped)
         .chain(candidates)
         .collect();
+
     let rank = |address: &SocketAddr| {
         let is_certain = advertised.contains(address) || Some(*address) == mapped;
         (!is_certain, is_private(address.ip()), address.is_ipv6())
     };
     endpoints.sort_by_key(rank);
     endpoints.dedup();
+
     let port = report.port;
     let names = texts(driver.settings().addresses.advertised_names());
     let is_certain =

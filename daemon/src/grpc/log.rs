@@ -87,6 +87,7 @@ fn gap(
     let counted =
         |one: &str, several: &str| format!("{count} {}", if count == 1 { one } else { several });
     let entries = counted("entry", "entries");
+
     let (reason, text) = match reason {
         GapReason::Displaced if count == 0 => (
             api::GapReason::Displaced,
@@ -142,6 +143,7 @@ fn gap(
             )
         }
     };
+
     api::LogGap {
         reason: reason.into(),
         admin_id: admin.as_ref().map(|admin| admin.node.to_string()),

@@ -215,21 +215,21 @@ impl api::membership_server::Membership for ControlThread {
                 "a public link cannot replace keys: use `hopmesh invite --replace`",
             ));
         }
+
         let rotated = |id: wire::NodeId, has_root_key| api::RotateKeyReply {
             id: id.to_string(),
             has_root_key,
             needs_invite: false,
         };
-        Ok(Response::new(
-            match self.wait(move |driver| driver.rotate_key(invite)).await? {
-                Rotated::ByRootKey(id) => rotated(id, true),
-                Rotated::ByAdmin(id) => rotated(id, false),
-                Rotated::NeedsInvite => api::RotateKeyReply {
-                    needs_invite: true,
-                    ..<_>::default()
-                },
+        let reply = match self.wait(move |driver| driver.rotate_key(invite)).await? {
+            Rotated::ByRootKey(id) => rotated(id, true),
+            Rotated::ByAdmin(id) => rotated(id, false),
+            Rotated::NeedsInvite => api::RotateKeyReply {
+                needs_invite: true,
+                ..<_>::default()
             },
-        ))
+        };
+        Ok(Response::new(reply))
     }
 }
 
@@ -246,13 +246,16 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         .address
         .map(|address| parse_address(&address))
         .transpose()?;
+
     let life = Duration::from_secs(request.expires_s);
     if life.is_zero() || life > INVITE_AGE_MAX {
         return Err(invalid("an invite can be valid for one second to 30 days"));
     }
+
     let services = parse_names(&request.services)?;
     let tags = parse_tags(&request.tags)?;
     let replaces = request.replaces.map(parse_node).transpose()?;
+
     if replaces.is_some()
         && (name.is_some() || address.is_some() || !services.is_empty() || !tags.is_empty())
     {
@@ -266,6 +269,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
             "a replacement is ephemeral only if the old machine is: leave out --ephemeral",
         ));
     }
+
     let uses = match (request.uses, request.is_reusable) {
         (Some(_), true) => {
             return Err(invalid(
@@ -275,6 +279,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         (None, true) => None,
         (uses, false) => Some(uses.unwrap_or(1)),
     };
+
     Ok(InviteRequest {
         name,
         address,
@@ -299,6 +304,7 @@ fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeRep
             warnings: removal_warnings(&revocation),
         });
     }
+
     let RoleChange {
         selected: revoked,
         warnings,
@@ -366,6 +372,7 @@ impl Renaming {
             let _gone = reply.send(rename_guest(driver, guest, name));
             return;
         }
+
         let answer = match driver.node.rename(machine, name.clone(), clock::now()) {
             Ok(selected) if driver.node.wants_name() => {
                 if let Some(earlier) = self.0.replace(Waiting {

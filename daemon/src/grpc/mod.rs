@@ -121,8 +121,13 @@ fn admit(
     let Err(refusal) = caller.check_own_rights(access) else {
         return Ok(ControlThread::new(jobs, caller.is_root()));
     };
+
     let is_for_viewers = matches!(access, Access::Viewer(_)) && viewers.is_enabled();
-    let uid = caller.program().filter(|_| is_for_viewers).ok_or(refusal)?;
+    if !is_for_viewers {
+        return Err(refusal);
+    }
+    let uid = caller.program().ok_or(refusal)?;
+
     viewers.admit(uid, path == PING, platform::clock::now())?;
     Ok(ControlThread::for_viewer(jobs))
 }

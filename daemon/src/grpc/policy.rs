@@ -115,6 +115,7 @@ impl api::policy_server::Policy for ControlThread {
         if Resource::has_kind(&call.get_ref().destination) {
             return self.may_use(call.into_inner()).await.map(Response::new);
         }
+
         let api::AllowedRequest {
             source,
             destination,
@@ -123,6 +124,7 @@ impl api::policy_server::Policy for ControlThread {
         let ports = parse_port(&port).map_err(invalid)?;
         let from = self.full_name(source).await?;
         let to = self.full_name(destination).await?;
+
         let policy = self.policy().await?;
         let files = current_files(&policy)?;
         let document = policy.document.clone();
@@ -130,6 +132,7 @@ impl api::policy_server::Policy for ControlThread {
         let inventory = self
             .inventory(document.services().cloned().chain(service).collect())
             .await?;
+
         let table = compute(|| Table::compile(document, inventory, &[])).await?;
         let questions = table
             .questions(&from, &to, ports.as_ref())
@@ -140,6 +143,7 @@ impl api::policy_server::Policy for ControlThread {
             .map(|question| (question.from, question.to))
             .collect();
         let table = with_rego(table, files, pairs).await;
+
         let is_set = files.contains_key(RULES);
         let reply = compute(move || answer(&table, &questions, is_set)).await?;
         let filtered =
@@ -244,10 +248,10 @@ fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
         .versions()
         .into_iter()
         .filter(|version| version.id.to_string().starts_with(id));
-    let files = found
-        .next()
-        .filter(|_| found.next().is_none())
-        .and_then(PolicyVersion::files);
+    let files = match (found.next(), found.next()) {
+        (Some(only), None) => PolicyVersion::files(only),
+        _ => None,
+    };
     files.ok_or_else(|| {
         Status::not_found(format!(
             "{id:?} does not identify a version: `hopmesh policy log` lists them"

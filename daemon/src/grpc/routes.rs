@@ -100,7 +100,11 @@ fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, 
         behind,
         is_masqueraded: !request.no_snat,
     };
-    if let Some(behind) = behind.filter(|_| is_routable(&prefix) && !offer.is_valid()) {
+
+    if let Some(behind) = behind
+        && is_routable(&prefix)
+        && !offer.is_valid()
+    {
         return Err(invalid(format!(
             "{behind} cannot be advertised as {prefix}: they must be different subnets of the same address family and length"
         )));
@@ -139,6 +143,7 @@ fn route(view: &RouteView) -> api::Route {
             (api::RouteState::Rejected, None, Some(refusal.to_string()))
         }
     };
+
     api::Route {
         prefix: view.prefix.to_string(),
         state: state.into(),

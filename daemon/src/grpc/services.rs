@@ -35,12 +35,15 @@ impl api::services_server::Services for ControlThread {
         let (definition, nodes) = parse_publish(call.into_inner())?;
         // Another node may own the name.
         self.zone_with(&definition.name).await?;
+
         let name = definition.name.clone();
         let mut reply = self
             .run(move |driver| publish(driver, definition, &nodes))
             .await?;
+
         // The next job runs after the host has redirected the port, so the caller can connect at once.
         let _applied_or_busy = self.run(|_| Ok(())).await;
+
         if reply.url.is_some()
             && let Err(error) = self
                 .await_certificate(move |node, now| node.certificates().certificate(&name, now))
@@ -152,6 +155,7 @@ fn publish(
             .may_have_certificates()
             .map_err(certificates::unavailable)?;
     }
+
     let addresses = driver
         .report()
         .addresses
@@ -162,11 +166,13 @@ fn publish(
         .dns
         .zone(driver.node.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
+
     driver
         .services
         .publish(&mut driver.node, definition.clone(), nodes)
         .map_err(status)?;
     driver.save().map_err(status)?;
+
     let port = if definition.port == 443 {
         String::new()
     } else {
@@ -208,6 +214,7 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         .into_iter()
         .map(parse_node)
         .collect::<Result<_, _>>()?;
+
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
     let target: Option<Target> = request
         .to
@@ -215,6 +222,7 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         .map(str::parse)
         .transpose()
         .map_err(invalid)?;
+
     let is_proxied =
         request.proxy_loopback || request.proxy_protocol || request.https_port.is_some();
     let proxies_loopback = is_proxied && target.is_none();
@@ -222,6 +230,7 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         "" => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
         text => text.parse().map_err(invalid)?,
     };
+
     let mut published = PublishedService {
         name: request.name.parse().map_err(invalid)?,
         version: parse_version(request.version.as_deref())?,
@@ -240,21 +249,21 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         has_https_guard: false,
         sends_proxy_header: false,
     };
+
     if request.proxy_protocol {
         published = published
             .with_proxy_header()
             .ok_or_else(|| invalid("the PROXY protocol needs the protocol tcp"))?;
     }
+
     let Some(port) = request.https_port else {
         return Ok((published, nodes));
     };
     let port = u16::try_from(port).ok().filter(|port| *port != 0);
     let published = port.and_then(|port| published.with_https(port));
-    Ok((
-        published
-            .ok_or_else(|| invalid("HTTPS needs the protocol tcp, and a port from 1 to 65535"))?,
-        nodes,
-    ))
+    let published = published
+        .ok_or_else(|| invalid("HTTPS needs the protocol tcp, and a port from 1 to 65535"))?;
+    Ok((published, nodes))
 }
 
 fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), Status> {

@@ -37,12 +37,12 @@ impl api::tunnels_server::Tunnels for TunnelService {
         };
         let listen: SocketAddr = request.listen.parse().map_err(invalid)?;
         let to = request.to.parse().map_err(invalid)?;
-        if !listen.ip().is_loopback()
-            && !request
-                .allow
-                .iter()
-                .any(|user| user == config::Proxy::EVERYONE)
-        {
+
+        let allows_everyone = request
+            .allow
+            .iter()
+            .any(|user| user == config::Proxy::EVERYONE);
+        if !listen.ip().is_loopback() && !allows_everyone {
             return Err(invalid(format!(
                 "other machines can reach {listen}: add `--allow everyone` if they should"
             )));
@@ -52,12 +52,15 @@ impl api::tunnels_server::Tunnels for TunnelService {
                 "only {ROOT} may forward this port: choose one above 1023, or {USE_PRIVILEGES}"
             )));
         }
+
         let opened = self
             .tunnels(request.allow)
             .await?
             .forward(listen, to, protocol)
             .await;
         let (listen, mut problems) = opened.map_err(failed)?;
+
+        // The first reply has no problem, and only reports the address.
         let replies = once(ready(String::new()))
             .chain(poll_fn(move |context| problems.poll_recv(context)))
             .map(move |problem| {

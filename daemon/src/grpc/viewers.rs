@@ -117,6 +117,7 @@ pub(super) fn visible_status(
         // The link of an open network follows from its ID.
         network.get_or_insert_default().id.clear();
     }
+
     api::StatusReply {
         version: full.version,
         newer_version: full.newer_version,

@@ -36,17 +36,20 @@ impl api::wires_server::Wires for VwireService {
             .map_err(|error| Status::failed_precondition(error.to_string()))?;
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
+
         let opened = self.retry(POLICY_TIMEOUT, move |daemon, driver| {
             if matches!(driver.network(), Network::Stack(_)) {
                 return Err(Status::failed_precondition(
                     "wires need a node with a TUN device: run it without --userspace",
                 ));
             }
+
             let port = daemon.vwires.open(terms, &mut driver.node, clock::now())?;
             hopmesh::engine::settle(driver, daemon);
             port.map(|port| Ok((port, daemon.vwires.describe_port(port)?)))
                 .transpose()
         });
+
         let undecided = || {
             Status::unavailable("this node is waiting for the access policy: try again in a moment")
         };
@@ -70,6 +73,7 @@ impl api::wires_server::Wires for VwireService {
                 ..
             },
         ) = call.into_parts();
+
         let device = match descriptor {
             Some(number) => Some(adopt(extensions.get(), number).await?),
             None => None,
@@ -79,6 +83,7 @@ impl api::wires_server::Wires for VwireService {
                 "a context has at most {CONTEXT_LENGTH_MAX} bytes"
             )));
         }
+
         let caller = self.caller;
         let attached = self.thread.with_daemon(move |daemon, _| {
             let port = daemon.vwires.port_of(&id, caller)?;

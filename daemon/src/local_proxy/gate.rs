@@ -128,7 +128,9 @@ impl Gate {
         let owner = listeners::owner(protocol, client, server).inspect_err(
             |error| tracing::debug!(%client, %error, "cannot identify a local client"),
         );
-        match owner.ok().filter(|_| !is_node) {
+
+        let owner = if is_node { None } else { owner.ok() };
+        match owner {
             Some(uid) if uid == 0 || uid == process::effective_uid() => Standing::Owner,
             _ if self
                 .allow
@@ -238,10 +240,11 @@ impl Client {
 
     /// Waits until a connection of this client must end, because it bypasses an exit that was chosen later.
     pub(super) fn diverted(&self, target: &Connection) -> impl Future<Output = ()> + use<> {
-        let outside = target
-            .peer_addr()
-            .ok()
-            .filter(|_| matches!(target, Connection::System(_)));
+        let outside = if matches!(target, Connection::System(_)) {
+            target.peer_addr().ok()
+        } else {
+            None
+        };
         self.gate.dialer.network().diverted(outside)
     }
 

@@ -49,6 +49,7 @@ pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<(
         server: Mutex::default(),
         tunnel: Mutex::default(),
     });
+
     let shared = exchange.clone();
     server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -62,12 +63,15 @@ pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<(
         )
         .with_upgrades()
         .await?;
+
     let Some((upgrade, mut target)) = exchange.tunnel.lock().await.take() else {
         return Ok(());
     };
     let parts = upgrade.await?.downcast::<TokioIo<TcpStream>>();
     let upgrade::Parts { io, read_buf, .. } =
         parts.map_err(|_| anyhow!("hyper has changed the connection"))?;
+
+    // hyper may have read bytes that the client sent after its request.
     target.write_all(&read_buf).await?;
     drop(read_buf);
     Ok(tcp::relay(&exchange.client, io.into_inner(), target).await?)
@@ -92,6 +96,7 @@ impl Exchange {
                 ));
             }
         };
+
         Ok(outcome.unwrap_or_else(|error| {
             let is_denied = error.kind() == ErrorKind::PermissionDenied;
             page(
@@ -128,12 +133,14 @@ impl Exchange {
             .connect(host, port.unwrap_or(DEFAULT_PORT))
             .await?;
         let diverted = self.client.diverted(&target);
+
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
             .preserve_header_case(true)
             .handshake(TokioIo::new(target))
             .await
             .map_err(io::Error::other)?;
+
         let mut task = JoinSet::new();
         task.spawn(async move {
             tokio::select! {
@@ -142,12 +149,9 @@ impl Exchange {
             }
         });
         *self.server.lock().await = task;
-        *request.uri_mut() = request
-            .uri()
-            .path_and_query()
-            .cloned()
-            .map(Uri::from)
-            .unwrap_or_default();
+
+        let path = request.uri().path_and_query().cloned();
+        *request.uri_mut() = path.map(Uri::from).unwrap_or_default();
         let headers = request.headers_mut();
         // Clients open WebSockets with CONNECT.
         headers.remove(UPGRADE);
@@ -159,6 +163,7 @@ impl Exchange {
             port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
         );
         append(headers, "connection", "close");
+
         let mut response = sender
             .send_request(request)
             .await

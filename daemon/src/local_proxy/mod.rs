@@ -60,27 +60,31 @@ impl LocalProxy {
         if self.settings.as_ref() == Some(settings) && self.problem.is_none() {
             return;
         }
+
         let before = self
             .settings
             .replace(settings.clone())
             .and_then(|before| before.listen);
         let stays = settings.listen == before || settings.listen == self.address();
-        let listener = match (self.port.take().filter(|_| stays), settings.listen) {
+        if !stays {
+            // Close the old port first, because the new address may overlap with it.
+            self.port = None;
+        }
+        let listener = match (self.port.take(), settings.listen) {
             (Some(port), _) => Ok(port.listener),
             (None, Some(address)) => platform::proxy::listen(address, None),
             (None, None) if driver.is_userspace() => listen_at_default(),
             (None, None) => return self.problem = None,
         };
-        self.problem = listener
-            .and_then(|listener| self.serve(listener, driver))
-            .err()
-            .map(|error| {
-                let problem = Problem::ProxyCannotListen {
-                    reason: error.to_string(),
-                };
-                tracing::warn!("{problem}");
-                problem
-            });
+
+        let served = listener.and_then(|listener| self.serve(listener, driver));
+        self.problem = served.err().map(|error| {
+            let problem = Problem::ProxyCannotListen {
+                reason: error.to_string(),
+            };
+            tracing::warn!("{problem}");
+            problem
+        });
     }
 
     fn serve(&mut self, listener: TcpListener, driver: &Driver) -> io::Result<()> {

@@ -24,6 +24,7 @@ pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyh
     };
     let (request, command, target) = timeout(REQUEST_TIMEOUT, read).await??;
     let (host, port) = target.into_string_and_port();
+
     match command {
         Socks5Command::TCPConnect => match client.connect(&host, port).await {
             Ok(target) => {

@@ -38,10 +38,12 @@ impl Tunnels {
     ) -> anyhow::Result<(SocketAddr, mpsc::Receiver<String>)> {
         let Self { runtime, gate } = self;
         let (problems, receiver) = mpsc::channel(PROBLEMS_MAX);
+
         // A service may appear later, so this is no reason to fail.
         if let Ok(Err(error)) = timeout(NAME_CHECK_TIMEOUT, gate.dialer.resolve(&to.host)).await {
             let _has_room = problems.try_send(error.to_string());
         }
+
         let _entered = runtime.enter();
         let refusal = |error: io::Error| {
             let is_privileged = error.kind() == io::ErrorKind::PermissionDenied;
@@ -52,6 +54,7 @@ impl Tunnels {
             };
             anyhow!("cannot listen at {listen} ({error}): choose {advice}")
         };
+
         let address = match protocol {
             Protocol::Tcp => {
                 let listener =
@@ -101,16 +104,19 @@ impl Tunnels {
                     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
                 ))
             };
+
             let (client, target, listener) = match open.await {
                 Ok(opened) => opened,
                 Err(error) => return drop(reply.send(Err(error))),
             };
+
             let _gone = reply.send(listener.local_addr().map_err(Into::into));
             if let Ok(stream) = timeout(REQUEST_TIMEOUT, accept_caller(listener, &gate)).await {
                 let _noticed_by_the_caller: io::Result<()> =
                     tcp::relay(&client, stream, target).await;
             }
         });
+
         outcome.await.context("the daemon is shutting down")?
     }
 }

@@ -55,10 +55,12 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
     let _claim = gate.claim((Protocol::Udp, server.port()));
     let has_header = matches!(target, Target::InHeader);
     let mut only_source = None;
+
     let socket = Arc::new(socket);
     let mut flows: BTreeMap<FlowKey, Flow> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
+
     loop {
         let received = tokio::select! {
             received = socket.recv_from(&mut buffer) => received,
@@ -74,6 +76,7 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
         let Some((to, payload)) = target.parse(&buffer[..length]).await else {
             continue;
         };
+
         let key = (source, to);
         let identify = || gate.standing(Protocol::Udp, source, server);
         let mut flow = flows.remove(&key).and_then(|flow| flow.renew(identify));
@@ -82,6 +85,7 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
             let Some(client) = gate.admit(standing).filter(|client| client.check().is_ok()) else {
                 continue;
             };
+
             let (outbound, waiting) = mpsc::channel(WAITING_MAX);
             only_source = has_header.then_some(source);
             tasks.spawn(carry(
@@ -98,6 +102,7 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
             });
             make_room(&mut flows);
         }
+
         if let Some(flow) = flow {
             let _full = flow.outbound.try_send(payload.to_vec());
             flows.insert(key, flow);
@@ -149,6 +154,7 @@ async fn carry(
     has_header: bool,
 ) -> anyhow::Result<()> {
     let (target, address) = client.connect_udp(&host, port).await?;
+
     let header = if has_header {
         new_udp_header(address)?
     } else {
@@ -156,6 +162,7 @@ async fn carry(
     };
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
+
     let mut diverted = pin!(client.diverted_udp(&target, address));
     let is_unanswered = AtomicBool::new(false);
     let mut moved = pin!(async {
@@ -166,6 +173,7 @@ async fn carry(
             }
         }
     });
+
     loop {
         tokio::select! {
             () = &mut diverted => return Ok(()),

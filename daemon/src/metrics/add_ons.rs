@@ -11,11 +11,13 @@ pub(crate) fn render_add_ons(services: &BTreeMap<&str, Health>) -> String {
     if services.is_empty() {
         return String::new();
     }
+
     let reports = services.iter().map(|(program, health)| match health {
         Health::Up(report) => (*program, Some(report)),
         Health::Down(_) => (*program, None),
     });
     let mut out = Exposition::default();
+
     out.gauge(
         "hopmesh_add_on_up",
         "Whether the service of an add-on answers.",
@@ -26,6 +28,7 @@ pub(crate) fn render_add_ons(services: &BTreeMap<&str, Health>) -> String {
             .clone()
             .map(|(program, report)| (program, u8::from(report.is_some()))),
     );
+
     out.gauge(
         "hopmesh_add_on_problems",
         "Problems of an add-on that `hopmesh status` shows.",
@@ -36,13 +39,11 @@ pub(crate) fn render_add_ons(services: &BTreeMap<&str, Health>) -> String {
             .clone()
             .map(|(program, report)| (program, report.map_or(1, |it| it.problems.len()))),
     );
+
     for (program, report) in reports {
+        let metrics = report.iter().flat_map(|report| &report.metrics);
         // One malformed line would make Prometheus reject the metrics of the node too.
-        for (name, metric) in report
-            .iter()
-            .flat_map(|report| &report.metrics)
-            .filter(|(name, _)| is_valid(name))
-        {
+        for (name, metric) in metrics.filter(|(name, _)| is_valid(name)) {
             let Metric { kind, help, value } = metric;
             let kind = match kind {
                 Kind::Counter => "counter",
@@ -54,6 +55,7 @@ pub(crate) fn render_add_ons(services: &BTreeMap<&str, Health>) -> String {
                 .value(value);
         }
     }
+
     out.finish()
 }
 

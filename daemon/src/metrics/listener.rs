@@ -76,12 +76,14 @@ pub(crate) async fn serve<F>(
 fn refusal(request: &Parts, hosts: &[String]) -> Option<HttpResponse> {
     let refused =
         |status, sentence: &'static str| Some(with_status(status, text(PLAIN, sentence.into())));
+
     if !has_allowed_host(request, hosts) {
         return refused(
             StatusCode::MISDIRECTED_REQUEST,
             "This server does not accept this host name.\n",
         );
     }
+
     if request.method != Method::GET {
         let mut answer = with_status(
             StatusCode::METHOD_NOT_ALLOWED,
@@ -92,6 +94,7 @@ fn refusal(request: &Parts, hosts: &[String]) -> Option<HttpResponse> {
             .insert(header::ALLOW, HeaderValue::from_static("GET"));
         return Some(answer);
     }
+
     if request.uri.path() != "/metrics" {
         return refused(StatusCode::NOT_FOUND, "Metrics are at /metrics.\n");
     }

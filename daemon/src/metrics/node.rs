@@ -102,6 +102,7 @@ fn node(out: &mut Exposition, observed: &Observed<'_>) {
         ],
         1,
     );
+
     out.gauge(
         "hopmesh_start_time_seconds",
         "Start time of the node, in seconds since 1970.",
@@ -112,6 +113,7 @@ fn node(out: &mut Exposition, observed: &Observed<'_>) {
         "Problems that `hopmesh status` reports.",
     )
     .value(observed.problems);
+
     out.gauge("hopmesh_interface_mtu_bytes", "MTU of the interface.")
         .value(observed.mtu);
     out.gauge(
@@ -164,6 +166,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
             "state",
             states.map(|(label, state)| (label, in_state(state).count())),
         );
+
     let on_path = |kind| {
         in_state(PeerState::Connected)
             .filter(|peer| path_of(&peer.path) == kind)
@@ -230,6 +233,7 @@ fn shaping(out: &mut Exposition, peers: &[&PeerView]) {
     let each = |figure: fn(&ShapingFigures) -> f64| {
         shaped().map(move |peer| (peer.name.as_str(), figure(&peer.shaping.figures)))
     };
+
     let help = "Bytes of shaped datagrams that arrived at a peer in the last second.";
     out.gauge("hopmesh_peer_shaped_bytes_per_second", help)
         .by("peer", each(|figures| figures.rate as f64));
@@ -239,6 +243,7 @@ fn shaping(out: &mut Exposition, peers: &[&PeerView]) {
     let help = "Time that the latest shaped datagram to a peer has waited in queues on the way.";
     out.gauge("hopmesh_peer_shaped_queue_seconds", help)
         .by("peer", each(|figures| f64::from(figures.queue_us) / 1e6));
+
     let help = "1 for the reason why packets to a peer take their path: usual, loss, delay, stall or combined.";
     let mut choices = out.gauge("hopmesh_peer_path_choice", help);
     for peer in peers {
@@ -288,6 +293,7 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     let Observed {
         events, handshakes, ..
     } = observed;
+
     out.counter(
         "hopmesh_connects_total",
         "Peers that became connected, by kind of their first path.",
@@ -296,11 +302,13 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     let help = "Changes of the path to a connected peer, by kind of the new path.";
     out.counter("hopmesh_path_changes_total", help)
         .by("kind", events.moved.each());
+
     let help = "Peers that disconnected, by reason: no response (silent), or closed by the peer.";
     out.counter("hopmesh_disconnects_total", help).by(
         "reason",
         [("silent", events.lost), ("closed", events.closed)],
     );
+
     let help = "Handshakes including rekeys, by outcome: session initiated by this node, by the peer, or refused by the peer.";
     let outcomes = [
         ("initiated", handshakes.initiated),
@@ -309,6 +317,7 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     ];
     out.counter("hopmesh_handshakes_total", help)
         .by("outcome", outcomes);
+
     out.counter(
         "hopmesh_enrolments_total",
         "Nodes that joined with an invite of this node.",
@@ -346,6 +355,7 @@ fn registry(out: &mut Exposition, observed: &Observed<'_>) {
         "Records of services and claims that this node holds.",
     )
     .value(held.sharded);
+
     let help =
         "Maximum number of records of services and claims before this node holds a smaller part.";
     out.gauge("hopmesh_registry_sharded_max", help)
@@ -353,6 +363,7 @@ fn registry(out: &mut Exposition, observed: &Observed<'_>) {
     let help = "Number of shards into which services and claims are split. This node holds one.";
     out.gauge("hopmesh_registry_shards", help)
         .value(held.shards);
+
     out.gauge(
         "hopmesh_registry_complete",
         "1 if this node knows that its part is complete, otherwise 0.",
@@ -376,6 +387,7 @@ fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
         "Open connections of proxied services, including UDP clients.",
     )
     .value(observed.proxied_connections);
+
     let ProxyCounters {
         passed,
         refused,
@@ -395,6 +407,7 @@ fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
 fn dns(out: &mut Exposition, counters: &DnsCounters) {
     out.counter("hopmesh_dns_queries_total", "Queries that were received.")
         .value(counters.queries);
+
     let outcomes = [
         ("found", counters.found),
         ("no_data", counters.without_data),
@@ -407,6 +420,7 @@ fn dns(out: &mut Exposition, counters: &DnsCounters) {
         "Answers to queries, by outcome.",
     )
     .by("outcome", outcomes);
+
     let help = "Queries for the host's resolvers, by outcome: answered, failed, or refused because of a limit.";
     let outcomes = [
         ("answered", counters.forward_answered),
@@ -420,6 +434,7 @@ fn dns(out: &mut Exposition, counters: &DnsCounters) {
         "Invalid answers from the host's resolvers.",
     )
     .value(counters.upstream_invalid);
+
     out.counter(
         "hopmesh_dns_truncated_total",
         "Answers that did not fit into a datagram.",
@@ -430,6 +445,7 @@ fn dns(out: &mut Exposition, counters: &DnsCounters) {
         "Answers that could not be sent.",
     )
     .value(counters.send_errors);
+
     out.counter(
         "hopmesh_dns_unauthorized_total",
         "Queries and connections from unauthorized sources.",

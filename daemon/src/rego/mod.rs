@@ -50,11 +50,9 @@ pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
             json!({ "from": describe(from), "to": describe(to) })
         }
     };
-    let lines = run(
-        &request.documents,
-        &request.pairs.iter().map(input).collect::<Vec<_>>(),
-    )
-    .await;
+    let inputs: Vec<_> = request.pairs.iter().map(input).collect();
+    let lines = run(&request.documents, &inputs).await;
+
     let is_entry = |text: &str| {
         text.lines()
             .any(|line| line.split_whitespace().take(2).eq(["package", "hopmesh"]))
@@ -67,6 +65,7 @@ pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
     let document = entries
         .reduce(|all, name| format!("{all} or {name}"))
         .unwrap_or_else(|| "Rego".to_owned());
+
     let result = |(pair, line): (&(Machine, Machine), Line)| {
         let (ports, grants) = match line {
             Ok(value) if pair.0 == pair.1 => match grants(&value) {
@@ -117,6 +116,7 @@ async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
     if !IS_SUPPORTED {
         return vec![Err(UNSUPPORTED.to_owned()); inputs.len()];
     }
+
     let mut error = format!(
         "it needed more than {CPU_S_MAX} s of processor time or {MEMORY_MIB_MAX} MiB of memory"
     );
@@ -139,6 +139,7 @@ async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
             }
         }
     }
+
     lines.resize(inputs.len(), Err(error));
     lines
 }

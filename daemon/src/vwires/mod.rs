@@ -166,11 +166,13 @@ impl Vwires {
                 let message = format!("{} is too old for wires: upgrade Hopmesh there", path.name);
                 return Err(Status::failed_precondition(message));
             }
+
             let Some(verdict) = node.peering().check_vwire(&end, &terms.service) else {
                 return Ok(None);
             };
             verdict.map_err(Status::permission_denied)?;
         }
+
         let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
         let port = next
             .find(|port| !self.ends.contains_key(&slot_of(*port)))
@@ -179,6 +181,7 @@ impl Vwires {
                     "this node has {ENDS_MAX} wires: close some first"
                 ))
             })?;
+
         self.insert(port, terms, node, now)?;
         self.last_port = port;
         Ok(Some(port))
@@ -195,6 +198,7 @@ impl Vwires {
         if self.ports.contains_key(&terms.id) {
             return Err(in_use("ID"));
         }
+
         let target = if let Role::Guest(guest) = &terms.role {
             let request = GuestRequest {
                 name: guest.name.clone(),
@@ -221,10 +225,12 @@ impl Vwires {
                 Target::Remote(end)
             }
         };
+
         tracing::debug!(id = terms.id, service = terms.service, "opened a wire");
         let expires = now + terms.lease();
         self.next_expiry = Some(self.next_expiry.map_or(expires, |next| next.min(expires)));
         self.ports.insert(terms.id.clone(), port);
+
         let end = End {
             port,
             terms,
@@ -234,6 +240,7 @@ impl Vwires {
             attached: None,
             addresses: vec![],
         };
+
         // Otherwise the next review announces the end, with its path or its addresses.
         let is_complete = self.known.path(&end).is_some();
         self.ends.insert(slot_of(port), end);
@@ -260,23 +267,21 @@ impl Vwires {
                 "an Ethernet wire needs a TAP device, and an IP wire a TUN device",
             ));
         }
+
         if let Some(replaced) = end.attached.take_if(|_| device.is_some()) {
             self.devices.remove(&replaced);
             self.store.remove(port);
         }
+
         end.terms.context = context;
-        if end
-            .terms
-            .internet
-            .replace(internet.into())
-            .unwrap_or_default()
-            != i32::from(internet)
-        {
+        let before = end.terms.internet.replace(internet.into());
+        if before.unwrap_or_default() != i32::from(internet) {
             end.attached
                 .iter()
                 .for_each(|attached| attached.set_internet(end.terms.internet()));
             self.known.is_outdated = true;
         }
+
         self.store.save(port, &end.terms);
         if let Some(device) = device {
             self.connect(port, device);
@@ -285,6 +290,7 @@ impl Vwires {
                 .flat_map(|end| &end.attached)
                 .for_each(|attached| self.store.add(attached));
         }
+
         self.announce(port, None);
         Ok(())
     }
@@ -316,14 +322,17 @@ impl Vwires {
         let Some(end) = slot.and_then(|slot| self.ends.remove(&slot)) else {
             return;
         };
+
         tracing::debug!(id = end.terms.id, "closed a wire: {why}");
         self.ports.remove(&end.terms.id);
         self.store.remove(port);
         if let Some(attached) = &end.attached {
             self.devices.remove(attached);
         }
+
         self.closed.rx_bytes += end.counters.rx.bytes();
         self.closed.tx_bytes += end.counters.tx.bytes();
+
         match end.target {
             Target::Guest(position) => _ = self.guests.remove(&position),
             Target::Local(end) | Target::Remote(end) => {

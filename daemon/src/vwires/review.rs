@@ -98,19 +98,21 @@ impl Vwires {
         let mut changed = BTreeSet::new();
         let mut visible = BTreeSet::new();
         let shown = |path: &VwirePath| (path.name.clone(), path.mtu(false));
+
         for (id, peer) in &mut self.known.peers {
             match node.peering().vwire_path(id) {
                 path if path == peer.path => {}
                 None => _ = gone.insert(*id),
                 Some(path) => {
                     changed.insert(*id);
-                    visible.extend(
-                        (peer.path.as_ref().map(shown) != Some(shown(&path))).then_some(*id),
-                    );
+                    if peer.path.as_ref().map(shown) != Some(shown(&path)) {
+                        visible.insert(*id);
+                    }
                     peer.path = Some(path);
                 }
             }
         }
+
         self.ports_to(&changed)
             .into_iter()
             .for_each(|port| self.apply_readiness(port));

@@ -70,6 +70,7 @@ impl Terms {
             lease_s,
             ..
         } = request;
+
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
         if !(1..=ID_LENGTH_MAX).contains(&id.len()) || !id.bytes().all(is_plain) {
             return Err(invalid(format!(
@@ -87,6 +88,7 @@ impl Terms {
                 "the lease of a wire is 1 to {LEASE_S_MAX} seconds"
             )));
         }
+
         Ok(Self {
             id,
             owner,
@@ -159,7 +161,10 @@ fn parse_role(request: &api::OpenWireRequest) -> Result<Role, Status> {
         .ok()
         .and_then(|bytes| bytes.try_into().ok())
         .map(NodeId);
+
+    // A guest has no peer, so only the other roles return this error.
     let peer = peer.ok_or_else(|| invalid("the peer of a wire is a complete node ID in base32"));
+
     match request.role() {
         WireRole::Unspecified => Err(invalid("the end of a wire needs a role")),
         WireRole::Client => Ok(Role::Client(peer?, request.number)),

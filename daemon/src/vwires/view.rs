@@ -85,7 +85,9 @@ impl Vwires {
     /// Sends the state of an end to the watches.
     pub(super) fn announce(&mut self, port: u32, closed: Option<&str>) {
         let mut watches = std::mem::take(&mut self.watches);
-        if let Some(end) = self.at(port).filter(|_| !watches.is_empty()) {
+        if !watches.is_empty()
+            && let Some(end) = self.at(port)
+        {
             let change = Arc::new(api::WireChange {
                 wire: Some(self.describe(end)),
                 closed: closed.map(str::to_owned),

@@ -67,10 +67,11 @@ impl<P: AsRef<str> + Copy> StreamOptions<P> {
         streams: &watch::Sender<u64>,
         serve: impl Fn(P, Stream) -> F + 'static,
     ) -> Result<Response> {
-        let authority = request
-            .uri()
-            .authority()
-            .filter(|_| request.method() == Method::CONNECT);
+        let authority = if request.method() == Method::CONNECT {
+            request.uri().authority()
+        } else {
+            None
+        };
         let is_requested =
             |known: &&P| authority.is_some_and(|authority| authority == known.as_ref());
         let Some(&protocol) = self.protocols.iter().find(is_requested) else {
@@ -78,11 +79,13 @@ impl<P: AsRef<str> + Copy> StreamOptions<P> {
                 .status(StatusCode::NOT_IMPLEMENTED)
                 .body(Full::default())?);
         };
+
         // HTTP/2 no longer counts a stream that the client has reset, but its task may still run.
         ensure!(
             streams.receiver_count() < self.streams_max as usize,
             "too many streams"
         );
+
         let in_use = streams.subscribe();
         streams.send_modify(|count| *count += 1);
         spawn_local(async move {

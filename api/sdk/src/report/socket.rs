@@ -29,6 +29,7 @@ pub async fn serve(options: &Options, program: &str, report: impl Fn() -> Report
             report.problems =
                 vec!["only operators may see its problems: run `sudo hopmesh status`".to_owned()];
         }
+
         report.problems.truncate(REPORT_PROBLEMS_MAX);
         report
             .problems
@@ -36,6 +37,7 @@ pub async fn serve(options: &Options, program: &str, report: impl Fn() -> Report
             .for_each(|text| *text = abbreviate(text, REPORT_PROBLEM_LENGTH_MAX));
         caller.reply(Ok(report)).await;
     };
+
     match Socket::bind(&options.socket(program).with_extension(EXTENSION)) {
         Ok(socket) => control::serve(&socket, answer).await,
         Err(error) => {

@@ -124,6 +124,7 @@ pub(super) fn mesh(view: &MeshView) -> api::MeshReply {
         .iter()
         .map(|node| (node.node, node.name.to_string()))
         .collect();
+
     let link = |(other, round_trip): (&NodeId, &Duration)| api::MeshLink {
         node: names.get(other).cloned().unwrap_or_default(),
         id: other.to_string(),
@@ -141,6 +142,7 @@ pub(super) fn mesh(view: &MeshView) -> api::MeshReply {
             links,
         }
     };
+
     api::MeshReply {
         nodes: view.nodes.iter().map(node).collect(),
         nodes_omitted: u32::try_from(view.left_out).unwrap_or(u32::MAX),

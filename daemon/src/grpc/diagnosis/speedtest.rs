@@ -33,12 +33,14 @@ pub(super) async fn start(
         Direction::Download
     };
     let node = parse_node(request.node)?;
+
     let (name, address, network) = thread
         .run(move |driver| target(driver, &node).map_err(convert::status))
         .await?;
     let test = Test::start(&network, address, direction)
         .await
         .map_err(|error| refusal(&name, &error))?;
+
     let next = move |test: Option<Test>| {
         let name = name.clone();
         async move {
@@ -64,13 +66,8 @@ pub(super) async fn start(
 /// The name and the first mesh address of a peer, and the way to it.
 fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), CommandError> {
     let Selected { node, name } = driver.node.select(selector)?;
-    let peer = driver
-        .node
-        .status()
-        .view(clock::now())
-        .peers
-        .into_iter()
-        .find(|peer| peer.node == node);
+    let view = driver.node.status().view(clock::now());
+    let peer = view.peers.into_iter().find(|peer| peer.node == node);
     // Every node that can be selected, except this one, is a peer.
     let address = peer
         .and_then(|peer| peer.addresses.first().copied())

@@ -31,6 +31,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     let own = &view.own;
     let report = driver.report();
     let presence = driver.node.presence().presence(now);
+
     let peers = view
         .peers
         .iter()
@@ -42,6 +43,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     } = exits(&driver.node, &report);
     let firewall = driver.firewall().map(firewall);
     let problems = daemon.problems(driver, &view);
+
     let members = view
         .peers
         .iter()
@@ -52,6 +54,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
             driver.node.presence().machine_report_of(peer.node)?,
         ))
     });
+
     api::StatusReply {
         version: VERSION.to_owned(),
         newer_version: newer_version(VERSION, reports),
@@ -146,6 +149,7 @@ fn newer_version<'a>(
                 .push(name.to_owned());
         }
     }
+
     let (version, machines) = releases.pop_last().filter(|(version, _)| *version > own)?;
     Some(api::NewerVersion {
         version: version.to_string(),
@@ -230,6 +234,7 @@ fn peer(
         .iter()
         .find_map(of_address)
         .unwrap_or_default();
+
     let number = |revision: wire::Revision| revision.number().into();
     let state = match view.state {
         PeerState::Connected => api::PeerState::Connected,
@@ -238,6 +243,7 @@ fn peer(
         PeerState::Idle => api::PeerState::Idle,
         PeerState::Revoked => api::PeerState::Revoked,
     };
+
     api::Peer {
         name: view.name.to_string(),
         id: view.node.to_string(),
@@ -276,6 +282,7 @@ pub(super) fn shaping(view: &ShapingView, path: &PathView) -> Option<api::Shapin
         ShapingState::Refused => (api::ShapingState::Refused, 0),
         ShapingState::Narrow => (api::ShapingState::Narrow, 0),
     };
+
     let measured = Some(view.figures).filter(|figures| figures.rate > 0);
     let shaping = api::Shaping {
         choice: path_choice(view).into(),
@@ -286,15 +293,16 @@ pub(super) fn shaping(view: &ShapingView, path: &PathView) -> Option<api::Shapin
         queue_ms: measured.map(|figures| f64::from(figures.queue_us) / 1000.0),
         repairs: view.figures.repairs,
     };
-    (!matches!(
+
+    let has_path = !matches!(
         path,
         PathView::None
             | PathView::Via {
                 is_established: false,
                 ..
             }
-    ))
-    .then_some(shaping)
+    );
+    has_path.then_some(shaping)
 }
 
 /// Why packets take their path.
@@ -323,6 +331,7 @@ pub(super) fn path(
         mtu: mtu.map(u32::from),
         ..api::Path::default()
     };
+
     match view {
         PathView::None => {}
         PathView::Via {

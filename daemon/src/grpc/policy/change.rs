@@ -36,6 +36,7 @@ impl ControlThread {
             policy.document.clone(),
             Arc::new(parse(files::rules(&files))?),
         ];
+
         let new_files = files.clone();
         let new_rules = documents[1].clone();
         let old_nodes = self
@@ -46,12 +47,14 @@ impl ControlThread {
                     .policy_warnings(&new_files, &new_rules, clock::now()))
             })
             .await?;
+
         let [before, after] = self.compile(documents).await?;
         let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
             && files::rego(&files) != files::rego(&current);
         let pairs = rego_pairs(&after);
         let before = with_rego(before, &current, pairs.clone()).await;
         let after = with_rego(after, &files, pairs).await;
+
         let mut effect = compute(move || effect(&before, &after)).await?;
         let parents = policy.history.heads();
         effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
@@ -61,6 +64,7 @@ impl ControlThread {
                 "Rego was only evaluated for {REGO_PAIRS_MAX} pairs of machines"
             ));
         }
+
         Ok(Tested {
             files,
             parents,
@@ -114,6 +118,7 @@ async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<Poli
         &change.document
     };
     let edited = files::with(current, name, &change.text);
+
     if name == RULES {
         parse(&change.text)?;
     } else if !files::is_rego(name) {
@@ -124,6 +129,7 @@ async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<Poli
     } else if !change.text.is_empty() {
         rego::check(&files::rego(&edited)).await.map_err(invalid)?;
     }
+
     let Some(base) = &change.base else {
         return Ok(edited);
     };
@@ -174,6 +180,7 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
     let mut listed = vec![];
     let mut omitted = 0;
     let mut names = 0;
+
     for AccessChange {
         is_gained,
         sources,

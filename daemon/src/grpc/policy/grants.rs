@@ -22,6 +22,7 @@ impl ControlThread {
             ))
         });
         let (table, policy, own) = read.await?;
+
         let text = if text.is_empty() {
             own.to_string()
         } else {
@@ -33,6 +34,7 @@ impl ControlThread {
             ))
         })?;
         let machine = &table.inventory().machines[at];
+
         let files = policy.files.unwrap_or_default();
         let grants = if files::may_grant(&files)
             && !policy.document.allows_all()
@@ -48,6 +50,7 @@ impl ControlThread {
         } else {
             table.grants(at)
         };
+
         let mut addresses = machine.addresses.clone();
         addresses.sort_by_key(std::net::IpAddr::is_ipv6);
         let grant = |Grant {

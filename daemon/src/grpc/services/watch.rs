@@ -61,6 +61,7 @@ impl Watcher {
 fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchReply> {
     let owners = names_of(after);
     let wanted = |(service, _): &(&Name, _)| name.is_none_or(|name| *service == name);
+
     let owned = |service, owner: NodeId| api::WatchReply {
         owner: owners
             .get(&owner)
@@ -72,6 +73,7 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
         instance: Some(instance(what)),
         ..reply(kind, service)
     };
+
     let message = |(service, kind): (&Name, _)| {
         let service = service.to_string();
         match kind {
@@ -82,6 +84,7 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
             ZoneChange::Removed(what) => of_instance(api::ChangeKind::Removed, service, what),
         }
     };
+
     changes(before, after)
         .into_iter()
         .filter(wanted)

@@ -57,9 +57,11 @@ pub(super) fn names_of(zone: &Zone) -> BTreeMap<NodeId, &Name> {
 }
 
 fn with_target(zone: &Zone, targets: &Targets, name: &Name, ours: &Instance) -> api::Instance {
-    let target = targets
-        .get(&(name.clone(), ours.version.clone()))
-        .filter(|_| ours.node == zone.own);
+    let target = if ours.node == zone.own {
+        targets.get(&(name.clone(), ours.version.clone()))
+    } else {
+        None
+    };
     api::Instance {
         to: target.map(ToString::to_string),
         ..instance(ours)
@@ -111,6 +113,7 @@ impl Query {
             );
             return Err(Status::not_found(message));
         };
+
         let mut wanted: Vec<&Instance> = service
             .healthy()
             .filter(|instance| self.wants(instance))
@@ -118,10 +121,12 @@ impl Query {
         if wanted.is_empty() {
             return Err(Status::failed_precondition(self.explain_no_match(service)));
         }
+
         if self.nearest {
             // The sort is stable: instances without a measurement keep their order at the end.
             wanted.sort_by_key(|instance| instance.round_trip.unwrap_or(Duration::MAX));
         }
+
         let instances = wanted.into_iter().map(instance).collect();
         Ok(api::ResolveReply {
             name: self.name.to_string(),
