@@ -21,7 +21,7 @@ impl From<&problem::Problem> for Problem {
             severity: severity.into(),
             fields: problem.fields(),
             summary,
-            remedy: remedy.unwrap_or_default(),
+            remedy,
         }
     }
 }

@@ -36,8 +36,8 @@ pub struct Description {
     pub severity: Severity,
     /// What is wrong, in whole sentences.
     pub summary: String,
-    /// What to do, in whole sentences. `None` if the summary quotes a message of the system, which is the best advice.
-    pub remedy: Option<String>,
+    /// What to do, in whole sentences.
+    pub remedy: String,
 }
 
 impl Problem {
@@ -75,10 +75,7 @@ impl fmt::Display for Problem {
         let Description {
             summary, remedy, ..
         } = self.describe();
-        match remedy {
-            Some(remedy) => write!(f, "{summary} {remedy}"),
-            None => f.write_str(&summary),
-        }
+        write!(f, "{summary} {remedy}")
     }
 }
 

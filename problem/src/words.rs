@@ -105,7 +105,8 @@ impl Problem {
             .remedy("Start an admin's machine, which replaces them."),
             Self::RenewalRefused { reason } => error(format!(
                 "An admin refuses to renew this membership: {reason}."
-            )),
+            ))
+            .remedy("Try again later, or run `hopmesh leave` and ask an admin for an invite."),
             Self::RenewalInvalid => error("An admin has sent a lease that is not valid now.")
                 .remedy("Check the clocks of both machines."),
             Self::RenewalUnanswered => warning(
@@ -154,7 +155,9 @@ impl Problem {
                 warning("The DHT, through which members find each other, does not answer either.")
                     .remedy("Allow UDP to the internet, or set `dht.bootstrap` to a DHT node.")
             }
-            Self::StreamFailed { reason } => error(format!("This machine {reason}.")),
+            Self::StreamFailed { reason } => {
+                error(format!("This machine {reason}.")).remedy("Check the URL and `stream.proxy`.")
+            }
             Self::StreamUrlNeedsInvite => warning(
                 "Other machines do not learn this machine's `stream.url`, because it has \
                  joined without an invite.",
@@ -259,6 +262,7 @@ impl Problem {
                     format!("allows nothing from {from} to {to}")
                 };
                 error(format!("{document} {effect}, because it failed: {reason}."))
+                    .remedy("Correct the document, or remove it.")
             }
 
             // Routes and exits.
@@ -311,6 +315,7 @@ impl Problem {
             .remedy("Advertise it again without --no-snat."),
             Self::RouteRejected { prefix, reason } => {
                 warning(format!("The route to {prefix} is rejected: {reason}."))
+                    .remedy("Advertise the subnet under another prefix, or renumber it.")
             }
             Self::PublicRouteRejected { prefix, accept } => {
                 let setting = accept_setting(accept);
@@ -375,14 +380,16 @@ impl Problem {
             }
             Self::ServiceNotPublished { service, reason } => error(format!(
                 "Service {service} from the configuration is not published: {reason}."
-            )),
+            ))
+            .remedy("Correct that, and run `hopmesh reload`."),
             Self::ServiceNotProxied {
                 service,
                 target,
                 reason,
             } => error(format!(
                 "Service {service} cannot be proxied to {target}: {reason}."
-            )),
+            ))
+            .remedy("Correct that, or withdraw the service."),
             Self::ServiceUnhealthy {
                 service,
                 version,
@@ -425,6 +432,7 @@ impl Problem {
             .remedy("Start the machine with the root key, or run `hopmesh recovery use`."),
             Self::DnsServerFailed { reason } => {
                 error(format!("The DNS server is not running: {reason}."))
+                    .remedy("Correct `[dns]` in the configuration, and run `hopmesh reload`.")
             }
             Self::DnsCannotListen { address, cause } => dns_cannot_listen(address, cause),
             Self::DnsNotOnPort53 => error(
@@ -434,7 +442,8 @@ impl Problem {
             .remedy("Solve its problems, or add an address with port 53 to `dns.listen`."),
             Self::ResolverNotConfigured { reason } => error(format!(
                 "This machine does not resolve names of the mesh: {reason}."
-            )),
+            ))
+            .remedy("Run `hopmesh doctor`, which examines the resolver."),
 
             // This machine.
             Self::FirewallDrops {
@@ -452,6 +461,7 @@ impl Problem {
             Self::HostNotConfigured { part, reason } => {
                 let part = part.name();
                 error(format!("Cannot configure {part}: {reason}."))
+                    .remedy("Remove that cause. The node keeps trying.")
             }
             Self::HostSettingContested { part } => {
                 let part = part.name();
@@ -463,6 +473,7 @@ impl Problem {
             }
             Self::NftablesFailed { reason } => {
                 error(format!("Cannot configure the firewall: {reason}."))
+                    .remedy("Install nftables, and use a kernel with nf_tables.")
             }
             Self::NftablesRejectsRule {
                 loss,
@@ -478,6 +489,7 @@ impl Problem {
             Self::KernelSettingRefused { loss, reason } => {
                 let loss = lost(loss);
                 error(format!("{loss}: {reason}."))
+                    .remedy("Change that setting on the host, or for the container.")
             }
             Self::AddressesNotAssigned { reason } => error(format!(
                 "Cannot assign the new addresses to the interface: {reason}."
@@ -485,7 +497,8 @@ impl Problem {
             .remedy("Restart the node to try again."),
             Self::Ipv6Off => {
                 let how = if cfg!(target_os = "linux") {
-                    "run `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without `ipv6.disable=1`"
+                    "run `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without \
+                     `ipv6.disable=1`"
                 } else {
                     "switch IPv6 on"
                 };
@@ -554,32 +567,38 @@ impl Problem {
             }
             Self::CallerFileInvalid { path, reason } => warning(format!(
                 "{path} permits nothing until it is corrected: {reason}."
-            )),
+            ))
+            .remedy("Correct the file, or remove it."),
         }
     }
 }
 
-fn error(summary: impl Into<String>) -> Description {
-    Description {
+/// What is wrong. Only a remedy turns it into a [`Description`], so no problem lacks one.
+struct Summary {
+    severity: Severity,
+    text: String,
+}
+
+fn error(text: impl Into<String>) -> Summary {
+    Summary {
         severity: Severity::Error,
-        summary: summary.into(),
-        remedy: None,
+        text: text.into(),
     }
 }
 
-fn warning(summary: impl Into<String>) -> Description {
-    Description {
+fn warning(text: impl Into<String>) -> Summary {
+    Summary {
         severity: Severity::Warning,
-        summary: summary.into(),
-        remedy: None,
+        text: text.into(),
     }
 }
 
-impl Description {
-    fn remedy(self, remedy: impl Into<String>) -> Self {
-        Self {
-            remedy: Some(remedy.into()),
-            ..self
+impl Summary {
+    fn remedy(self, remedy: impl Into<String>) -> Description {
+        Description {
+            severity: self.severity,
+            summary: self.text,
+            remedy: remedy.into(),
         }
     }
 }
@@ -619,7 +638,8 @@ fn no_common_revision(machines: &[String], theirs: [u16; 2], ours: [u16; 2]) -> 
 
     let [theirs, ours] = [theirs, ours].map(range);
     error(format!(
-        "{machines} {supports} protocol {noun} {theirs}, this machine {ours}, so there is no session."
+        "{machines} {supports} protocol {noun} {theirs}, this machine {ours}, so there is no \
+         session."
     ))
     .remedy(format!("Upgrade Hopmesh on {outdated}."))
 }
@@ -696,7 +716,7 @@ fn certificate(severity: Severity, state: &str, cause: &CertificateError) -> Des
     Description {
         severity,
         summary: format!("{state}, because {fact}."),
-        remedy: Some(remedy),
+        remedy,
     }
 }
 

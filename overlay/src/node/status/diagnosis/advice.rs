@@ -147,7 +147,7 @@ pub(super) fn for_problem(problem: &Problem) -> (String, Vec<String>) {
     let description = problem.describe();
     (
         description.summary.trim_end_matches('.').to_owned(),
-        Vec::from_iter(description.remedy),
+        vec![description.remedy],
     )
 }
 
