@@ -53,7 +53,7 @@ pub use crate::dns::{Counters as DnsCounters, DnsView, ViewData, is_answerable};
 pub use crate::driver::{
     Closed, Driver, Event, FirewallView, GuestState, Launch, Lookups, Pings, Pong, Progress,
     Reachability, Report, Rotated, Services, Shutdown, Snapshots, StartParams, Withdrawn,
-    ZONES_MAX, ZoneWatch, is_read_by_node, speedtest, vwire_devices,
+    ZONES_MAX, ZoneWatch, speedtest, vwire_devices,
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
 pub use crate::host::{DnsEntryView, HostManager, NameServiceView, Offers, RequestError};

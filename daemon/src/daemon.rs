@@ -314,6 +314,7 @@ impl Extension for Daemon {
     }
 
     fn review(&mut self, driver: &mut Driver) -> bool {
+        // Each waiting guest has its own deadline, so this one changes when a guest is given up and removed.
         let guest_deadline = self.new_guests.deadline();
         self.new_guests.review(driver);
         let have_guests_changed = self.new_guests.deadline() != guest_deadline;

@@ -78,11 +78,8 @@ impl DnsView {
     ///
     /// That includes a name with records below it: musl ends its search at an empty answer.
     pub(super) fn find(&self, question: &Query, mesh: &Name) -> Option<Found> {
-        // The mesh's zone may lie below `local` too.
-        if mesh.zone_of(&question.name) {
-            return self
-                .is_ipv6_fallback(question, mesh)
-                .then(|| Found::Records(vec![]));
+        if self.is_ipv6_fallback(question, mesh) {
+            return Some(Found::Records(vec![]));
         }
 
         let all = self
@@ -106,6 +103,9 @@ impl DnsView {
         let (RecordType::AAAA, Some(domain)) = (question.query_type, &self.search_domain) else {
             return false;
         };
+        if !mesh.zone_of(&question.name) {
+            return false;
+        }
 
         let relative = question
             .name

@@ -4,6 +4,7 @@ use problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{self, GuestEndpoint};
+use crate::error::CallError;
 use crate::store::{StateDirectory, StoreError};
 
 /// The state directory while the node runs.
@@ -39,7 +40,7 @@ impl StateFiles {
             .directory
             .catch_up()
             .err()
-            .map(|error| error.to_string());
+            .map(|error| CallError::from(error).to_string());
         match (&self.behind, &behind) {
             (None, Some(error)) => tracing::warn!("{error}"),
             (Some(_), None) => tracing::info!("saved the state files that the disk had rejected"),
@@ -84,6 +85,7 @@ impl StateFiles {
             return true;
         };
 
+        let error = CallError::from(error);
         let _retried_from_memory = self.directory.defer(state::store_file(file), bytes);
         self.failure = Some(error.to_string());
         if self.unwritten.insert(file, error.to_string()).is_none() {

@@ -1,7 +1,7 @@
 //! Takes the guests of a machine out of DNS when that machine stops renewing one short lease.
 //!
 //! Instances last a minute, because a machine cannot renew hundreds of them every few seconds. A program that needs a faster
-//! failover puts a record below `NAMESPACE/.leased/`, and renews `NAMESPACE/lease`. While the program is down, its node renews
+//! failover puts a record below `replicas/leased/NAMESPACE/`, and renews `NAMESPACE/lease`. While the program is down, its node renews
 //! `NAMESPACE/alive` instead.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep_until};
 use wire::NodeId;
 use wire::record::AppRecordName;
 
-use super::reservations::{leasing_namespace_in_0_2, namespace_with};
+use super::version_0_2;
 
-/// The folder in each namespace whose records make their owner's guests depend on a lease.
-pub(super) const LEASED: &str = ".leased/";
+/// The beginning of the records that make their owner's guests depend on a lease. The lease's namespace follows.
+const LEASED: &str = "replicas/leased/";
 /// Duration of the node's own lease.
 const LEASE: Duration = Duration::from_secs(15);
 /// Interval at which the node checks the program's lease, and renews its own.
@@ -120,13 +120,14 @@ pub(super) fn silent_hosts(records: &AppRecords, own: NodeId) -> BTreeSet<NodeId
 
 /// For each lease, the machines whose guests depend on it.
 fn dependents(records: &AppRecords) -> BTreeMap<Lease, BTreeSet<NodeId>> {
+    let current = records.with_prefix(LEASED).iter().filter_map(|record| {
+        let (namespace, _) = record.name().strip_prefix(LEASED)?.split_once('/')?;
+        Some((namespace, record.owner()))
+    });
+
     let mut hosts = BTreeMap::<&str, BTreeSet<NodeId>>::new();
-    for record in records.with_prefix("") {
-        if let Some(namespace) =
-            namespace_with(LEASED, record.name()).or(leasing_namespace_in_0_2(record))
-        {
-            hosts.entry(namespace).or_default().insert(record.owner());
-        }
+    for (namespace, host) in current.chain(version_0_2::leased_hosts(records)) {
+        hosts.entry(namespace).or_default().insert(host);
     }
     hosts
         .into_iter()

@@ -39,6 +39,7 @@ mod snapshots;
 pub mod speedtest;
 mod start;
 pub(crate) mod state;
+mod version_0_2;
 mod views;
 mod zone_watch;
 
@@ -54,7 +55,6 @@ pub use offline::{is_member, was_userspace};
 pub use ping::{Pings, Pong};
 pub use progress::Progress;
 pub use report::{Reachability, Report};
-pub use reservations::is_read_by_node;
 pub use rotation::Rotated;
 pub use services::{Services, Withdrawn};
 pub use snapshots::{Snapshots, ZONES_MAX};
@@ -442,11 +442,12 @@ impl Driver {
         self.stop = Some(shutdown);
     }
 
+    /// Whether the loop must end at once. With new keys, it first carries out the last outputs, which revoke the old ones.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stop.is_some()
     }
 
-    /// Why the node cannot continue.
+    /// Why the node cannot continue: it was stopped, or it has new keys.
     pub(crate) fn ending(&self) -> Option<Shutdown> {
         self.stop
             .or(self.rotation.is_agreed().then_some(Shutdown::NewKeys))

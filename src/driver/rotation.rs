@@ -22,7 +22,7 @@ use super::enrol::{self, Joined, Transports};
 use super::http_proxy;
 use super::state::{self, Rotation};
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
-use crate::store::StateDirectory;
+use crate::store::{StateDirectory, StoreError};
 use crate::stream::Proxy;
 use crate::sync::Task;
 
@@ -220,7 +220,7 @@ fn accept(
         "the admin has sent an address in another range"
     );
     let saved = state::save_rotation(directory, &Rotation::agreed(next, &joined.network));
-    saved.map_err(|error| anyhow!("{error}"))
+    saved.map_err(|error| CallError::from(error).into())
 }
 
 async fn ask(
@@ -242,9 +242,10 @@ async fn ask(
     enrol::enrol(transports, invite, identity, name, false, |_| {}).await
 }
 
-fn unwritten(error: impl std::fmt::Display) -> CallError {
-    CallError::new(
-        CallErrorKind::Internal,
-        format!("the keys were not replaced: {error}"),
-    )
+fn unwritten(error: StoreError) -> CallError {
+    let error = CallError::from(error);
+    CallError {
+        message: format!("the keys were not replaced: {}", error.message),
+        ..error
+    }
 }

@@ -33,6 +33,7 @@ AddOn {
         "src/dns/view",
         "src/driver/guest_leases",
         "src/driver/reservations",
+        "src/driver/version_0_2",
     ],
     benchmark: Benchmark { name: "work", crates: &["hopmesh-work", "hopmesh-work-runner", "xtask"] },
 }

@@ -41,6 +41,8 @@ pub(crate) struct Agent {
     pub(crate) settings: watch::Sender<Settings>,
     pub(crate) node: Node,
     pub(crate) records: watch::Receiver<Records>,
+    /// The records in the namespace `replicas`, which the nodes read.
+    pub(crate) replica_records: watch::Receiver<Records>,
     pub(crate) mirror: watch::Sender<Mirror>,
     pub(crate) access: Access,
     pub(crate) links: Links,
@@ -134,6 +136,7 @@ impl Agent {
             options: options.clone(),
             settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
             records: node.records(&format!("{PROGRAM}/")).await?,
+            replica_records: node.records("replicas/").await?,
             mirror: watch::Sender::default(),
             access: Access::new(node.clone()),
             links: Links::new(Peers::new(node.clone(), PROGRAM).await?, LINK),

@@ -75,19 +75,27 @@ impl Reconciler {
         this.plan(true);
         spawn_local(records::publish(
             this.agent.clone(),
+            this.agent.records.clone(),
             this.claims.subscribe(),
         ));
-        spawn_local(records::publish(this.agent.clone(), this.heads.subscribe()));
         spawn_local(records::publish(
             this.agent.clone(),
+            this.agent.records.clone(),
+            this.heads.subscribe(),
+        ));
+        spawn_local(records::publish(
+            this.agent.clone(),
+            this.agent.replica_records.clone(),
             this.reservations.subscribe(),
         ));
         spawn_local(records::publish(
             this.agent.clone(),
+            this.agent.replica_records.clone(),
             this.leased.subscribe(),
         ));
         spawn_local(records::publish(
             this.agent.clone(),
+            this.agent.records.clone(),
             this.bindings.subscribe(),
         ));
         Ok(this)

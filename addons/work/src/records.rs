@@ -1,7 +1,8 @@
 //! The records in the namespace `work`. All values are JSON.
 //!
 //! A deleted name counts against the node's quota for two hours, so heads and slots have numbered names that are reused.
-//! Nodes read only [`Reservation`], [`Leased`] and the lease (docs/reference/api.md).
+//! [`Reservation`] and [`Leased`] are for the nodes, in their namespace `replicas` (docs/reference/api.md). Nodes of version
+//! 0.2 read the heads and the slots instead, and later ones still do (`src/driver/version_0_2.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -165,7 +166,7 @@ impl Reservation {
 }
 
 impl Row for Reservation {
-    const PREFIX: &str = "work/.reserve/";
+    const PREFIX: &str = "replicas/reserve/work/";
 
     fn is_same(&self, other: &Self) -> bool {
         self.name == other.name && self.has_replicas == other.has_replicas
@@ -177,7 +178,7 @@ impl Row for Reservation {
 pub(crate) struct Leased;
 
 impl Row for Leased {
-    const PREFIX: &str = "work/.leased/";
+    const PREFIX: &str = "replicas/leased/work/";
 
     fn is_same(&self, _: &Self) -> bool {
         true
@@ -203,9 +204,12 @@ pub(crate) fn fits(value: &impl Serialize) -> bool {
     encode(value).len() <= RECORD_MAX
 }
 
-/// Keeps this node's records equal to `wanted`.
-pub(crate) async fn publish<T: Row>(agent: Rc<Agent>, mut wanted: watch::Receiver<Vec<T>>) {
-    let mut records = agent.records.clone();
+/// Keeps this node's rows among `records` equal to `wanted`.
+pub(crate) async fn publish<T: Row>(
+    agent: Rc<Agent>,
+    mut records: watch::Receiver<Records>,
+    mut wanted: watch::Receiver<Vec<T>>,
+) {
     let mut pause = RETRY;
     loop {
         let own = rows(&records.borrow_and_update(), |record| {

@@ -131,7 +131,7 @@ async fn keep_names(agent: &Agent) {
             records: catalog::records(&agent.services.current().await),
             search_domain: Some(catalog::search_domain()),
         };
-        let set = async { agent.node.client()?.wires().set_dns_view(request).await }.await;
+        let set = set_dns_view(agent, request).await;
         match &set {
             Err(error) if agent.node.is_running() && pause == RETRY => {
                 tracing::warn!(
@@ -152,6 +152,15 @@ async fn keep_names(agent: &Agent) {
             () = sleep(pause), if set.is_err() => {}
         }
     }
+}
+
+async fn set_dns_view(agent: &Agent, request: api::SetDnsViewRequest) -> Result<(), tonic::Status> {
+    let mut wires = agent.node.client()?.wires();
+    if wires.set_dns_view(request.clone()).await.is_err() {
+        // A node of version 0.2 knows only this call. It refuses the other one as unknown or as forbidden.
+        wires.set_cluster_names(request).await?;
+    }
+    Ok(())
 }
 
 impl Agent {

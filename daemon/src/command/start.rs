@@ -275,7 +275,7 @@ fn save_proxy(state_dir: &Path, err: &mut dyn Write) {
         Ok(true) => "saved the proxy's password for the service, which sends it unencrypted in any network that blocks UDP; \
             to remove it, start the node with an empty HTTPS_PROXY"
             .to_owned(),
-        Err(error) => format!("cannot save the proxy for the service: {error}"),
+        Err(error) => format!("cannot save the proxy for the service: {}", hopmesh::engine::CallError::from(error)),
     };
     let _lost = writeln!(err, "{warning}");
 }

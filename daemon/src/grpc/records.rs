@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::RecordChangeKind;
-use config::Permission;
 use futures_util::stream::{iter, try_unfold};
 use hopmesh::engine::Driver;
 use overlay::{AppRecord, AppRecordError, AppRecords, Node};
@@ -25,7 +24,6 @@ use wire::record::AppRecordName;
 
 use super::convert::{invalid, shutting_down, status};
 use super::{Replies, Reply};
-use crate::control::Access;
 use crate::control::Caller;
 use crate::control_thread::ControlThread;
 
@@ -114,11 +112,6 @@ impl Records {
     fn writable(&self, name: &str) -> Result<AppRecordName, Status> {
         let name = parse_name(name)?;
         self.caller.check_namespace(name.namespace())?;
-        // These records can take names and guests out of DNS.
-        if hopmesh::engine::is_read_by_node(&name) {
-            self.caller
-                .check_own_rights(Access::Program(Permission::Wires))?;
-        }
         Ok(name)
     }
 

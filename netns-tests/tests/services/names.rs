@@ -137,10 +137,10 @@ fn any_program_can_reserve_a_name_for_the_hosts_of_its_replicas() {
     };
 
     // Without a policy, only admins have the grants `deploy` and `host`.
-    put(&member, "jobs/.reserve/0", r#"{"name": "db"}"#);
+    put(&member, "replicas/reserve/jobs/0", r#"{"name": "db"}"#);
     put(
         &admin,
-        "jobs/.reserve/0",
+        "replicas/reserve/jobs/0",
         r#"{"name": "web", "has_replicas": true, "generation": 1}"#,
     );
     wait_until("the replicas' names are reserved", DEADLINE, || {
@@ -154,7 +154,7 @@ fn any_program_can_reserve_a_name_for_the_hosts_of_its_replicas() {
 
     put(
         &admin,
-        "jobs/.reserve/0",
+        "replicas/reserve/jobs/0",
         r#"{"name": "web", "generation": 2, "is_deleted": true}"#,
     );
     wait_until("the name is free", DEADLINE, || {

@@ -3,6 +3,7 @@
 
 use overlay::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;
+use wire::NodeId;
 
 #[derive(Deserialize)]
 struct Key {
@@ -37,7 +38,10 @@ fn request(record: &AppRecord) -> Option<NameReservation> {
     })
 }
 
-/// The namespace whose lease the guests of this record's owner need, if the record says so.
-pub(crate) fn leasing_namespace(record: &AppRecord) -> Option<&'static str> {
-    record.name().starts_with("work/slot/").then_some("work")
+/// The machines whose guests depend on a lease, each with the namespace of that lease.
+pub(super) fn leased_hosts(records: &AppRecords) -> impl Iterator<Item = (&str, NodeId)> {
+    records
+        .with_prefix("work/slot/")
+        .iter()
+        .map(|slot| ("work", slot.owner()))
 }
