@@ -1191,7 +1191,7 @@ pub struct Problem {
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub summary: ::prost::alloc::string::String,
-    /// What to do, in whole sentences; empty if the summary quotes a message of the system.
+    /// What to do, in whole sentences.
     #[prost(string, tag = "5")]
     #[serde(serialize_with = "crate::json::text")]
     pub remedy: ::prost::alloc::string::String,
@@ -9325,8 +9325,7 @@ pub mod records_client {
     /// at most 128 characters. Each node has its own record for a name, so several nodes can have one with the same name. The
     /// node signs its records, and no other node can change them.
     ///
-    /// The node itself reads the records below NAMESPACE/.reserve/, which reserve names, and those below NAMESPACE/.leased/, which
-    /// make guests depend on a lease. Writing them also needs the permission "wires".
+    /// The node itself reads the namespace replicas, whose records reserve names and make guests depend on a lease.
     ///
     /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/reference/api.md.
     #[derive(Debug, Clone)]
@@ -9586,8 +9585,7 @@ pub mod records_server {
     /// at most 128 characters. Each node has its own record for a name, so several nodes can have one with the same name. The
     /// node signs its records, and no other node can change them.
     ///
-    /// The node itself reads the records below NAMESPACE/.reserve/, which reserve names, and those below NAMESPACE/.leased/, which
-    /// make guests depend on a lease. Writing them also needs the permission "wires".
+    /// The node itself reads the namespace replicas, whose records reserve names and make guests depend on a lease.
     ///
     /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/reference/api.md.
     #[derive(Debug)]
